@@ -54,7 +54,7 @@ raysim.core.layout             raysim.engine.alignment
 raysim.core.local_training     raysim.engine.local_training Training=LocalTraining
 raysim.core.mixing             raysim.engine.mixing
 raysim.core.population         raysim.engine.per_row
-raysim.core.reduction          raysim.engine.summation
+raysim.core.reduction          raysim.engine.exchange
 raysim.core.rows               raysim.engine.row_store
 raysim.core.sending            raysim.channel.ledger raysim.channel.uplink raysim.channel.sender
 raysim.core.state              raysim.engine.client_state State=ClientState
@@ -65,6 +65,7 @@ raysim.core.transforms         raysim.channel.transforms
 raysim.core.vision             raysim.vision
 raysim.data.apportion          raysim.data.partitions.dealing
 raysim.data.files              raysim.files.file_paths
+raysim.engine.summation        raysim.engine.exchange
 raysim.engine.totals           raysim.engine.exchange total_update=raysim.old_names.total
 raysim.engine.totals           total_gradient=raysim.old_names.total
 raysim.field_paths             raysim.spec.fields raysim.spec.reading
@@ -127,6 +128,7 @@ raysim.runtime.node_facts      raysim.runtime.cluster.node_facts
 raysim.runtime.placing         raysim.runtime.cluster.placement_groups
 raysim.runtime.post            raysim.runtime.actors.transport
 raysim.runtime.ray_fleet       raysim.runtime.actors.ray_fleet
+raysim.runtime.rule_round      raysim.runtime.coordinator
 raysim.runtime.storage         raysim.files.file_systems raysim.runtime.folder.storage
 raysim.runtime.survey          raysim.runtime.cluster.survey
 raysim.runtime.telling         raysim.runtime.events

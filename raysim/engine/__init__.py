@@ -2,10 +2,9 @@
 
 Rounds and hosts:
     round_plan.py         a round's cohort, its order and its blocks; blocks.py chooses the block size
-    exchange.py           requests from the coordinator to hosts, and their results
+    exchange.py           requests from the coordinator to hosts, and sums with the same bits on any number of them
     host.py               the clients of one process; workspace.py holds their data, network and buffers
     cohort.py             a block of clients, as a rule's client functions see it
-    summation.py          sums with the same bits on any number of hosts
     mixing.py             weighted sums of neighbours' rows, for gossip
     work.py               counts computation, for simulated time
     sent_updates.py       keeps the updates that clients sent, for ``Simulation.record``

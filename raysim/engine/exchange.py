@@ -1,4 +1,4 @@
-"""Messages between coordinator and hosts: a client function with its values, and each host's part of the result."""
+"""An exchange between coordinator and hosts: a client function with its values, and the sum of the hosts' results."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.measured_sets import TEST, Scores
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.summation import Node, Tree
 from raysim.engine.work import Work
 
 __getattr__ = old_names.names(__name__)
 
 Reduce = Literal["mean", "sum", "rows", "none"]
 """The reduction of clients' rows: weighted sum, plain sum, all rows, or none."""
+
+Node = tuple[int, int]
+"""(level, index): the sum of blocks index * 2^level .. (index + 1) * 2^level - 1."""
 
 ROWS_LIMIT = 4 << 30  # bytes of client rows that one process may gather
 
@@ -74,6 +76,36 @@ class Partial:
     work: Work = field(default_factory=Work)
     weight: float = 0.0
     moved: int | None = None
+
+
+class Tree:
+    """Adds sums of blocks over a fixed binary tree, so that the bits depend only on the number of blocks.
+
+    Each host adds the siblings that it has, and sends the remaining nodes. They may arrive in any order.
+    """
+
+    def __init__(self, leaves: int) -> None:
+        self.leaves = leaves
+        self.nodes: dict[Node, tuple[Tensor, ...]] = {}
+
+    def add(self, node: Node, value: tuple[Tensor, ...]) -> None:
+        """Add a node; its tensors may be overwritten."""
+        level, index = node
+        while (1 << level) < self.leaves:
+            sibling = (level, index ^ 1)
+            if sibling in self.nodes:
+                other = self.nodes.pop(sibling)
+                left, right = (other, value) if index & 1 else (value, other)
+                value = tuple(a.add_(b) for a, b in zip(left, right, strict=True))
+            elif index & 1 or (index + 1) << level < self.leaves:
+                break  # the sibling is on another host, or has not arrived yet
+            level, index = level + 1, index >> 1
+        self.nodes[level, index] = value
+
+    def total(self) -> tuple[Tensor, ...]:
+        """The sum of all leaves, once all of them were added."""
+        (value,) = self.nodes.values()
+        return value
 
 
 def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:

@@ -21,7 +21,7 @@ from raysim.engine import gpu_memory
 from raysim.engine.alignment import aligned
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Exchange, Partial, Reduce, Table, parts_of, require_rows, sums_itself
+from raysim.engine.exchange import Exchange, Partial, Reduce, Table, Tree, parts_of, require_rows, sums_itself
 from raysim.engine.file_array import FileArray
 from raysim.engine.local_training import LocalStep, LocalTraining, weighted_sum
 from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
@@ -29,7 +29,6 @@ from raysim.engine.mixing import Mixing, mix
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.stack_sizes import StackSizes
 from raysim.engine.stacks import kind_of, out_of_memory
-from raysim.engine.summation import Tree
 from raysim.engine.workspace import Setup, Workspace
 
 T = TypeVar("T")

@@ -14,12 +14,17 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from torch import Tensor
+
 from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.clock.kinds import NoMoreRounds
 from raysim.clock.round_clock import seconds_of
+from raysim.core.interfaces import Rule
+from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.server_statistics import ServerStatistics
 from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 from raysim.runtime.actors.local_fleet import HostLost, RunFleet
 from raysim.runtime.asynchronous import AsynchronousRounds
@@ -30,7 +35,6 @@ from raysim.runtime.folder.run_folder import RunRecord
 from raysim.runtime.outcome import Outcome, Tally
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.probing import measure
-from raysim.runtime.rule_round import server_after
 from raysim.runtime.timed_round import timed_clients
 from raysim.stopping import Ending, stops_of
 
@@ -361,3 +365,31 @@ class Coordinator:
             keeps = self.fleet.save_rows(Path(now))
         if keeps:
             self.restore()  # and repeat the rounds since then, up to this one
+
+
+def server_after(rule: Rule, clients: Any, server: Server) -> Server:
+    """Run a rule's round, and return the server after it.
+
+    Raises:
+        ConfigError: it returned something else, or parameters of another shape.
+    """
+    beside = ServerStatistics(server) if server.statistics and rule.waits and not clients.protects else None
+    clients.statistics = beside
+    after, name = rule.round(clients, server), f"{type(rule).__name__}.round"
+    if not isinstance(after, Server):
+        raise ConfigError(
+            f"{name} must return the server after the round, got {shown(after)}. End it with 'return "
+            "server.at(x_P)', where x_P are the new parameters."
+        )
+    got = after.x_P
+    if not isinstance(got, Tensor) or got.shape != server.x_P.shape or got.dtype != server.x_P.dtype:
+        kind = (
+            f"{str(got.dtype).removeprefix('torch.')} {list(got.shape)}"
+            if isinstance(got, Tensor)
+            else shown(got)
+        )
+        raise ConfigError(
+            f"{name} must return a server with parameters float32 [{len(server.x_P)}], got {kind}. Pass one vector of "
+            "the model's length to server.at()."
+        )
+    return after if beside is None else beside.settled(after)
