@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import cached_property
 from typing import Any
@@ -16,7 +16,6 @@ from raysim.channel.ledger import Ledger
 from raysim.channel.recorded import COMPARED
 from raysim.clock.flight import (
     CLIENT,
-    FAILING,
     ROUND,
     STATUS,
     VERSION,
@@ -106,7 +105,7 @@ class Arrivals(Ledger):
 
     def sum(self, weight_C: np.ndarray | float = 1.0) -> Tensor:
         """Σ_c w_c of the rows that clients sent, [P]. Call it once."""
-        weight_C = np.broadcast_to(np.asarray(weight_C, float), self.number)
+        weight_C = np.full(self.number, weight_C, float)
         if self._ahead:
             return self._trained_ahead().mul_(float(weight_C[0]))
         return self._trained_together(weight_C)
@@ -115,10 +114,8 @@ class Arrivals(Ledger):
 
     def _trained_together(self, weight_C: np.ndarray) -> Tensor:
         """Return the weighted sum, from one exchange, or from several if a client finished more than once."""
-        total_P, left_C = None, np.arange(self.number)
-        while len(left_C):
-            first_C = np.unique(self.ids[left_C], return_index=True)[1]  # by increasing id
-            chosen_C, left_C = left_C[first_C], np.delete(left_C, first_C)
+        total_P = None
+        for chosen_C in _turns(self.ids):
             clients, starts = self._handle(self.done.only(chosen_C))
             clients.recording = self.recording
             order_C = chosen_C[np.searchsorted(self.ids[chosen_C], clients.ids)]
@@ -196,8 +193,7 @@ class Arrivals(Ledger):
         version = self.round + 1
         next_P = server.x_P if self._answer is None else self._answer
         tasks = self._flight.end(version, next_P)
-        at_work = self._flight.tasks[:, STATUS]
-        versions = set(self._flight.tasks[(at_work == WORKING) | (at_work == FAILING), VERSION].tolist())
+        versions = self._flight.versions
         starts = {self.round: self._server.x_P, version: next_P, **self._before.starts}
         flight = replace(
             self._before,
@@ -208,8 +204,9 @@ class Arrivals(Ledger):
             reports=self._reports,
             queues=self._flight.link.state if self._flight.link else None,
         )
-        self.note("staleness", self.staleness_C.mean())
-        self.note("staleness_max", self.staleness_C.max())
+        staleness = self.staleness_C.tolist()
+        self.note("staleness", sum(staleness) / len(staleness))
+        self.note("staleness_max", max(staleness))
         before, after = self._server.state, server.state
         state = replace(
             before,  # entries that a rule does not return stay
@@ -219,3 +216,13 @@ class Arrivals(Ledger):
             flight=flight,
         )
         return replace(server, state=state)
+
+
+def _turns(ids_C: np.ndarray) -> Iterator[np.ndarray]:
+    """Yield the positions of each client's first arrival, by increasing id, then of second arrivals, and so on."""
+    left_C = ids_C.argsort(kind="stable")
+    while len(left_C):
+        ordered_C, first_C = ids_C[left_C], np.ones(len(left_C), bool)
+        first_C[1:] = ordered_C[1:] != ordered_C[:-1]
+        yield left_C[first_C]
+        left_C = left_C[~first_C]

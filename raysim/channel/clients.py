@@ -81,9 +81,8 @@ class Clients(Ledger):
         self.late: tuple[np.ndarray, np.ndarray] | None = None
         """Clients that began but are not counted, and nanoseconds until each was done or lost; None if all must be."""
         self.statistics: ServerStatistics | None = None  # of the server's model, hidden from rules
-        self._channel = ChannelRound(
-            channel, plan, self.total, state or ServerState(), self.reports, self.note
-        )
+        state = ServerState() if state is None else state
+        self._channel = ChannelRound(channel, plan, self.total, state, self.reports, self.note)
 
     @property
     def bits_down(self) -> int:

@@ -7,6 +7,8 @@ determined before any client trains, and these clients can train together.
 from __future__ import annotations
 
 import heapq
+import itertools
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -28,6 +30,7 @@ AGAIN = 40
 """A client uses the random numbers of the round in which it began. If it begins twice in a round, it uses those of
 round ``round + (1 << AGAIN)`` the second time, and so on."""
 
+_LONGEST = LONGEST * SECOND
 HOPELESS = 2_000
 """A run ends after this many failed tasks in a row, plus twenty for each working client."""
 
@@ -100,7 +103,14 @@ class Flight:
         bits: tuple[float, float] = (0, 0),
     ) -> None:
         self.times, self.working, self.took_N, self.compute_N = times, working, took_N, compute_N
+        # Single numbers are read quicker from these than from arrays.
+        self._took_N, self._compute_N = (
+            np.ascontiguousarray(took_N).data,
+            np.ascontiguousarray(compute_N).data,
+        )
+        self._leave = times.devices.availability is not None
         self._upload, self._bits, self._x_P = upload, bits, torch.empty(0)
+        self._slots = len(took_N) * working  # entries of the queue that one moment can have
         self._given: Tensor | None = None  # the tasks in the next round's state, unless it is an earlier one
 
     # ---- from round to round ---------------------------------------------------------------------------------
@@ -117,36 +127,47 @@ class Flight:
         self.busy_N = bytearray(len(self.took_N))
         queues = self.times.devices.queues
         self.link = TaskQueues(self.working, flight.queues if flight else None) if queues else None
-        self.free: list[int] = []
+        self.free: deque[int] = deque()
         self._again: dict[int, int] = {}  # how many tasks each client has begun and finished in this round
         self._entered: dict[int, Task] = {}  # by slot, tasks that are not in ``tasks`` yet
-        self.queue: list[tuple[int, int, int, Task]] = []  # time, client, place, task
+        self._queued: list[Task] = [()] * self.working
+        # A heap of the moment of each task's end, its client and its slot; in one number, which is quicker to compare.
+        self.queue: list[int] = []
         if flight and flight.tasks is not None:
-            self.tasks = flight.tasks.numpy().copy()
-            for place, row in enumerate(self.tasks.tolist()):
+            self._tasks = flight.tasks.numpy().copy()
+            for place, row in enumerate(self._tasks.tolist()):
                 if row[STATUS] != GONE:
                     self._queue(place, tuple(row))
             return
-        self.tasks = np.full((self.working, 6), GONE)
+        self._tasks = np.full((self.working, 6), GONE)
         for place, (client, begin) in enumerate(
             zip(ids.tolist(), self.times.next(ids, at).tolist(), strict=True)
         ):
             self._begin(place, client, begin, 0)
-        self._write()
 
     def end(self, version: int, x_P: Tensor) -> Tensor:
         """Let new clients begin from the model after the round, and return all tasks for the server's state."""
         self._x_P = x_P
         self._again.clear()
         self._fill(version)
-        self._write()
         self._given = torch.from_numpy(self.tasks.copy())
         return self._given
 
-    def _write(self) -> None:
+    @property
+    def tasks(self) -> np.ndarray:
+        """The task in each slot, [K, 6]."""
         if self._entered:
-            self.tasks[list(self._entered)] = list(self._entered.values())
+            numbers = np.fromiter(itertools.chain.from_iterable(self._entered.values()), np.int64)
+            self._tasks[list(self._entered)] = numbers.reshape(len(self._entered), -1)
             self._entered.clear()
+        return self._tasks
+
+    @property
+    def versions(self) -> set[int]:
+        """The versions of the model that working clients began from."""
+        status_K, version_K = self.tasks[:, STATUS], self.tasks[:, VERSION]
+        version_k = np.sort(version_K[(status_K == WORKING) | (status_K == FAILING)])
+        return {*version_k[:1].tolist(), *version_k[1:][version_k[1:] != version_k[:-1]].tolist()}
 
     # ---- events ----------------------------------------------------------------------------------------------
 
@@ -156,20 +177,20 @@ class Flight:
         Raises:
             NoMoreRounds: no client is available any more, or all tasks fail.
         """
-        done, last, queue, moment = list[Task](), NEVER, self.queue, self.times.moment
-        lost, in_a_row, waited = 0, 0, []
-        while len(done) < number or (grace and queue and queue[0][0] <= moment(last)):
-            if self.free and last == NEVER and (not queue or queue[0][0] > moment(self.now)):
+        done, last, queue, moment, slots = list[int](), NEVER, self.queue, self.times.moment, self._slots
+        lost, in_a_row, waited, count = 0, 0, [], 0
+        while count < number or (grace and queue and queue[0] // slots <= moment(last)):
+            if self.free and last == NEVER and (not queue or queue[0] // slots > moment(self.now)):
                 self._fill(version)
             if not queue:
                 raise NoMoreRounds(
                     f"After {self.now / SECOND:g} s of simulated time no client is working, and none will be "
                     f"available again: the run ends after round {version}. See Devices.availability."
                 )
-            _, client, place, task = heapq.heappop(queue)
-            _, began, round, begin, end, status = task
+            place = heapq.heappop(queue) % self.working
+            client, began, round, begin, end, status = task = self._queued[place]
             self.now = max(self.now, end)
-            if self._goes_on(place, task, version):
+            if (status == PENDING or self.link) and self._goes_on(place, task, version):
                 continue
             self.busy_N[client] = False
             self.free.append(place)
@@ -182,81 +203,80 @@ class Flight:
                         "(Devices.availability) or fail (Devices.dropout). Give them less work or longer sessions."
                     )
                 continue
-            in_a_row = 0
-            done.append((client, began, round, place, begin, self.now))
+            in_a_row, count = 0, count + 1
+            done += client, began, round, place, begin, self.now
             if self.link:
                 waited.append(self.link.waited_K3[place, :NEEDS].tolist())
             if began == version:
                 self._again[client] = (round >> AGAIN) + 1
-            if len(done) == number:
+            if count == number:
                 last = self.now + grace
         self.now = max(self.now, last)
-        self._write()
-        return FinishedTasks(
-            *np.array(done, np.int64).T, lost=lost, waited_C2=np.array(waited) if waited else None
-        )
+        columns = np.array(done, np.int64).reshape(count, -1).T
+        return FinishedTasks(*columns, lost=lost, waited_C2=np.array(waited) if waited else None)
 
     def _goes_on(self, place: int, task: Task, version: int) -> bool:
         """Queue a task again if it only begins now, or if its upload has to wait; return whether it did."""
         if task[STATUS] == PENDING:
-            self._enter(place, task[CLIENT], version)
+            self._begin(place, task[CLIENT], self.now, version)
             return True
         if self.link and task[STATUS] == WORKING and (wait := self.link.upload(place, task[END])):
-            self._work(place, task[:END], task[END] + wait, False)
+            self._queue(place, self._while_present((*task[:END], task[END] + wait, WORKING)))
             return True
         return False
 
     def _fill(self, version: int) -> None:
         """Start idle clients in the free slots."""
-        for place in self.free:
-            client, begin = self.draws.next_client(self.count, self.busy_N, self.now)
-            self._begin(place, client, begin, version)
-        self.free.clear()
+        while self.free:
+            client, at = self.draws.next_client(self.count, self.busy_N, self.now)
+            self._begin(self.free.popleft(), client, at, version)
 
     def _begin(self, place: int, client: int, at: int, version: int) -> None:
         """Begin a client's task now, or when the client is available; not at all if it never is."""
-        if at == self.now:
-            self._enter(place, client, version)
+        count, self.count = self.count, self.count + 1
+        if at >= NEVER and at != self.now:
+            self._entered[place] = client, version, version, at, at, GONE
             return
-        task = (client, version, version, at, at, GONE if at >= NEVER else PENDING)
-        self.count += 1
-        self._entered[place] = task
-        if at < NEVER:
-            self._queue(place, task)
-
-    def _enter(self, place: int, client: int, version: int) -> None:
-        jitter, fails = self.draws.of(self.count)
-        computing = self.compute_N.item(client) * jitter
-        if computing > LONGEST * SECOND:
+        if at != self.now:
+            self._queue(place, (client, version, version, at, at, PENDING))
+            return
+        jitter, fails = self.draws.of(count)
+        computing = self._compute_N[client] * jitter
+        if computing > _LONGEST:
             raise ConfigError(too_long(computing / SECOND))
-        drawn = version + (self._again.get(client, 0) << AGAIN)
-        took, (received, sent) = self.took_N.item(client) + round(computing), self._bits
+        drawn = version + (self._again[client] << AGAIN) if client in self._again else version
+        took = self._took_N[client] + round(computing)
+        if self._upload or self.link:
+            took += self._sending(place, client, drawn)
+        task = client, version, drawn, at, at + (took or 1), FAILING if fails else WORKING
+        self._queue(place, self._while_present(task) if self._leave else task)
+
+    def _sending(self, place: int, client: int, drawn: int) -> int:
+        """Return the nanoseconds that a task's messages take, beyond those that are the same for all its tasks."""
+        (received, sent), took, devices = self._bits, 0, self.times.devices
         if self._upload:
             sent = self._upload(client, drawn, self._x_P)
             took += self.times.upload(np.array([client]), sent).item()
         if self.link:
-            down, up = (
-                on_link(received, self.times.devices.server_down),
-                on_link(sent, self.times.devices.server_up),
-            )
+            down, up = on_link(received, devices.server_down), on_link(sent, devices.server_up)
             took += self.link.download(place, self.now, int(down), int(up))
-        self.count += 1
-        self._work(place, (client, version, drawn, self.now), self.now + max(1, took), fails)
+        return took
 
-    def _work(self, place: int, begun: Task, end: int, fails: bool) -> None:
-        """Queue a task, given its columns before the end. It fails earlier if the client leaves."""
-        if self.times.devices.availability is not None:
-            client, begin = begun[CLIENT], begun[BEGIN]
-            if begin == self.now:
-                left = self.draws.presence.end(client, begin)
-            else:  # presence may have moved on to the client's next session
-                left = self.times.left(np.array([client]), np.array([begin])).item()
-            if self.times.moment(left) < self.times.moment(end):
-                end, fails = left, True
-        task = (*begun, end, FAILING if fails else WORKING)
-        self._entered[place] = task
-        self._queue(place, task)
+    def _while_present(self, task: Task) -> Task:
+        """Return the task, or one that fails earlier because its client leaves."""
+        if not self._leave:
+            return task
+        client, begin = task[CLIENT], task[BEGIN]
+        if begin == self.now:
+            left = self.draws.presence.end(client, begin)
+        else:  # presence may have moved on to the client's next session
+            left = self.times.left(np.array([client]), np.array([begin])).item()
+        return (
+            (*task[:END], left, FAILING) if self.times.moment(left) < self.times.moment(task[END]) else task
+        )
 
     def _queue(self, place: int, task: Task) -> None:
-        self.busy_N[task[CLIENT]] = True
-        heapq.heappush(self.queue, (self.times.moment(task[END]), task[CLIENT], place, task))
+        client = task[CLIENT]
+        self.busy_N[client] = True
+        self._queued[place] = self._entered[place] = task
+        heapq.heappush(self.queue, self.times.moment(task[END]) * self._slots + client * self.working + place)

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 import numpy as np
 import torch
-from torch import Tensor
 
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.kinds import NEVER
@@ -68,12 +67,15 @@ class TaskDraws:
     """
 
     def __init__(self, times: ClientTimes, clients: int) -> None:
-        self.times, self.clients, self._first = times, clients, -1
+        self.times, self.clients, self._first = times, clients, -MANY
+        self._always = times.devices.availability is None
         self.presence = Presence(times, clients)
 
     def of(self, count: int) -> tuple[float, bool]:
         """The factor for a task's computing time, and whether the task fails."""
-        at = self._place(count)
+        at = count - self._first
+        if not 0 <= at < MANY:
+            at = self._draw(count)
         return self._jitter[at], self._fails[at]
 
     def next_client(self, count: int, busy_N: bytearray, now: int) -> tuple[int, int]:
@@ -81,12 +83,13 @@ class TaskDraws:
 
         If none is available now, it is the first that will be.
         """
-        at = TRIES * self._place(count)
-        if self.times.devices.availability is None and not busy_N[self._next[at]]:  # most tasks end here
+        at = count - self._first
+        at = TRIES * (at if 0 <= at < MANY else self._draw(count))
+        if self._always and not busy_N[self._next[at]]:  # most tasks end here
             return self._next[at], now
         tried = self._next[at : at + TRIES]
         idle = [client for client in tried if not busy_N[client]]
-        if self.times.devices.availability is None:
+        if self._always:
             if idle:
                 return idle[0], now
             idle_C = np.flatnonzero(np.frombuffer(busy_N, np.uint8) == 0)
@@ -102,22 +105,17 @@ class TaskDraws:
         chosen = first[tried[0] % len(first)]
         return int(idle_C[chosen]), int(next_C[chosen])
 
-    def _place(self, count: int) -> int:
-        """Return a task's position among those that are drawn together."""
-        at = count % MANY
-        if count - at != self._first:
-            self._first = count - at
-            self._draw(torch.arange(self._first, self._first + MANY))
-        return at
-
-    def _draw(self, count_M: Tensor) -> None:
-        """Draw into flat lists: one list for each task would trigger the garbage collector, which is slow."""
-        devices = self.times.devices
+    def _draw(self, count: int) -> int:
+        """Draw for a task and those around it, and return its position among them."""
+        self._first = count - count % MANY
+        # Flat sequences: a list for each task would trigger the garbage collector, which is slow.
+        devices, count_M = self.times.devices, torch.arange(self._first, self._first + MANY)
         key = lambda purpose: streams.key(self.times.seed, "devices", purpose, count_M)
-        self._next = streams.integers(key("next"), self.clients, TRIES).flatten().tolist()
+        self._next = streams.integers(key("next"), self.clients, TRIES).flatten().numpy().data
         self._jitter, self._fails = [1.0] * MANY, [False] * MANY
         if devices.jitter:
             jitter_M = devices.jitter.draw(key("jitter"), np.zeros(MANY, np.int64))
             self._jitter = (jitter_M.astype(np.float32) if devices.jitter.continuous else jitter_M).tolist()
         if devices.dropout:
             self._fails = (streams.uniform(key("dropout")) < devices.dropout).tolist()
+        return count - self._first

@@ -69,8 +69,9 @@ class Local(Plugin):
         if self.steps is not None:
             return np.full(len(sizes_C), self.steps, np.int64)
         assert self.epochs is not None
-        per_epoch = 1 if self.batch_size is None else -(-sizes_C // self.batch_size)
-        return np.broadcast_to(self.epochs * per_epoch, sizes_C.shape).astype(np.int64)
+        if self.batch_size is None:
+            return np.full(sizes_C.shape, self.epochs, np.int64)
+        return (sizes_C // -self.batch_size * -self.epochs).astype(np.int64, copy=False)  # rounds up
 
     def work_of(self, sizes_C: np.ndarray, steps_C: np.ndarray | None = None) -> np.ndarray:
         """Return the examples that clients process in a round, plus one for the overhead of taking part.

@@ -25,6 +25,7 @@ def _signed(x: int) -> int:
     return x - (1 << 64) if x >> 63 else x
 
 
+_ALL = (1 << 64) - 1
 GOLDEN = _signed(0x9E3779B97F4A7C15)
 _MUL1 = _signed(0xBF58476D1CE4E5B9)
 _MUL2 = _signed(0x94D049BB133111EB)
@@ -49,7 +50,7 @@ def key(*parts: int | str | Tensor, device: torch.device | str | None = None) ->
     """Return an int64 key of integers, words and int tensors, broadcast: ``key(seed, round, "batches", ids_C)``."""
     numbers = [zlib.crc32(part.encode()) if isinstance(part, str) else part for part in parts]
     devices = {part.device.type for part in numbers if isinstance(part, Tensor)}
-    if device is None and devices <= {"cpu"}:
+    if device is None and devices <= {"cpu"} and not torch.compiler.is_compiling():
         with contextlib.suppress(RuntimeError):  # vmap and grad do not allow .numpy()
             return _key_on_cpu(numbers)
     z = torch.zeros((), dtype=torch.int64, device=device)
@@ -60,12 +61,21 @@ def key(*parts: int | str | Tensor, device: torch.device | str | None = None) ->
 
 
 def _key_on_cpu(parts: list[int | Tensor]) -> Tensor:
-    """Compute a key with NumPy, which takes a fifth of the time for few numbers."""
-    z_1 = np.zeros(1, np.int64)  # an array, since NumPy warns when scalars wrap around
+    """Compute a key with Python's integers and NumPy's unsigned ones, which are far quicker for few numbers."""
+    z: Any = 0
     for part in parts:
-        value = part.numpy().astype(np.int64, copy=False) if isinstance(part, Tensor) else _signed(part)
-        z_1 = mix((z_1 ^ np.asarray(value)[None]) + GOLDEN)
-    return torch.from_numpy(z_1[0, ...])
+        value: Any = part.numpy() if isinstance(part, Tensor) else part
+        z = z ^ (value.astype(np.uint64) if getattr(value, "ndim", 0) else int(value) & _ALL)
+        if isinstance(z, int):
+            z = (z + GOLDEN) & _ALL
+            z = (z ^ z >> 30) * _MUL1 & _ALL
+            z = (z ^ z >> 27) * _MUL2 & _ALL
+        else:
+            z += GOLDEN & _ALL
+            z = (z ^ z >> 30) * (_MUL1 & _ALL)
+            z = (z ^ z >> 27) * (_MUL2 & _ALL)
+        z ^= z >> 31
+    return torch.from_numpy(np.asarray(z, np.uint64).view(np.int64))
 
 
 def bits(key: Tensor, *shape: int) -> Tensor:

@@ -7,9 +7,10 @@ and no step is padded. A batch that is shorter than the others is padded with ex
 from __future__ import annotations
 
 import copy
+import functools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -112,19 +113,7 @@ class Batches:
         self.width = width or batch
         self._fixed: Batch | None = None
         self.weight_CKB: Tensor | None = None
-        each = np.stack([sizes, start, -(-sizes // (local.batch_size or 1))])
-        size_C, start_C, per_epoch_C = torch.from_numpy(each).to(key_C.device)  # a single copy to the device
-        if self.full:
-            place_CKB = torch.arange(self.width, device=key_C.device).expand(len(ids_C), 1, -1)
-            chosen_CKB = place_CKB
-        else:
-            place_CKB, chosen_CKB = self._positions(local, size_C, per_epoch_C)
-        if self._padded() or self.width != batch:
-            valid_CKB = place_CKB < size_C[:, None, None]
-            self.weight_CKB = (valid_CKB / valid_CKB.sum(-1, keepdim=True)).to(torch.float32)
-            chosen_CKB = torch.where(valid_CKB, chosen_CKB, 0)
-        index_CKB = chosen_CKB + start_C[:, None, None]
-        self.index_KCB = index_CKB.transpose(0, 1).contiguous()  # the indices of a step are adjacent
+        self.index_KCB = self._index(local, start, padded=self._padded() or self.width != batch)
         if not examples.in_memory:
             self.index_KCB = self.index_KCB.cpu()
         self.next: Callable[[], Batches | None] = lambda: None  # the next block's batches
@@ -161,30 +150,45 @@ class Batches:
         more.next = lambda: (after := following()) and after.repeated(times)
         return more
 
-    def _positions(self, local: Local, size_C: Tensor, per_epoch_C: Tensor) -> tuple[Tensor, Tensor]:
-        """Position of every step's examples in the epoch's order, and in the client's data: [C, K, B] each."""
-        assert local.batch_size is not None
+    def _index(self, local: Local, start_C: np.ndarray, padded: bool) -> Tensor:
+        """Return the examples of every step, [K, C, B], and set their weights if batches are padded."""
+        device = self.key_C.device
+        each = np.array([self.size_C, start_C, -(-self.size_C // (local.batch_size or 1))])[:, None, :, None]
+        # For few numbers NumPy is several times as fast as torch. A GPU gets a single copy, and computes the rest.
+        on_cpu = device.type == "cpu"
+        size_1C1, start_1C1, per_epoch_1C1 = each if on_cpu else torch.from_numpy(each).to(device)
+        count: Any = np.arange if on_cpu else functools.partial(torch.arange, device=device)
+        step_K11 = count(1 if self.full else self.steps).reshape(-1, 1, 1)
+        place_KCB = step_K11 % per_epoch_1C1 * (local.batch_size or 0) + count(
+            self.width
+        )  # in the epoch's order
+        if local.batch_size and self.width > local.batch_size:  # only padding beyond the batch
+            place_KCB[..., local.batch_size :] = int(self.size_C.max())
+        chosen_KCB = place_KCB
+        if local.batch_size and local.shuffle and self.steps:
+            order_CEM = self._orders(local.batch_size, torch.as_tensor(size_1C1[0]))
+            order_CEM = order_CEM.numpy() if on_cpu else order_CEM
+            within_KCB = place_KCB.clip(max=order_CEM.shape[2] - 1)
+            chosen_KCB = order_CEM[
+                count(len(start_C)).reshape(1, -1, 1), step_K11 // per_epoch_1C1, within_KCB
+            ]
+        if padded:
+            valid_KCB = place_KCB < size_1C1
+            valid_CKB = torch.as_tensor(valid_KCB).transpose(0, 1).contiguous()
+            self.weight_CKB = (valid_CKB / valid_CKB.sum(-1, keepdim=True)).to(torch.float32)
+            chosen_KCB = chosen_KCB * valid_KCB
+        return torch.as_tensor(chosen_KCB + start_1C1).contiguous()
+
+    def _orders(self, batch: int, size_C1: Tensor) -> Tensor:
+        """Return the order of each client's examples in each epoch, [C, E, M], followed by positions beyond them."""
         device, longest, shortest = self.key_C.device, int(self.size_C.max()), int(self.size_C.min())
-        per_epoch_C1 = per_epoch_C[:, None]
-        step_K = torch.arange(self.steps, device=device)
-        epoch_CK = step_K // per_epoch_C1
-        place_CKB = (step_K % per_epoch_C1)[..., None] * local.batch_size + torch.arange(
-            self.width, device=device
-        )
-        if self.width > local.batch_size:  # only padding beyond the batch
-            place_CKB[..., local.batch_size :] = longest
-        if not local.shuffle or self.steps == 0:
-            return place_CKB, place_CKB
-        epochs = (self.steps - 1) // -(-shortest // local.batch_size) + 1
+        epochs = (self.steps - 1) // -(-shortest // batch) + 1
         key_CE = streams.key(self.key_C[:, None], "order", torch.arange(epochs, device=device))
         draw = streams.bits(key_CE, longest)  # a client's draws do not depend on its stack
         if shortest != longest:
-            beyond = torch.arange(longest, device=device) >= size_C[:, None, None]
+            beyond = torch.arange(longest, device=device) >= size_C1[:, None]
             draw.masked_fill_(beyond, torch.iinfo(torch.int64).max)
-        order_CEM = torch.argsort(draw, dim=-1, stable=True)
-        flat = order_CEM.view(len(size_C), -1)
-        at = epoch_CK[..., None] * longest + place_CKB.clamp(max=longest - 1)
-        return place_CKB, flat.gather(1, at.view(len(size_C), -1)).view_as(at)
+        return torch.argsort(draw, dim=-1, stable=True)
 
     def active(self, step: int) -> int:
         """Number of clients that train at ``step``: the first ones."""

@@ -49,7 +49,7 @@ class Execution(Plugin):
     if they have convolutions or recurrent layers, or if a client's parameters and activations take more than 2.6 MB;
     everything else as ``stacked``. ``fastest`` times the forms on the first block instead and records its choice.
 
-    ``fused`` trains client by client in loops compiled by Numba (about 20 seconds, once per machine), on
+    ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
     ``Placement.threads`` threads. Its results have the same bits on any number of threads and on any CPU.
 
     Paper: none.
@@ -93,6 +93,7 @@ def choose_execution(
     cohort: int,
     device: str,
     form: str | None = None,
+    waits: bool = True,
 ) -> tuple[str, int]:
     """The form and the clients per block that an experiment runs with.
 
@@ -105,6 +106,7 @@ def choose_execution(
         cohort: clients in a round.
         device: "cpu" or "cuda".
         form: the form that a resumed run began with; None for a new run.
+        waits: False if clients begin from different models, for which torch takes about twice as long.
 
     Returns:
         The form, "fastest" if the forms are still to be timed, and the clients per block.
@@ -112,7 +114,7 @@ def choose_execution(
     steps_N = local.steps_of(shards.sizes_N)
     batch_N = np.minimum(shards.sizes_N, local.batch_size or shards.sizes_N)
     if form is None:
-        passes = cohort * float((steps_N * batch_N).mean())
+        passes = (1 if waits else 2) * cohort * float((steps_N * batch_N).mean())
         form = choose_form(execution, network, examples_of(dataset, shards), device, local, passes)
     if execution.block:
         return form, execution.block

@@ -147,8 +147,11 @@ class Workspace:
             many = int(np.searchsorted(np.cumsum(numbers), DRAW))
             last = max(end, min(len(plan.ids_C), begin + many))
             ids, tasks = plan.ids_C[begin:last], plan.tasks.of(slice(begin, last))
-            key_C = self.keys(plan.round, ids, tasks)
             draws = self.network.draws or self.local.objective is not None
+            if draws or self.local.shuffle or self.examples.augment:
+                key_C = self.keys(plan.round, ids, tasks)
+            else:  # nothing reads them
+                key_C = torch.zeros(len(ids), dtype=torch.int64, device=self.device)
             keys = self.network.keyed or draws
             drawn = Batches(self.local, self.examples, ids, key_C, self.width, keys, draws, steps[begin:last])
             self._drawn = Drawn(plan.ids_C, begin, last, drawn)

@@ -103,7 +103,7 @@ def _started(
 ) -> Coordinator:
     """Start the hosts, time execution forms if the experiment asks for it, and return the coordinator."""
     if ready.form == "fused" and not is_filled():
-        log.on_event(Waiting("compiling local training for this machine, which takes some 20 seconds, once"))
+        log.on_event(Waiting("compiling local training for this machine, which takes some 15 seconds, once"))
     fleet = start_fleet(ready, log, reserved)
     if ready.form == "fastest":
         try:

@@ -173,7 +173,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     before = known.get("device") or ("cpu" if known.get("form") == "fused" else device)
     kept = known if before == device else {}
     form, block = choose_execution(
-        sim.execution, network, dataset, shards, sim.local, cohort, device, kept.get("form")
+        sim.execution, network, dataset, shards, sim.local, cohort, device, kept.get("form"), sim.rule.waits
     )
     block = kept.get("block") or block
     precision = "bfloat16" if sim.execution.precision == "bfloat16" else "float32"

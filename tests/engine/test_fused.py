@@ -240,3 +240,47 @@ print(sum(read_rows.stats.cache_misses.values()), sum(read_rows.stats.cache_hits
         for _ in range(2)
     ]
     assert sorted(process.communicate()[0] for process in together) == ["0 1\n", "1 0\n"]
+
+
+# ---- single steps from several models --------------------------------------------------------------------------------
+
+SPEEDS = rs.Devices(step_seconds=1.0, speed=rs.devices.LogNormal())
+SINGLE = {
+    "padded batches": {"local": rs.Local(SGD(lr=0.3), steps=1, batch_size=40)},
+    "all data, more than the loops take at once": {
+        "partition": rs.partitions.Sizes(clients=12, exponent=1.0)
+    },
+    "three layers": {"model": rs.models.MLP(hidden=(9, 17), activation="tanh")},
+    "targets": {"data": rs.data.Quadratic(clients=12, dimension=5), "partition": rs.partitions.ByGroup()},
+}
+
+
+def buffered(form, **changes):
+    fields = {"rule": rs.rules.FedBuff(buffer=6), "devices": SPEEDS, "cohort": 10, "rounds": 8}
+    fields |= {"local": rs.Local(SGD(lr=0.03), steps=1), "execution": rs.Execution(form=form, block=6)}
+    return digits(**(fields | changes))
+
+
+@pytest.mark.parametrize("changes", SINGLE.values(), ids=SINGLE)
+def test_single_steps_from_several_models_are_summed_in_the_loops(changes, monkeypatch):
+    monkeypatch.setattr(InPlace, "_joint_gradient", None)
+    loop, summed = (buffered(form, **changes).run(None) for form in ("loop", "fused"))
+    assert summed.metrics["staleness_max"].max() > 1
+    torch.testing.assert_close(summed.x_P, loop.x_P)
+    np.testing.assert_allclose(summed.metrics["train_loss"], loop.metrics["train_loss"], rtol=1e-5)
+
+
+def test_summed_steps_have_the_same_bits_on_disk_and_after_an_interruption(tmp_path):
+    data = rs.data.Digits().load()
+    x, y = tmp_path / "x.npy", tmp_path / "y.npy"
+    np.save(x, data.x_train)
+    np.save(y, data.y_train)
+    on_disk = buffered("fused", data=rs.data.OnDisk(x_train=x, y_train=y, x_test=x, y_test=y))
+    on_disk.replaced(rounds=3).run(tmp_path / "run")
+    assert torch.equal(rs.resume(tmp_path / "run", on_disk).x_P, buffered("fused").run(None).x_P)
+
+
+def test_auto_chooses_it_sooner_for_rules_that_do_not_wait():
+    fields = {"model": rs.models.MLP(hidden=(2000,)), "local": rs.Local(SGD(lr=0.1), steps=1), "cohort": None}
+    forms = [prepare(digits(rule=rule, **fields)).form for rule in (rs.rules.Averaging(), rs.rules.FedBuff())]
+    assert forms == ["inplace", "fused"]

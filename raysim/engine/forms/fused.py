@@ -150,7 +150,7 @@ class Fused(Form):
         """Train the clients one after another, each through all of its steps."""
         if not self._supports(training.batches, training.step):
             return (super() if self._convolves else self._other).train(training)
-        if isinstance(self._other, InPlace) and (summed := self._other.summed_steps(training)):
+        if summed := self._summed_steps(training):
             return summed
         if not training.change:
             return super().train(training)
@@ -168,6 +168,25 @@ class Fused(Form):
         if not self._supports(batches, step):
             return super().train_steps(x_CP, state, batches, step, start_P)
         return self._run(x_CP, None, state, batches, step)
+
+    def _summed_steps(self, training: LocalTraining) -> Trained | None:
+        """As ``InPlace.summed_steps``. Torch takes a call for each model, so the loops take several models."""
+        start, batches, other = training.start, training.batches, self._other
+        if not isinstance(other, InPlace):
+            return None
+        if not isinstance(start, Models) or (start.model_C == start.model_C[0]).all():
+            return other.summed_steps(training)
+        alpha = other.single_step(training)
+        if alpha is None or training.weight_C is None:
+            return None
+        from raysim.engine.fused.training import sum_gradients
+
+        (C, P), size_C = training.x_CP.shape, np.ascontiguousarray(_sizes(batches)[0][:, 0])
+        total_P, loss_C = np.zeros(P, np.float32), np.empty(C, np.float32)
+        given = _starts(training), np.float32(alpha) * training.weight_C.numpy(), total_P, loss_C
+        for clients, arrays, index_KCB in self._seen(batches):
+            sum_gradients(self._layers[0], tuple(arrays), (index_KCB[0], size_C), *given, clients)
+        return Trained({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
 
     def _supports(self, batches: Batches, step: LocalStep) -> bool:
         """Return whether the compiled loops can take these steps on these examples."""

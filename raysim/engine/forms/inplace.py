@@ -125,19 +125,25 @@ class InPlace(Form):
     def summed_steps(self, training: LocalTraining) -> Trained | None:
         """Return the weighted sum of single plain SGD steps, -lr times the total gradient; None for other steps."""
         start, batches, weight_C = training.start, training.batches, training.weight_C
-        if weight_C is None or not training.change:
-            return None
-        if (batches.steps_C != 1).any() or (isinstance(start, Tensor) and start.dim() > 1):
+        alpha = self.single_step(training)
+        if alpha is None or weight_C is None:
             return None
         models_VP, ends = start.in_order() if isinstance(start, Models) else (start.unsqueeze(0), [])
-        alpha = self._plain_step(training.step, models_VP[:1])
-        if alpha is None or isinstance(alpha, Tensor):
-            return None
         if len(models_VP) == 1:
             total_P, loss_C = self._total_gradient(models_VP[0], batches.at(0), weight_C)
         else:
             total_P, loss_C = self._joint_gradient(models_VP, ends, batches.at(0), weight_C)
         return Trained({"train_loss": loss_C}, total_P.mul_(alpha))
+
+    def single_step(self, training: LocalTraining) -> float | None:
+        """Return -lr if only the sum of single plain SGD steps from shared models is needed; None otherwise."""
+        start = training.start
+        if training.weight_C is None or not training.change:
+            return None
+        if (training.batches.steps_C != 1).any() or (isinstance(start, Tensor) and start.dim() > 1):
+            return None
+        alpha = self._plain_step(training.step, training.x_CP[:1])
+        return None if isinstance(alpha, Tensor) else alpha
 
     def _plain_step(self, step: LocalStep, x_CP: Tensor) -> Coefficient | None:
         """-lr if a step adds -lr times the gradient to the parameters and does nothing else; None otherwise."""

@@ -1,58 +1,84 @@
-"""Compile the loops once per machine, with the same arithmetic on all machines."""
+"""Compile the loops once per machine, with the same arithmetic on all machines.
+
+Numba copies a function into each of its callers and optimises it again there. So the large ones are ``separate``, and
+none but the outermost counts references to arrays: together this saves most of the time that compiling takes.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import fcntl
 import hashlib
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Callable, Iterator
 from typing import Any
 
-from numba import config as numba_config, njit
+from llvmlite import binding
+from numba import cfunc, config as numba_config, njit, types
 
 from raysim.engine.fused.cache import folder
 
 config: Any = numba_config  # its names are created when it is loaded
 
+FOLDER = folder()
 OPTIONS: Any = {"nogil": True, "error_model": "numpy"}
-inner = njit(**OPTIONS)
-"""Decorator of functions that are called by other compiled functions."""
+INNER: Any = {**OPTIONS, "no_cpython_wrapper": True, "no_cfunc_wrapper": True, "_nrt": False}
+
+inner = njit(**INNER)
+"""Decorator of functions that only compiled functions call. They neither allocate nor return arrays."""
+inlined = njit(inline="always")
+"""Decorator of small functions that do, and so become part of their callers."""
+
+_separate: list[Any] = []  # keeps their machine code alive
+
+
+def separate(*arguments: Any) -> Callable[[Callable[..., Any]], Any]:
+    """Return a decorator of functions that take numbers of these types and return nothing; callers link to them."""
+
+    def decorate(function: Callable[..., Any]) -> Any:
+        name, signature = f"raysim_{function.__name__}", types.void(*arguments)
+        with _in_folder(), _by_one_process(name):
+            _separate.append(cfunc(signature, cache=FOLDER is not None, error_model="numpy")(function))
+        binding.add_symbol(name, _separate[-1].address)
+        return types.ExternalFunction(name, signature)
+
+    return decorate
 
 
 def kept(function: Callable[..., Any]) -> Callable[..., Any]:
     """Decorator of functions that are called from Python; they are cached with everything that they call."""
-    cache_folder, previous = folder(), config.CACHE_DIR
-    if cache_folder is None:
-        return inner(function)
-    config.CACHE_DIR = str(cache_folder)  # Numba reads it when a function is decorated
-    try:
-        compiled: Any = njit(cache=True, **OPTIONS)(function)
-    finally:
-        config.CACHE_DIR = previous
-    compiled.compile = _by_one_process(compiled.compile, cache_folder / function.__name__)
+    with _in_folder():
+        compiled: Any = njit(cache=FOLDER is not None, **OPTIONS)(function)
+    compile = compiled.compile
+
+    def alone(types: Any) -> Any:
+        with _by_one_process(function.__name__, str(types)):
+            return compile(types)
+
+    compiled.compile = alone
     return compiled
 
 
-def _by_one_process(compile: Callable[[Any], Any], place: Path) -> Callable[[Any], Any]:
-    """Let one process compile for given types while others on this machine wait, and then load the result.
+@contextlib.contextmanager
+def _in_folder() -> Iterator[None]:
+    """Numba reads the folder of its cache when a function is decorated."""
+    previous, config.CACHE_DIR = config.CACHE_DIR, str(FOLDER)
+    try:
+        yield
+    finally:
+        config.CACHE_DIR = previous
 
-    Args:
-        compile: compiles for types, or loads what is cached for them.
-        place: beginning of the paths of a lock, and of files that mark types as done.
-    """
 
-    def alone(types: Any) -> Any:
-        done = place.with_name(f"{place.name}-{hashlib.sha256(str(types).encode()).hexdigest()[:16]}.done")
-        if done.exists():
-            return compile(types)
-        with contextlib.ExitStack() as stack:
-            with contextlib.suppress(OSError):  # a full disk, or a network drive without locks
-                lock = stack.enter_context(open(place.with_suffix(".lock"), "w"))
-                fcntl.flock(lock, fcntl.LOCK_EX)
-            entry = compile(types)
-            with contextlib.suppress(OSError):
-                done.touch()
-        return entry
-
-    return alone
+@contextlib.contextmanager
+def _by_one_process(name: str, types: str = "") -> Iterator[None]:
+    """Let one process compile a function for given types while others on this machine wait, and then load it."""
+    done = FOLDER and FOLDER / f"{name}-{hashlib.sha256(types.encode()).hexdigest()[:16]}.done"
+    if done is None or done.exists():
+        yield
+        return
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):  # a full disk, or a network drive without locks
+            # One lock for all types, since they share an index file.
+            fcntl.flock(stack.enter_context(open(done.with_name(f"{name}.lock"), "w")), fcntl.LOCK_EX)
+        yield
+        with contextlib.suppress(OSError):
+            done.touch()

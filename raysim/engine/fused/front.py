@@ -1,4 +1,4 @@
-"""The layers before the linear ones: none, convolutions or an embedding. Numba dispatches by type."""
+"""The layers before the linear ones: convolutions or an embedding. Numba dispatches by type."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any
 from numba import types
 from numba.extending import overload
 
-from raysim.engine.fused.compile import OPTIONS
-from raysim.engine.fused.images import Images, images_for, look as look_at, look_back as look_at_back
+from raysim.engine.fused.compile import INNER, OPTIONS
+from raysim.engine.fused.images import images_for, look as look_at, look_back as look_at_back
 from raysim.engine.fused.tokens import Table, Tokens, look_up, look_up_back, tokens_for
 
 
@@ -21,7 +21,7 @@ def memory_for(front: Any, B: int, features: int) -> Any:
 
 
 def look(front: Any, w: Any, x: Any) -> Any:
-    """Return the inputs of the linear layers for the inputs x of the network, [B, >= I]."""
+    """Write the inputs of the linear layers to ``front.features``, for the inputs x of the network, [B, >= I]."""
 
 
 def look_back(front: Any, source: Any, target: Any, beta: Any, alpha: Any, B: Any) -> Any:
@@ -37,22 +37,11 @@ def _memory_for(front, B, features):
     return lambda front, B, features: images_for(front, B, features)
 
 
-@overload(look, jit_options=OPTIONS)
+@overload(look, jit_options=INNER, strict=False)
 def _look(front, w, x):
-    if isinstance(front, types.NoneType):
-        return lambda front, w, x: x
-    if _is(front, Tokens):
-        return lambda front, w, x: look_up(front, w, x)
-    assert _is(front, Images)
-    return lambda front, w, x: look_at(front, w, x)
+    return (look_up if _is(front, Tokens) else look_at).py_func
 
 
-@overload(look_back, jit_options=OPTIONS)
+@overload(look_back, jit_options=INNER, strict=False)
 def _look_back(front, source, target, beta, alpha, B):
-    if isinstance(front, types.NoneType):
-        return lambda front, source, target, beta, alpha, B: None
-    if _is(front, Tokens):
-        return lambda front, source, target, beta, alpha, B: look_up_back(
-            front, source, target, beta, alpha, B
-        )
-    return lambda front, source, target, beta, alpha, B: look_at_back(front, source, target, beta, alpha, B)
+    return (look_up_back if _is(front, Tokens) else look_at_back).py_func

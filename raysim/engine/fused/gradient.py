@@ -10,10 +10,12 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
+from numba import float32, int64
 
 from raysim.engine.fused import tiles
 from raysim.engine.fused.activations import activate, activate_back
-from raysim.engine.fused.compile import inner
+from raysim.engine.fused.arrays import address
+from raysim.engine.fused.compile import inner, separate
 from raysim.engine.fused.exponential import exp, log
 from raysim.engine.fused.front import look, look_back
 from raysim.engine.fused.tiles import DOTS, LANES, ROWS
@@ -24,70 +26,47 @@ PANEL, STRIP = 1024, 32  # columns and rows at a time, which fix the order of su
 BATCH = 24  # examples at a time, whose inputs stay in the second-level cache
 
 
-@inner
-def multiply(x, w, z, shape):
-    """Z <- z + x w^T for x [B, >= I], contiguous w [O, I] and z [B, >= O]."""
-    B, I, O = shape
-    (M, N), lx, lz = DOTS, x.shape[1], z.shape[1]
-    x_at, w_at, z_at = np.int64(x.ctypes.data), np.int64(w.ctypes.data), np.int64(z.ctypes.data)
+@separate(*[int64] * 8)
+def multiply(B, I, O, x, lx, w, z, lz):
+    """Z <- z + x w^T for x [B, I], contiguous w [O, I] and z [B, O], given as in ``tiles.py``."""
+    M, N = DOTS
     for first in range(0, B, BATCH):
         last = min(B, first + BATCH)
         for o in range(0, O, N):
             for p in range(0, I, PANEL):
                 for b in range(first, last, M):
-                    tile = min(M, last - b), min(N, O - o), min(PANEL, I - p)
-                    x_b, w_o, z_b = x_at + 4 * (b * lx + p), w_at + 4 * (o * I + p), z_at + 4 * (b * lz + o)
-                    dots(tile[0], tile[1], tile[2], x_b, lx, w_o, I, z_b, lz)
+                    x_b, w_o, z_b = x + 4 * (b * lx + p), w + 4 * (o * I + p), z + 4 * (b * lz + o)
+                    dots(min(M, last - b), min(N, O - o), min(PANEL, I - p), x_b, lx, w_o, I, z_b, lz)
 
 
-@inner
-def mix(shape, a, y, source, target, beta, alpha):
+@separate(*[int64] * 11, float32, float32)
+def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha):
     """Target <- beta source + alpha a y for a [M, K], y [K, I] and the others [M, I].
 
     Each matrix is an address and the distance to the next row (for a, also to the next column).
     """
-    M, K, I = shape
-    (a_at, am, ak), (y_at, ly), (t_at, lt) = a, y, target
     for k in range(0, K, STRIP):
-        rows, s_at, scale = min(STRIP, K - k), t_at if k else source, np.float32(1) if k else beta
+        rows, old, scale = min(STRIP, K - k), target if k else source, np.float32(1) if k else beta
         for p in range(0, I, PANEL):
             for m in range(0, M, ROWS):
                 for i in range(p, min(I, p + PANEL), LANES):
-                    a_mk, y_k, place = a_at + 4 * (m * am + k * ak), y_at + 4 * (k * ly + i), 4 * (m * lt + i)
-                    tile = min(ROWS, M - m), I - i
-                    mixtures(
-                        tile[0],
-                        tile[1],
-                        rows,
-                        a_mk,
-                        am,
-                        ak,
-                        y_k,
-                        ly,
-                        s_at + place,
-                        t_at + place,
-                        lt,
-                        scale,
-                        alpha,
-                    )
+                    a_mk, y_k, place = a + 4 * (m * am + k * ak), y + 4 * (k * ly + i), 4 * (m * lt + i)
+                    s, t = old + place, target + place
+                    mixtures(min(ROWS, M - m), I - i, rows, a_mk, am, ak, y_k, ly, s, t, lt, scale, alpha)
 
 
 @inner
 def backpropagate(z, w, below, shape):
     """Below <- z w for z [B, >= O], contiguous w [O, I] and below [B, >= I]."""
-    B, O, I = shape
-    z_at, w_at, at = np.int64(z.ctypes.data), np.int64(w.ctypes.data), np.int64(below.ctypes.data)
-    a, target = (z_at, z.shape[1], 1), (at, below.shape[1])
-    mix((B, O, I), a, (w_at, I), at, target, np.float32(0), np.float32(1))
+    (B, O, I), to, zero, one = shape, address(below), np.float32(0), np.float32(1)
+    mix(B, O, I, address(z), z.shape[1], 1, address(w), I, to, to, below.shape[1], zero, one)
 
 
 @inner
 def accumulate_weight(z, h, source, target, shape, beta, alpha):
     """Target <- beta source + alpha z^T h for z [B, >= O], h [B, >= I], and contiguous source and target [O, I]."""
-    B, O, I = shape
-    z_at, h_at = np.int64(z.ctypes.data), np.int64(h.ctypes.data)
-    s_at, t_at = np.int64(source.ctypes.data), np.int64(target.ctypes.data)
-    mix((O, B, I), (z_at, 1, z.shape[1]), (h_at, h.shape[1]), s_at, (t_at, I), beta, alpha)
+    (B, O, I), old, new = shape, address(source), address(target)
+    mix(O, B, I, address(z), 1, z.shape[1], address(h), h.shape[1], old, new, I, beta, alpha)
 
 
 @inner
@@ -95,7 +74,9 @@ def cross_entropy(out, label_B, O):
     """Mean loss of a batch; the first O columns of the outputs are overwritten with its gradient."""
     B, total = len(out), 0.0
     for i in range(B):
-        largest, mass = np.float64(out[i, :O].max()), 0.0
+        largest, mass = np.float64(out[i, 0]), 0.0
+        for j in range(1, O):
+            largest = max(largest, np.float64(out[i, j]))
         total += largest - out[i, label_B[i]]
         for j in range(O):
             part = exp(out[i, j] - largest)
@@ -121,6 +102,12 @@ def squared_error(out, y_BO, O):
 
 
 @inner
+def mean_loss(out, label_B, y_BO, O):
+    """Mean loss of a batch with labels or with targets; the outputs are overwritten with its gradient."""
+    return cross_entropy(out, label_B, O) if len(label_B) else squared_error(out, y_BO, O)
+
+
+@inner
 def forward(layers, w, x, outputs):
     """Write the outputs of every layer for the inputs x, [B, >= I]."""
     B, h = len(x), x
@@ -130,7 +117,7 @@ def forward(layers, w, x, outputs):
         for i in range(B):
             for j in range(O):
                 z[i, j] = w[begin + j] if bias else np.float32(0)
-        multiply(h, w[at:], z, (B, I, O))
+        multiply(B, I, O, address(h), h.shape[1], address(w) + 4 * at, address(z), z.shape[1])
         activate(kind, z, O)
         h = z
 
@@ -183,12 +170,14 @@ def accumulate(layers, front, w, source, target, beta, alpha, batch, own):
         own: memory for the outputs of every layer and their gradients, [L, >= B, >= widest] each.
     """
     x, label, y = batch
-    x = look(front, w, x)
+    if front is not None:
+        look(front, w, x)
+        x = front.features[: len(x)]
     forward(layers, w, x, own[0])
-    last, O = own[0][len(layers) - 1, : len(x)], layers[-1, 1]
-    loss = cross_entropy(last, label, O) if len(label) else squared_error(last, y, O)
+    loss = mean_loss(own[0][len(layers) - 1, : len(x)], label, y, layers[-1, 1])
     backward(layers, front, w, source, target, beta, alpha, x, own)
-    look_back(front, source, target, beta, alpha, len(x))
+    if front is not None:
+        look_back(front, source, target, beta, alpha, len(x))
     return loss
 
 

@@ -14,7 +14,8 @@ import numpy as np
 
 from raysim.engine.fused import tiles
 from raysim.engine.fused.activations import activate, activate_back
-from raysim.engine.fused.compile import inner
+from raysim.engine.fused.arrays import address, copy, rows
+from raysim.engine.fused.compile import inlined, inner
 from raysim.engine.fused.tiles import LANES, PIECES, PLACES
 
 responses: Any = tiles.responses
@@ -60,7 +61,7 @@ class Images(NamedTuple):
     features_grad: Any
 
 
-@inner
+@inlined
 def images_for(described, B, features):
     """Memory for batches of at most B examples."""
     stages, tables, sizes = described
@@ -82,18 +83,6 @@ def images_for(described, B, features):
         np.empty((B, features), f4),
         np.empty((B, features), f4),
     )
-
-
-@inner
-def address(array):
-    """Return the address of an array's first element."""
-    return np.int64(array.ctypes.data)
-
-
-@inner
-def rows(numbers, begin, number, width):
-    """View part of an array as rows."""
-    return numbers[begin : begin + number * width].reshape((number, width))
 
 
 @inner
@@ -185,13 +174,6 @@ def pass_back(stage, tables, grad, below):
 
 
 @inner
-def copy(source, target):
-    """Copy contiguous numbers."""
-    for o in range(len(target)):
-        target[o] = source[o]
-
-
-@inner
 def list_by_output(stage, images, at, below):
     """List the gradients of each output that are not zero, with the place of each."""
     place, factor, begin = images.items[0], images.factors[0], images.begin
@@ -249,7 +231,7 @@ def add_inputs(stage, images):
 
 @inner
 def look(images, w, x):
-    """Return the inputs of the linear layers for the images x, [B, >= I]."""
+    """Write the inputs of the linear layers for the images x, [B, >= I]."""
     stages, tables, features = images.stages, images.tables, images.features[: len(x)]
     # The first table lists the pixels.
     last, pixels, C = len(stages) - 1, stages[0].window, stages[0].channels
@@ -269,7 +251,6 @@ def look(images, w, x):
             pool(stage, images, h, rows(images.at[i], stage.at, Q, O))
             activate(stage.activation, h, O)
             pass_on(stage, tables, h, features[i] if s == last else kept[stages[s + 1].x :])
-    return features
 
 
 @inner

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim.engine.fused.compile import inner
+from raysim.engine.fused.compile import inlined, inner
 from raysim.engine.fused.gradient import accumulate
 
 PLAIN, VELOCITY, MEAN, BOUNDED, SUM = range(5)
@@ -66,7 +66,7 @@ def corrections(numbers, t):
     return np.float32(c1), np.float32(c1 / np.sqrt(1 - power(np.float64(numbers[1]), t)))
 
 
-@inner
+@inlined
 def step(layers, front, at, w, moments, formula, term, batch, memory, keep, t):
     """Take one step from the parameters ``at``; returns the loss, without the term.
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from raysim.engine.fused.compile import inner
+from raysim.engine.fused.compile import inlined, inner
 
 
 class Table(NamedTuple):
@@ -42,7 +42,7 @@ class Tokens(NamedTuple):
     features_grad: Any
 
 
-@inner
+@inlined
 def tokens_for(table, B, features):
     """Memory for batches of at most B examples."""
     f4 = np.float32
@@ -53,7 +53,7 @@ def tokens_for(table, B, features):
 
 @inner
 def look_up(tokens, w, x):
-    """Return the vectors of the tokens x, [B, >= tokens], side by side."""
+    """Write the vectors of the tokens x, [B, >= tokens], side by side."""
     (_, width, number), features = tokens.table, tokens.features
     for i in range(len(x)):
         for j in range(number):
@@ -61,7 +61,6 @@ def look_up(tokens, w, x):
             tokens.begin[i, j] = at
             for c in range(width):
                 features[i, j * width + c] = w[at + c]
-    return features[: len(x)]
 
 
 @inner

@@ -8,27 +8,40 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim.engine.fused.compile import inner, kept
+from raysim.engine.fused.arrays import copy
+from raysim.engine.fused.compile import inlined, inner, kept
 from raysim.engine.fused.front import memory_for
-from raysim.engine.fused.gradient import spread
+from raysim.engine.fused.gradient import backward, forward, mean_loss, spread
 from raysim.engine.fused.steps import PLAIN, VELOCITY, step
 
+TOGETHER = 96
+"""Examples of clients with the same model that ``sum_gradients`` takes at once, unless one client has more."""
+
+
+@inlined
+def room_for(layers, examples, B):
+    """Memory for B examples, and for their outputs and gradients in every layer."""
+    (x_NI, label_N, y_NO), f4, widest = examples, np.float32, 0
+    for l in range(len(layers)):
+        widest = max(widest, layers[l, 1])
+    size, label = (len(layers), B, spread(widest)), np.empty(B if len(label_N) else 0, np.int64)
+    room = np.empty((B, spread(x_NI.shape[1])), f4), label, np.empty((B, y_NO.shape[1]), f4)
+    return room, (np.empty(size, f4), np.empty(size, f4))
+
 
 @inner
-def gather(examples, places, room):
-    """Copy the examples at these positions into a batch's memory; returns the filled part."""
+def gather(examples, places, room, first):
+    """Copy the examples at these positions into a batch's memory, from its row ``first`` on."""
     (x_NI, label_N, y_NO), (x, label, y) = examples, room
-    n = len(places)
-    for i in range(n):
-        x[i, : x_NI.shape[1]] = x_NI[places[i]]
+    for i in range(len(places)):
+        copy(x_NI[places[i]], x[first + i, : x_NI.shape[1]])
         if len(label):
-            label[i] = label_N[places[i]]
+            label[first + i] = label_N[places[i]]
         else:
-            y[i] = y_NO[places[i]]
-    return x[:n], label[:n], y[:n]
+            copy(y_NO[places[i]], y[first + i])
 
 
-@inner
+@inlined
 def row_of(rows, c):
     """Client c's row, of rows for each client or of rows that clients use in turn; empty if there are none."""
     return rows[c % len(rows)] if len(rows) else rows.reshape(-1)
@@ -56,29 +69,29 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
     """
     (index_KCB, size_CK, steps_C), (x_CP, start, start_C, first, second, fresh_2P) = batches, rows
     (rule, numbers_C5, taken_C), (s_C, linear), (strength, towards) = formula, term, pull
-    (K, _, B), I, P = index_KCB.shape, examples[0].shape[1], fresh_2P.shape[1]
-    size = (len(layers), B, spread(layers[:, 1].max()))
-    memory = (np.empty(size, np.float32), np.empty(size, np.float32)), np.empty(P, np.float32)
-    label = np.empty(B if len(examples[1]) else 0, np.int64)
-    room = np.empty((B, spread(I)), np.float32), label, np.empty((B, examples[2].shape[1]), np.float32)
+    (K, _, B), P = index_KCB.shape, fresh_2P.shape[1]
+    room, own = room_for(layers, examples, B)
+    memory = own, np.empty(P, np.float32)
     memory_before = memory_for(before, B, layers[0, 0])
     own_2P = np.empty_like(fresh_2P)
     for c in range(part[0], part[1]):
         w, b, z = x_CP[c, :P], row_of(linear, c), row_of(towards, c)
         begin = row_of(start, start_C[c] if len(start_C) else 0)
         if rule != PLAIN and len(first) == 0:
-            own_2P[0] = fresh_2P[0]
+            copy(fresh_2P[0], own_2P[0])
         if rule > VELOCITY and len(second) == 0:
-            own_2P[1] = fresh_2P[1]
+            copy(fresh_2P[1], own_2P[1])
         moments = first[c, :P] if len(first) else own_2P[0], second[c, :P] if len(second) else own_2P[1]
         lr, numbers = numbers_C5[c, 0], numbers_C5[c, 1:]
         single = rule == PLAIN and steps_C[c] == 1 and len(z) == 0  # then the change is written directly
         keep = np.float32(0 if single and len(begin) else 1)
         if steps_C[c] == 0 and len(begin):
-            w[:] = begin
+            copy(begin, w)
         for k in range(steps_C[c]):
             now = min(k, K - 1)  # full batches are listed once for all steps
-            batch = gather(examples, index_KCB[now, c, : size_CK[c, now]], room)
+            n = size_CK[c, now]
+            gather(examples, index_KCB[now, c, :n], room, 0)
+            batch = room[0][:n], room[1][:n], room[2][:n]
             at, t = begin if k == 0 and len(begin) else w, taken_C[c] + k + 1 if len(taken_C) else 0
             own_formula = rule, lr, (numbers[0], numbers[1], numbers[2], numbers[3])
             loss_C[c] += step(
@@ -89,3 +102,40 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
         if keep:
             for j in range(len(begin)):
                 w[j] -= begin[j]
+
+
+@kept
+def sum_gradients(layers, examples, batch, models, factor_C, total_P, loss_C, part):
+    """Add the gradients of some clients, each at its own model and times its factor, without a row for each.
+
+    Args:
+        layers: see ``accumulate``; there are none before them.
+        examples: see ``train``.
+        batch: each client's examples, [C, B], and their number, [C].
+        models: rows [V, P], and which of them each client has, [C].
+        factor_C: factors of the gradients.
+        total_P: the sum to add to.
+        loss_C: receives each client's loss.
+        part: the clients begin..end-1.
+    """
+    (index_CB, size_C), (models_VP, model_C), O, one = batch, models, layers[-1, 1], np.float32(1)
+    most = max(TOGETHER, index_CB.shape[1])
+    room, own = room_for(layers, examples, most)
+    (x, label, y), out = room, own[0][len(layers) - 1]
+    first = part[0]
+    while first < part[1]:
+        end, n, w = first, 0, models_VP[model_C[first]]
+        while end < part[1] and model_C[end] == model_C[first] and n + size_C[end] <= most:
+            gather(examples, index_CB[end, : size_C[end]], room, n)
+            end, n = end + 1, n + size_C[end]
+        forward(layers, w, x[:n], own[0])
+        a = 0
+        for c in range(first, end):
+            b = a + size_C[c]
+            loss_C[c] = mean_loss(out[a:b], label[a:b], y[a:b], O)
+            for i in range(a, b):
+                for j in range(O):
+                    out[i, j] *= factor_C[c]
+            a = b
+        backward(layers, None, w, total_P, total_P, one, one, x[:n], own)
+        first = end
