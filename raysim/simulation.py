@@ -152,14 +152,17 @@ class Simulation(Plugin):
         return self.cohort
 
     @torch_defaults()
-    def load(self) -> tuple[Dataset, Shards]:
+    def load(self, read: Dataset | None = None) -> tuple[Dataset, Shards]:
         """Return the data, with the training examples sorted by client, and each client's share of them.
+
+        Args:
+            read: the result of ``data.load()``, if it is known; its arrays may be reordered.
 
         Raises:
             ConfigError: a client has no examples, or the rule cannot run with these clients.
             DataError: files are missing or damaged.
         """
-        dataset = loading.load(self.data, self.loss)
+        dataset = loading.with_loss(read or loading.read(self.data), self.loss, type(self.data).__name__)
         fit_metrics(self.evaluation.metrics, dataset)
         for rule in self.stop:
             rule.fit_loss(dataset.loss)

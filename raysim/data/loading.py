@@ -31,12 +31,16 @@ def load(data: Data, loss: Loss | None = None) -> Dataset:
             the targets.
         DataError: files are missing or invalid.
     """
+    return with_loss(read(data), loss, type(data).__name__)
+
+
+def read(data: Data) -> Dataset:
+    """Load and check the data, without applying a loss; see ``load``."""
     what, advice = f"The data {type(data).__name__}", "Use fewer or smaller examples."
     memory.require(what, _MADE * data.numbers(), advice)
     with memory.explained(what, advice):
         dataset = data.load()
-    dataset = checked(dataset, type(data).__name__) if _is_users(data) else dataset
-    return with_loss(dataset, loss, type(data).__name__)
+    return checked(dataset, type(data).__name__) if _is_users(data) else dataset
 
 
 def with_loss(dataset: Dataset, loss: Loss | None, name: str) -> Dataset:

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from raysim.core.interfaces import Dataset
 from raysim.engine.allocator import reusing_memory
 from raysim.engine.execution import forms_to_time
 from raysim.engine.fused.cache import is_filled
@@ -49,6 +50,7 @@ def conduct(
     log: EventLog | None = None,
     telemetry: Telemetry | None = None,
     reserved: Any = None,
+    read: list[Dataset] | None = None,
 ) -> Outcome:
     """Run an experiment until it ends, is stopped or diverges.
 
@@ -59,6 +61,7 @@ def conduct(
         log: receives events, and signals when the run should stop.
         telemetry: exports Ray metrics; on Ray only.
         reserved: resources for client actors, if they are reserved already (see ``placement_groups.py``).
+        read: holds the data if they have been read already; it is emptied, so that their memory can be freed.
 
     Raises:
         ConfigError: the experiment does not fit its data, this machine or the folder.
@@ -74,7 +77,7 @@ def conduct(
                 folder = None if place is None else RunFolder(place, resume)
                 stack.callback(_close, folder, log)
                 last = folder.open(simulation) if folder else None
-                ready = prepare(simulation, last.manifest if last else {})
+                ready = prepare(simulation, last.manifest if last else {}, read.pop() if read else None)
                 if folder:
                     folder.record_origin(ready)
                 coordinator = _started(ready, log, folder, telemetry, reserved)

@@ -8,6 +8,7 @@ folder is a path, anywhere in the cluster if it is a URL. Ray removes all actors
 from __future__ import annotations
 
 import time
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,6 +27,7 @@ from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.actors.transport import carried
 from raysim.runtime.actors.waiting_actors import Started
 from raysim.runtime.cluster import placement_groups, reserving
+from raysim.runtime.early_data import read_meanwhile
 from raysim.runtime.events import STOP, Watch, interruptible
 from raysim.runtime.folder import checkpoint
 from raysim.runtime.outcome import Outcome
@@ -54,17 +56,29 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
         CoordinatorLost: the coordinator died.
     """
     _require_shared(place)
-    placement_groups.connect(simulation.placement)
     placement = simulation.placement
     tell = lambda text: watch(Waiting(text))
     folder = place.resolve() if isinstance(place, Path) else place
-    started = waiting_actors.take(placement) or _started(placement, place, tell)
+    started, read = None, []
+    try:
+        with (
+            read_meanwhile(simulation, watch)
+            if placement_groups.would_start(placement)
+            else nullcontext([]) as read
+        ):
+            placement_groups.connect(placement)
+            started = waiting_actors.take(placement) or _started(placement, place, tell)
+    except BaseException:
+        if started:  # Ctrl-C while the data were still being read
+            started.end()
+        raise
     coordinator, theirs = started.coordinator, None
     if placement.actors:
         theirs = replace(started.reserved, own=False, again=placement_groups.started_here())
     try:
         _await_start(coordinator, tell)
-        ray.get(coordinator.prepare.remote(carried(simulation), folder, again, theirs))
+        ray.get(coordinator.prepare.remote(carried(simulation), folder, again, theirs, *read))
+        read.clear()
         outcome = _watched(coordinator, place, watch)
     except BaseException as error:
         started.end()

@@ -15,7 +15,7 @@ from raysim.channel.channel import Channel
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.devices import Devices
 from raysim.core import streams
-from raysim.core.interfaces import Rule
+from raysim.core.interfaces import Dataset, Rule
 from raysim.core.plugin import Plugin, Schedule, at_round, field_types, shown
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form
@@ -140,19 +140,22 @@ class Prepared:
         return replace(self, form=form, setup=replace(self.setup, form=form))
 
 
-def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> Prepared:
+def prepare(
+    simulation: Simulation, known: Mapping[str, Any] | None = None, read: Dataset | None = None
+) -> Prepared:
     """Load the data, check the network, and choose form and block.
 
     Args:
         simulation: the experiment.
         known: a checkpoint's manifest with the earlier choices, if the run is resumed.
+        read: the data, if they have been read already.
 
     Raises:
         ConfigError: the experiment does not fit its data or this machine.
     """
     require_portable()
     sim, known = simulation, known or {}
-    dataset, shards = sim.load()
+    dataset, shards = sim.load(read)
     module = sim.initial_model(dataset)
     network = prove_network(module, dataset, known.get("network"), sim.model.output)
     personal = PersonalLayers.of(network, sim.keep)

@@ -78,6 +78,11 @@ def connect(placement: Placement) -> None:
 _started: list[str] = []
 
 
+def would_start(placement: Placement) -> bool:
+    """Return True if ``connect`` would start Ray on this machine."""
+    return not ray.is_initialized() and placement.address is None and IN_JOB not in os.environ
+
+
 def started_here() -> bool:
     """Return True if ``connect`` started the joined Ray for this process alone."""
     return ray.is_initialized() and ray.get_runtime_context().gcs_address in _started
