@@ -56,6 +56,7 @@ class RunCache:
         self.folder, self.found, self._tell = folder and folder / "tried", 0, tell
         self._data: dict[Data, str | None] = {}  # digests of the files' contents
         self._others: dict[str, list[Path]] | None = None
+        self._unread = True  # whether some files lack their experiment's text, as those of early releases do
         if self.folder is None:
             return
         if self.folder.exists():
@@ -130,11 +131,15 @@ class RunCache:
     def _read(self, text: str, simulation: Simulation, kept: dict[str, list[Path]]) -> pd.DataFrame | None:
         """The metrics of an experiment, if this or an earlier release has run it."""
         if self._others is None and _name(text) not in kept:
-            self._others = _read_again([file for files in kept.values() for file in files])
+            files = [file for files in kept.values() for file in files]
+            self._others = _read_again(files)
+            self._unread = len(files) > sum(map(len, self._others.values()))
         others = (self._others or {}).get(text, [])
         for file in [*kept.get(_name(text), []), *others]:
             if (table := _metrics(file)) is not None:
                 return table
+        if not self._unread:
+            return None
         earlier = (file for name in self._earlier_names(simulation) for file in kept.get(name, []))
         return next((table for file in earlier if (table := _metrics(file)) is not None), None)
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import platform
 import re
 from collections.abc import Iterable
-from importlib.metadata import version
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import numpy as np
 import torch
 
 from raysim.core import portable
@@ -26,7 +26,7 @@ def kernels(device: str = "cpu") -> dict[str, str]:
     """
     facts = {
         "torch": torch.__version__,
-        "numpy": version("numpy"),
+        "numpy": np.__version__,
         "processor": "any x86-64" if portable.ACTIVE else processor(),
         "vectors": torch.backends.cpu.get_cpu_capability(),
     }

@@ -12,7 +12,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 import torch
@@ -437,14 +437,18 @@ def trial_parameters(network: NetworkFunction, number: int = 0) -> Tensor:
         network: the network.
         number: selects one of several draws.
     """
-    noise = streams.normal(streams.key(number, "trial"), DRAWN)
-    noise_P = noise.repeat(-(-network.P // DRAWN))[: network.P]
+    noise_P = _noise(number).repeat(-(-network.P // DRAWN))[: network.P]
     for part, shape in zip(torch.split(noise_P, network.sizes), network.shapes, strict=True):
         part.mul_(SHARE / math.sqrt(max(1, math.prod(shape[1:]))) if len(shape) > 1 else SHARE)
     x_P = network.initial()
     if network.statistics:  # variances stay above zero
         noise_P[-network.statistics :] *= x_P[-network.statistics :].cpu()
     return x_P.add_(noise_P.to(x_P.device))
+
+
+@lru_cache(maxsize=8)
+def _noise(number: int) -> Tensor:
+    return streams.normal(streams.key(number, "trial"), DRAWN)
 
 
 def parts(out: Any) -> dict[str | int, Any]:

@@ -5,20 +5,21 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pandas as pd
-from matplotlib.colors import LogNorm
 
 from raysim.report import plots
-from raysim.report.notebook_figure import Figure
 from raysim.report.plots import literal
 from raysim.report.tables import Runs, diverged, require_column, summarised
 from raysim.report.units import axis_label, direction, duration, scale, shown
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.stopping import why_over
+
+if TYPE_CHECKING:
+    from raysim.report.notebook_figure import Figure
 
 
 def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
@@ -49,6 +50,8 @@ def figure(runs: Runs, pairs: Sequence[tuple[str, str]]) -> Figure:
         require_column(runs, column)
     means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
     height = 3.9 + 0.09 * len(runs)  # room for the legend
+    from raysim.report.notebook_figure import Figure  # imported late, because it takes half a second
+
     out = Figure(figsize=(1.2 + 4.6 * len(pairs), height), layout="constrained")
     panels = list(out.subplots(1, len(pairs), squeeze=False)[0])
     for panel, (metric, against) in zip(panels, pairs, strict=True):
@@ -202,6 +205,8 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
     metrics = list(dict.fromkeys(metrics))
     names = 0.075 * max(len(c) for c in grid.conditions), 0.075 * max(len(v) for v in grid.variants)
     width, height = 1.2 + names[0] + 0.62 * len(grid.variants), 0.6 + names[1] + 0.3 * len(grid.conditions)
+    from raysim.report.notebook_figure import Figure  # imported late, because it takes half a second
+
     out = Figure(figsize=(width * len(metrics), height), layout="constrained")
     for panel, metric in zip(out.subplots(1, len(metrics), squeeze=False)[0], metrics, strict=True):
         mean = final(runs, grid, metric)[0]
@@ -215,6 +220,8 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
 def _drawn(panel: Any, mean: pd.DataFrame, high: bool) -> Any:
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
     low, top = (float(values.min()), float(values.max())) if values.count() else (0.0, 1.0)
+    from matplotlib.colors import LogNorm
+
     norm = LogNorm(low, top) if low > 0 and top / low > 100 else None
     panel.set_facecolor("0.85")
     image = panel.imshow(values, cmap="viridis" if high else "viridis_r", norm=norm, aspect="auto")

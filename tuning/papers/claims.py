@@ -66,8 +66,9 @@ class Claim:
         generator = np.random.Generator(np.random.PCG64(0))
         drawn = generator.integers(len(seeds), size=(OF_MEANS if self.of_means else DRAWS, len(seeds)))
         ends = (1 - LEVEL) / 2, (1 + LEVEL) / 2
+        values = [of(at) for at in drawn] if each_S is None else each_S[drawn].mean(1)
         # No interpolation, since numbers may be infinite.
-        low, high = np.quantile([of(at) for at in drawn], ends, method="inverted_cdf")
+        low, high = np.quantile(values, ends, method="inverted_cdf")
         return Finding(self, of(np.arange(len(seeds))), float(low), float(high))
 
     def _of_means(self, seeds: Sequence[Runs]) -> float:

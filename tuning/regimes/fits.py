@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
-from scipy import stats
+from scipy.special import fdtri
 
 from raysim.core.plugin import ConfigError
 
@@ -116,7 +116,7 @@ def fit(m: Sequence[float], cost: Sequence[float | np.ndarray], sizes: int, leve
     axis = np.linspace(0, math.log(top), POINTS)
     best = _zoomed(x, y, sizes, axis)
     least = max(float(_squares(x, y, best)), 1e-16)
-    admitted = least * (1 + float(stats.f.ppf(level, 1, freedom)) / freedom)
+    admitted = least * (1 + float(fdtri(1, freedom, level)) / freedom)
     apart, logs = True, best
     if sizes == 2:
         single = _zoomed(x, y, 1, axis).repeat(2)
@@ -137,7 +137,7 @@ def _by_seeds(costs: Sequence[np.ndarray], freedom: int) -> float:
     if seeds < 2:
         return 0.0
     variance = float(np.mean([np.log(c).var(ddof=1) for c in costs])) / seeds  # of the mean
-    return math.sqrt(variance * float(stats.f.ppf(0.95, freedom, len(costs) * (seeds - 1))))
+    return math.sqrt(variance * float(fdtri(freedom, len(costs) * (seeds - 1), 0.95)))
 
 
 def _open(size: float, x: np.ndarray) -> float:

@@ -11,6 +11,7 @@ initial weights, may differ by rounding on another kind of CPU. Sums beside the 
 from __future__ import annotations
 
 import copy
+import functools
 import hashlib
 import os
 import platform
@@ -19,7 +20,7 @@ import sys
 import warnings
 from collections.abc import Iterable, Iterator
 from dataclasses import fields
-from importlib.metadata import version
+from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -65,6 +66,9 @@ PIECE = 1 << 20
 """Bytes that are hashed and summed at once, while they are in the cache."""
 FEW = 4
 """Inputs on which networks are compared."""
+
+version = functools.cache(metadata.version)
+"""The version of a package, as first seen by this process."""
 
 
 def origin_of(ready: Prepared, first: Simulation | None = None) -> Origin:

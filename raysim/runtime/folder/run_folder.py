@@ -25,7 +25,6 @@ import shutil
 import tempfile
 import warnings
 from collections.abc import Iterable, Iterator
-from importlib.metadata import version
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -423,8 +422,8 @@ class RunFolder(RunRecord):
             **details,
             "origin": self._origin,
             **({} if status == "running" else {"metrics": self._metrics.lines()}),
-            "raysim": version("raysim"),
-            "torch": version("torch"),
+            "raysim": origin.version("raysim"),
+            "torch": origin.version("torch"),
             "pid": os.getpid(),
         }
         if self.upload and "metrics" in self._status and METRICS in self.upload.pending:
