@@ -26,7 +26,11 @@ atexit.register(shutil.rmtree, _HOME, ignore_errors=True)
 os.environ.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # Matplotlib's list of fonts
 os.environ |= {
     "HOME": str(_HOME / "home"),
+    "PYTHONPATH": os.pathsep.join(
+        [str(Path(__file__).with_name("site")), *filter(None, [os.getenv("PYTHONPATH")])]
+    ),
     "RAY_AUTH_MODE": "token",
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # on Linux too, Ray then listens on loopback only
     "RAY_AUTH_TOKEN_PATH": str(_HOME / "token"),
     "RAY_TMPDIR": str(_HOME),
     "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0",

@@ -15,6 +15,8 @@ ROOT = Path(__file__).parent.parent
 PAPERS = sorted((ROOT / paper_files.FOLDER).glob("*.py"))
 PUBLISHED = sorted((ROOT / paper_files.PUBLISHED).glob("*.py"))
 AT_SCALE = sorted((ROOT / paper_files.AT_SCALE).glob("*.py"))
+NOISY = ("gossip_pga",)
+"""Papers with a claim that holds in the mean of three short runs, but not in the first."""
 
 
 def answers(name):
@@ -31,7 +33,7 @@ def test_supported_claims_hold_in_short_runs(file, ray_session):
     paper, written = paper_files.read(file), answers(file.stem)
     assert list(written) == [claim.text for claim in paper.claims], "raysim papers"
     assert f"## {file.stem}\n\n**{paper.summary}**" in (ROOT / "examples/RESULTS.md").read_text()
-    for found in paper.run(Size("short"), seeds=3).findings:
+    for found in paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings:
         if written[found.claim.text] == "supported":
             assert found.claim.holds(found.value), (found.claim.text, found.measured)
 

@@ -81,7 +81,7 @@ def laptop():
             "NODES": str(home),
             "PATH": f"{home}/bin:{BIN}:/usr/bin:/bin",
             "RAY_TMPDIR": str(home / "laptop"),
-            "PYTHONPATH": str(FOLDER.parent),
+            "PYTHONPATH": f"{FOLDER.parent}{os.pathsep}{FOLDER.parent}/tests/site",
             "AUTOSCALER_UPDATE_INTERVAL_S": "1",
         }
         try:

@@ -8,7 +8,6 @@ import torch
 import raysim as rs
 from raysim.core.interfaces import Probe
 from raysim.probes import Consensus, Drift, GradientDeviation, GradientVariance
-from raysim.runtime.conduct import conduct
 from tests.experiments import digits, ran, same
 from tests.laws import ragged
 from tests.probes.own import Halfway
@@ -49,18 +48,6 @@ def test_nothing_is_sent_or_changed(rule, form):
 def test_nothing_is_sent_or_changed_by_any_rule(rule):
     _, numbers = with_all_probes(ragged(rule, local_for(rule), data=FEW, rounds=3))
     assert numbers[["drift", "deviation", "gradient_variance", "consensus"]].notna().all(axis=None)
-
-
-@pytest.mark.slow
-@pytest.mark.ray
-@pytest.mark.usefixtures("ray_session")
-def test_the_same_on_actors():
-    """With models of clients and tensors in the server's state."""
-    sim = digits(rule=rs.rules.Leader(pull_at="step"), local=KEPT, cohort=None, rounds=3, probes=ALL)
-    here, there = conduct(sim), conduct(sim.replaced(placement=rs.Placement(actors=2, cpus_per_actor=0.5)))
-    assert torch.equal(here.server.x_P, there.server.x_P)
-    for a, b in zip(here.rows, there.rows, strict=True):
-        assert a | {"seconds": 0} == b | {"seconds": 0}
 
 
 def test_resumed(tmp_path):

@@ -1,17 +1,12 @@
 """Gossip, Gossip-PGA and Gossip-AGA against naive versions; special cases, contraction, and interrupted rounds."""
 
 import math
-import os
-import signal
 
 import numpy as np
 import pytest
 import torch
 
 import raysim as rs
-from raysim.rules.own import adapt, begin
-from raysim.runtime.conduct import conduct
-from tests.experiments import digits
 from tests.rules.decentralized import (
     COMPLETE,
     FIXED,
@@ -167,32 +162,3 @@ def test_refusals():
         rs.rules.Gossip(RING, order="combine-then-adapt", period=4)
     refused(rs.rules.Gossip(RING), "every client", cohort=3)
     refused(rs.rules.GossipAGA(RING), "Local.steps is 0", local=sgd(steps=0))
-
-
-@pytest.mark.ray
-@pytest.mark.slow
-@pytest.mark.usefixtures("ray_session")
-def test_an_interrupted_round_is_repeated(tmp_path, monkeypatch):
-    """An actor dies between training and mixing, when the others' clients have trained."""
-    import ray
-
-    sgd_momentum = rs.optimizers.SGD(lr=0.05, momentum=0.9)
-    local = rs.Local(optimizer=sgd_momentum, epochs=1, batch_size=8, keep_state=True)
-    sim = digits(rule=rs.rules.Gossip(RING), local=local, cohort=None, rounds=3, checkpoint_every=1)
-    expected = sim.run(None)
-    killed, whole_round = [], rs.rules.Gossip.round
-
-    def killing(rule, clients, server):
-        if server.round == 2 and not killed:
-            killed.append(server.round)
-            begin(clients, server)
-            clients.run(adapt)
-            os.kill(ray.get(clients.fleet.actors[1].pid.remote()), signal.SIGKILL)
-        return whole_round(rule, clients, server)
-
-    monkeypatch.setattr(rs.rules.Gossip, "round", killing)
-    (tmp_path / "run").mkdir()
-    placed = sim.replaced(placement=rs.Placement(actors=2, cpus_per_actor=0.5))
-    outcome = conduct(placed, tmp_path / "run")  # in this process, like ``killing``
-    assert killed == [2]
-    assert torch.equal(outcome.server.x_P, expected.x_P)

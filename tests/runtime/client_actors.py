@@ -12,9 +12,9 @@ def on(actors):
     return rs.Placement(actors=actors, cpus_per_actor=0.5)
 
 
-def conducted(sim, place=None, resume=False, log=None):
+def conducted(sim, place=None, resume=False, log=None, reserved=None):
     """The result of a run whose coordinator is in this process, which is quicker than an actor."""
-    outcome = conduct(sim, place, resume, log)
+    outcome = conduct(sim, place, resume, log, reserved=reserved)
     return rs.Result(sim, outcome.status, outcome.rows, outcome.server.x_P)
 
 

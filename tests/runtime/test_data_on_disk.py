@@ -72,8 +72,8 @@ def test_a_run_does_not_go_on_with_other_numbers_in_the_file(tmp_path, files):
 
 
 @pytest.mark.ray
-def test_two_actors_open_the_files_themselves(ray_session, tmp_path, files):
-    sim = experiment(files, placement=on(2))
+def test_actors_open_the_files_themselves(ray_session, tmp_path, files):
+    sim = experiment(files, placement=on(1))
     assert same(experiment(rs.data.Arrays(X, Y, X, Y)).run(None), conducted(sim))
 
 

@@ -49,12 +49,13 @@ class Head:
         environment = {name: value for name, value in os.environ.items() if name.startswith("OPENBLAS_")}
         environment |= {"OMP_NUM_THREADS": "1"}  # the same kernels and threads: the same bits
         environment |= {"PATH": "/usr/bin:/bin", "HOME": str(home / "home"), "RAY_TMPDIR": str(home)}
-        environment["RAY_worker_niceness"] = "0"
+        environment |= {"RAY_worker_niceness": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
+        environment["PYTHONPATH"] = str(Path(__file__).parents[1] / "site")
         environment["RAY_AUTH_MODE"] = "token" if authenticated else "disabled"
         if authenticated:
             environment["RAY_AUTH_TOKEN_PATH"] = str(home / "token")
         options = {
-            "node-ip-address": "127.0.0.2",
+            "node-ip-address": "127.0.0.1",
             "port": self.port,
             "dashboard-host": "127.0.0.1",
             "dashboard-port": dashboard,

@@ -2,6 +2,7 @@
 
 import os
 import signal
+from dataclasses import replace
 
 import pytest
 import ray
@@ -11,10 +12,13 @@ from torch import nn
 import raysim as rs
 from raysim.core.interfaces import DataError
 from raysim.report.events import Warned
+from raysim.rules.own import adapt, begin
 from raysim.runtime.actors.ray_fleet import RayFleet
+from raysim.runtime.cluster import placement_groups
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.events import EventLog
 from tests.experiments import arrays, digits, same
+from tests.probes.test_trace import ALL
 from tests.runtime.client_actors import KEPT, conducted, on
 from tests.runtime.config_errors import refused
 from tests.runtime.failing import Faulty
@@ -22,16 +26,33 @@ from tests.runtime.failing import Faulty
 pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.usefixtures("ray_session")]
 
 
-def test_an_actor_without_clients_does_not_change_results():
-    """One block holds everyone."""
-    sim = digits(execution=rs.Execution(block=8), rounds=2)
-    assert same(sim.run(None), conducted(sim.replaced(placement=on(2))))
+@pytest.fixture(scope="module")
+def on_two(ray_session):
+    """Runs an experiment on two actors, which wait for the next one as they do in a notebook."""
+    reserved = placement_groups.reserve(on(2), lambda text: None)
+    waiting = replace(reserved, own=False, again=True)
+    yield lambda sim, *more, **named: conducted(
+        sim.replaced(placement=on(2)), *more, **named, reserved=waiting
+    )
+    reserved.release()
 
 
-def test_resume_on_another_number_of_actors(tmp_path):
+def test_resume_on_another_number_of_actors(tmp_path, on_two):
     sim = digits(local=KEPT, rounds=8, checkpoint_every=1)
     conducted(sim.replaced(rounds=4, placement=on(3)), tmp_path / "run")
-    assert same(sim.run(None), conducted(sim.replaced(placement=on(2)), tmp_path / "run", resume=True))
+    assert same(sim.run(None), on_two(sim, tmp_path / "run", resume=True))
+
+
+def test_an_actor_without_clients_does_not_change_results(on_two):
+    """One block holds everyone."""
+    sim = digits(execution=rs.Execution(block=8), rounds=2)
+    assert same(sim.run(None), on_two(sim))
+
+
+def test_probes_measure_the_same(on_two):
+    """With models of clients and tensors in the server's state."""
+    sim = digits(rule=rs.rules.Leader(pull_at="step"), local=KEPT, cohort=None, rounds=3, probes=ALL)
+    assert same(sim.run(None), on_two(sim))
 
 
 # ---- actors that die -------------------------------------------------------------------------------------------------
@@ -59,7 +80,9 @@ class Killer:
     ],
     ids=["nothing kept", "from the start", "from a checkpoint"],
 )
-def test_an_actor_killed_in_a_round_does_not_change_results(tmp_path, monkeypatch, checkpoints, changes):
+def test_an_actor_killed_in_a_round_does_not_change_results(
+    tmp_path, monkeypatch, on_two, checkpoints, changes
+):
     exchange, killer, log = RayFleet.exchange, Killer(), EventLog()
 
     def killing(self, what):
@@ -69,12 +92,12 @@ def test_an_actor_killed_in_a_round_does_not_change_results(tmp_path, monkeypatc
 
     monkeypatch.setattr(RayFleet, "exchange", killing)
     sim = digits(rounds=5, checkpoint_every=checkpoints, **changes)
-    assert same(sim.run(None), conducted(sim.replaced(placement=on(2)), tmp_path / "run", log=log))
+    assert same(sim.run(None), on_two(sim, tmp_path / "run", log=log))
     assert killer.killed
     assert any(isinstance(event, Warned) and "died" in event.text for event in log.events)
 
 
-def test_an_actor_killed_between_rounds_does_not_change_results(tmp_path, monkeypatch):
+def test_an_actor_killed_between_rounds_does_not_change_results(tmp_path, monkeypatch, on_two):
     """It dies while the coordinator evaluates: the run goes back to the checkpoint and ends in the same bits."""
     sim = digits(local=KEPT, rounds=4, checkpoint_every=1)
     expected = sim.run(None)
@@ -86,7 +109,26 @@ def test_an_actor_killed_between_rounds_does_not_change_results(tmp_path, monkey
             killer.kill(self.fleet.actors[0])
 
     monkeypatch.setattr(Coordinator, "finish_round", killing)
-    assert same(expected, conducted(sim.replaced(placement=on(2)), tmp_path / "run"))
+    assert same(expected, on_two(sim, tmp_path / "run"))
+    assert killer.killed
+
+
+def test_an_actor_killed_between_training_and_mixing_does_not_change_results(tmp_path, monkeypatch, on_two):
+    """The clients of the other actor have trained by then."""
+    sim = digits(
+        rule=rs.rules.Gossip(rs.topologies.Ring()), local=KEPT, cohort=None, rounds=3, checkpoint_every=1
+    )
+    expected, killer, whole_round = sim.run(None), Killer(), rs.rules.Gossip.round
+
+    def killing(rule, clients, server):
+        if server.round == 2 and not killer.killed:
+            begin(clients, server)
+            clients.run(adapt)
+            killer.kill(clients.fleet.actors[1])
+        return whole_round(rule, clients, server)
+
+    monkeypatch.setattr(rs.rules.Gossip, "round", killing)
+    assert torch.equal(on_two(sim, tmp_path / "run").x_P, expected.x_P)
     assert killer.killed
 
 

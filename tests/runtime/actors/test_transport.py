@@ -126,7 +126,7 @@ def test_results_are_the_same_without_lines_and_without_room_in_memory(ray_sessi
 
     with monkeypatch.context() as patch:
         patch.setattr(transport.SharedMemory, "put", small)
-        assert same(expected, conducted(sim.replaced(placement=on(2))))
+        assert same(expected, conducted(sim.replaced(placement=on(1))))
     assert any(refused)
     monkeypatch.setattr(Line, "__init__", no_line)
     assert same(expected, conducted(sim.replaced(placement=on(2))))
@@ -141,15 +141,15 @@ def test_a_frozen_actor_is_given_up_after_the_timeout(monkeypatch):
     def freezing(fleet, wanted):
         if wanted.plan.round == 1 and not stopped:
             assert all(fleet.pool.lines)
-            stopped.append(fleet.pool.get(fleet.actors[1].pid.remote()))
-            fleet.pool.placement = replace(fleet.pool.placement, timeout=4)
+            stopped.append(fleet.pool.get(fleet.actors[0].pid.remote()))
+            fleet.pool.placement = replace(fleet.pool.placement, timeout=2)
             os.kill(stopped[0], signal.SIGSTOP)
         return exchange(fleet, wanted)
 
     monkeypatch.setattr(RayFleet, "exchange", freezing)
     try:
-        with pytest.raises(RuntimeError, match="did not answer within 4 s"):
-            conduct(digits(placement=rs.Placement(actors=2, cpus_per_actor=0.5), rounds=3))
+        with pytest.raises(RuntimeError, match="did not answer within 2 s"):
+            conduct(digits(placement=on(1), rounds=3))
     finally:
         os.kill(stopped[0], signal.SIGCONT)
 

@@ -52,7 +52,7 @@ def network():
 def test_actors_wait_for_the_next_run(tmp_path):
     """In a process of its own, which starts Ray by itself: only there actors wait."""
     (tmp_path / "mine.py").write_text(NETWORK)
-    path = os.pathsep.join([str(ROOT), str(tmp_path)])
+    path = os.pathsep.join([str(ROOT), str(tmp_path), os.environ["PYTHONPATH"]])
     environment = os.environ | {"PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": "1"}
     command = [sys.executable, "-W", "ignore", "-c", RUNS]
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)

@@ -10,7 +10,7 @@ import sys
 
 PORT = 21379
 STORE = 80_000_000
-IP = "127.0.0.2"  # loopback that Ray does not replace by the machine's own address
+IP = "127.0.0.1"
 
 
 def main():

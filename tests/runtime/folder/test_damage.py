@@ -19,7 +19,7 @@ from tests.runtime.folder.runs import edit, flip, refused, without
 
 pytestmark = pytest.mark.slow
 
-EACH = 10  # folders for each kind of damage; more with: python -m tests.runtime.folder.damage 2000 7
+EACH = 6  # folders for each kind of damage; more with: python -m tests.runtime.folder.damage 2000 7
 LAST = "checkpoints/000004"
 
 

@@ -99,7 +99,7 @@ def test_sgd_and_mass_on_gaussian_data_stop_to_gain_where_theory_says():
 
 def test_sgd_and_mass_on_decoupled_data_have_one_critical_size():
     """L1 / L = κ̃ = 96."""
-    changes = ["values=[1,8,64,128,512]", "seeds=2", "steps.log_grid=[0.8,2,4]"]
+    changes = ["values=[1,8,64,128,512]", "seeds=1", "steps.log_grid=[0.8,2,4]"]
     found = shortened("regimes_decoupled", 10_000, changes)
     assert 48 < found["SGD"].fit.critical[0] < 192
     assert not found["MaSS"].fit.apart

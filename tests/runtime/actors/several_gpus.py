@@ -1,6 +1,6 @@
-"""Eight client actors with a GPU each, in which only Ray believes: they compute on the CPU.
+"""Three client actors with a GPU each, in which only Ray believes: they compute on the CPU.
 
-Run as a script by ``test_eight_gpus.py``. It prints how many clients each GPU trains, by the size of a round, as JSON.
+Run as a script by ``test_several_gpus.py``. It prints how many clients each GPU trains in rounds of each size.
 """
 
 import json
@@ -18,7 +18,7 @@ from raysim.runtime.actors.client_actor import ClientActor
 from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.prepare import prepare
 
-GPUS, COHORTS = 8, (8, 100, 1000, 10_000)
+GPUS, COHORTS = 3, (3, 100, 1000, 10_000)
 
 
 class Pretending(ClientActor):

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[3]
 def test_all_gpus_share_a_round():
     """In a process of its own, since the Ray of the session has no GPUs."""
     env = os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), os.environ.get("PYTHONPATH", "")])}
-    command = [sys.executable, "-m", "tests.runtime.actors.eight_gpus"]
+    command = [sys.executable, "-m", "tests.runtime.actors.several_gpus"]
     done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-3000:]
     found = json.loads(done.stdout.partition("said: ")[2])
