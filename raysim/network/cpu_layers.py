@@ -22,6 +22,8 @@ WHOLE = 8
 """Numbers in a vector of a CPU."""
 HEAVY = 1 << 18
 """Weights of a convolution from which reordering them for channels last takes longer than it saves."""
+LIGHT = 1 << 13
+"""Weights of a shortcut up to which a matrix product for each image is faster than torch's convolution."""
 LARGE = 1 << 11
 """Numbers in an example from which a replaced function saves more than its calls cost."""
 LONG = 20
@@ -35,7 +37,7 @@ class CpuLayers:
       need not reorder images for each convolution. Networks with channels that do not fill whole vectors, as the 6 of
       LeNet or those of a small group in ``nn.GroupNorm``, would be slower and keep torch's usual format. So do
       all layers from the first ``HEAVY`` one on.
-    - 1d convolutions and GRUs use the functions in ``FASTER``.
+    - 1d convolutions, GRUs and, in the usual format, the shortcuts of ResNets use the functions in ``FASTER``.
 
     Args:
         module: the network; its layers are changed.
@@ -60,6 +62,7 @@ class CpuLayers:
             layout = torch.contiguous_format if _is_heavy(layer) else layout
             layer.register_forward_hook(functools.partial(self._in_format, layout))
         replaceable = [layer for layer in layers if isinstance(layer, (nn.Conv1d, nn.GRU))]
+        replaceable += [layer for layer in convolutions if not self.has_images and _is_shortcut(layer)]
         self.has_replacements = bool(replaceable)
         for layer in replaceable:
             layer.forward = functools.partial(self._forward, layer.forward)
@@ -78,6 +81,23 @@ class CpuLayers:
 def _is_heavy(layer: nn.Conv2d) -> bool:
     pixels = math.prod(layer.kernel_size)  # filters of one pixel are the same in both formats
     return pixels > 1 and pixels * layer.out_channels * layer.in_channels // layer.groups > HEAVY
+
+
+def _is_shortcut(layer: nn.Conv2d) -> bool:
+    strided = layer.kernel_size == (1, 1) and layer.stride != (1, 1)
+    return strided and layer.in_channels * layer.out_channels <= LIGHT
+
+
+def conv2d(
+    x: Tensor, weight: Tensor, bias: Tensor | None, stride: Any, padding: Any, dilation: Any, groups: int
+) -> Tensor:
+    """Compute ``F.conv2d``. For filters of one pixel, torch would also reorder the pixels that the stride skips."""
+    plain = x.dim() == 4 and weight.shape[2:] == (1, 1) and padding == (0, 0) and groups == 1
+    if not plain or x.shape[1:].numel() < LARGE:
+        return F.conv2d(x, weight, bias, stride, padding, dilation, groups)
+    seen = x[:, :, :: stride[0], :: stride[1]]
+    out = torch.bmm(weight.flatten(1).expand(len(x), -1, -1), seen.flatten(2))
+    return (out if bias is None else out + bias.unsqueeze(1)).unflatten(2, seen.shape[2:])
 
 
 def conv1d(
@@ -101,5 +121,5 @@ def gru(x: Tensor, *rest: Any) -> Any:
     return (recurrent("gru") if plain else torch.gru)(x, *rest)
 
 
-FASTER = {F.conv1d: conv1d, torch.gru: gru}
+FASTER = {F.conv1d: conv1d, F.conv2d: conv2d, torch.gru: gru}
 """Torch's functions as its layers call them, and what replaces each."""

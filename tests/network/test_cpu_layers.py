@@ -26,6 +26,12 @@ def recurring(**options):
     return lambda: Calling(forward, nn.GRU(64, 5, batch_first=True, **options), nn.Linear(width, 3))
 
 
+def shortcut(**options):
+    """Six channels, so that images keep the usual format."""
+    forward = lambda layers, x: layers[1](layers[0](x.view(len(x), 4, 16, 32)).tanh().mean((2, 3)))
+    return lambda: Calling(forward, nn.Conv2d(4, 6, 1, **options), nn.Linear(6, 3))
+
+
 def replaced(build):
     y = torch.arange(60).numpy() % 3
     dataset = Dataset(SERIES.numpy(), y, SERIES.numpy(), y, CrossEntropy(), 3)
@@ -40,6 +46,11 @@ def replaced(build):
         convolving(padding=1, padding_mode="reflect"),
         convolving(padding="same"),
         convolving(groups=2),
+        shortcut(stride=2, bias=False),
+        shortcut(stride=(3, 5)),
+        shortcut(stride=2, padding=1),
+        shortcut(stride=2, padding=1, padding_mode="circular"),
+        shortcut(stride=2, groups=2),
         recurring(),
         recurring(num_layers=2, bidirectional=True, bias=False),
     ],
