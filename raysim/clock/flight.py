@@ -7,7 +7,7 @@ determined before any client trains, and these clients can train together.
 from __future__ import annotations
 
 import heapq
-import itertools
+import struct
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -36,6 +36,7 @@ HOPELESS = 2_000
 
 Task = tuple[int, ...]
 """A row of the tasks."""
+_ROW = struct.Struct("6q")  # reads and writes one several times as fast as NumPy
 
 
 @dataclass(frozen=True)
@@ -102,15 +103,12 @@ class Flight:
         upload: Callable[[int, int, Tensor], float] | None = None,
         bits: tuple[float, float] = (0, 0),
     ) -> None:
-        self.times, self.working, self.took_N, self.compute_N = times, working, took_N, compute_N
-        # Single numbers are read quicker from these than from arrays.
-        self._took_N, self._compute_N = (
-            np.ascontiguousarray(took_N).data,
-            np.ascontiguousarray(compute_N).data,
-        )
+        self.times, self.working, self.clients = times, int(working), len(took_N)
+        # Single numbers are read quicker from this than from arrays.
+        self._times_2N = np.stack([took_N, compute_N], 1).reshape(-1).data
         self._leave = times.devices.availability is not None
         self._upload, self._bits, self._x_P = upload, bits, torch.empty(0)
-        self._slots = len(took_N) * working  # entries of the queue that one moment can have
+        self._slots = self.clients * self.working  # entries of the queue that one moment can have
         self._given: Tensor | None = None  # the tasks in the next round's state, unless it is an earlier one
 
     # ---- from round to round ---------------------------------------------------------------------------------
@@ -123,23 +121,23 @@ class Flight:
             return
         self._given, self.now, self.count = None, at, flight.count if flight else 0
         # a new one: it only knows sessions after this time
-        self.draws = TaskDraws(self.times, len(self.took_N))
-        self.busy_N = bytearray(len(self.took_N))
+        self.draws = TaskDraws(self.times, self.clients)
+        self.busy_N = bytearray(self.clients)
         queues = self.times.devices.queues
         self.link = TaskQueues(self.working, flight.queues if flight else None) if queues else None
         self.free: deque[int] = deque()
         self._again: dict[int, int] = {}  # how many tasks each client has begun and finished in this round
-        self._entered: dict[int, Task] = {}  # by slot, tasks that are not in ``tasks`` yet
-        self._queued: list[Task] = [()] * self.working
         # A heap of the moment of each task's end, its client and its slot; in one number, which is quicker to compare.
         self.queue: list[int] = []
         if flight and flight.tasks is not None:
-            self._tasks = flight.tasks.numpy().copy()
-            for place, row in enumerate(self._tasks.tolist()):
+            self.tasks = flight.tasks.numpy().copy()
+            self._rows = self.tasks.data
+            for place, row in enumerate(self.tasks.tolist()):
                 if row[STATUS] != GONE:
                     self._queue(place, tuple(row))
             return
-        self._tasks = np.full((self.working, 6), GONE)
+        self.tasks = np.full((self.working, 6), GONE, np.int64)
+        self._rows = self.tasks.data
         for place, (client, begin) in enumerate(
             zip(ids.tolist(), self.times.next(ids, at).tolist(), strict=True)
         ):
@@ -152,15 +150,6 @@ class Flight:
         self._fill(version)
         self._given = torch.from_numpy(self.tasks.copy())
         return self._given
-
-    @property
-    def tasks(self) -> np.ndarray:
-        """The task in each slot, [K, 6]."""
-        if self._entered:
-            numbers = np.fromiter(itertools.chain.from_iterable(self._entered.values()), np.int64)
-            self._tasks[list(self._entered)] = numbers.reshape(len(self._entered), -1)
-            self._entered.clear()
-        return self._tasks
 
     @property
     def versions(self) -> set[int]:
@@ -188,7 +177,7 @@ class Flight:
                     f"available again: the run ends after round {version}. See Devices.availability."
                 )
             place = heapq.heappop(queue) % self.working
-            client, began, round, begin, end, status = task = self._queued[place]
+            client, began, round, begin, end, status = task = _ROW.unpack_from(self._rows, _ROW.size * place)
             self.now = max(self.now, end)
             if (status == PENDING or self.link) and self._goes_on(place, task, version):
                 continue
@@ -235,17 +224,17 @@ class Flight:
         """Begin a client's task now, or when the client is available; not at all if it never is."""
         count, self.count = self.count, self.count + 1
         if at >= NEVER and at != self.now:
-            self._entered[place] = client, version, version, at, at, GONE
+            self.tasks[place] = client, version, version, at, at, GONE
             return
         if at != self.now:
             self._queue(place, (client, version, version, at, at, PENDING))
             return
         jitter, fails = self.draws.of(count)
-        computing = self._compute_N[client] * jitter
+        computing = self._times_2N[2 * client + 1] * jitter
         if computing > _LONGEST:
             raise ConfigError(too_long(computing / SECOND))
         drawn = version + (self._again[client] << AGAIN) if client in self._again else version
-        took = self._took_N[client] + round(computing)
+        took = self._times_2N[2 * client] + round(computing)
         if self._upload or self.link:
             took += self._sending(place, client, drawn)
         task = client, version, drawn, at, at + (took or 1), FAILING if fails else WORKING
@@ -278,5 +267,5 @@ class Flight:
     def _queue(self, place: int, task: Task) -> None:
         client = task[CLIENT]
         self.busy_N[client] = True
-        self._queued[place] = self._entered[place] = task
+        _ROW.pack_into(self._rows, _ROW.size * place, *task)
         heapq.heappush(self.queue, self.times.moment(task[END]) * self._slots + client * self.working + place)
