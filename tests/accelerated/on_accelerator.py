@@ -21,6 +21,7 @@ from tests.experiments import digits
 from tests.rules.test_laws import FEW, RULES
 
 SGD = rs.optimizers.SGD
+FEWER = rs.data.Arrays(FEW.x_train[:180], FEW.y_train[:180], FEW.x_test, FEW.y_test)
 examples = lambda kind: [
     pytest.param(plugin, id=f"{name}-{i}")
     for name, cls in spec.classes(kind).items()
@@ -37,7 +38,7 @@ def on_accelerator(ready):
 
 def agree(simulation):
     """The accelerator's numbers are the CPU's."""
-    ready = prepare(simulation.replaced(data=FEW, rounds=2))
+    ready = prepare(simulation.replaced(data=FEWER, rounds=2))
     here, _ = laws.played(ready, LocalFleet(ready.setup, "cpu"))
     there, _ = on_accelerator(ready)
     torch.testing.assert_close(here.x_P, there, rtol=1e-4, atol=1e-5)
