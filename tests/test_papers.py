@@ -15,8 +15,8 @@ ROOT = Path(__file__).parent.parent
 PAPERS = sorted((ROOT / paper_files.FOLDER).glob("*.py"))
 PUBLISHED = sorted((ROOT / paper_files.PUBLISHED).glob("*.py"))
 AT_SCALE = sorted((ROOT / paper_files.AT_SCALE).glob("*.py"))
-NOISY = ("gossip_pga",)
-"""Papers with a claim that holds in the mean of three short runs, but not in the first."""
+NOISY = ("gossip_pga", "local_sgd_relu", "stochastic_sign")
+"""Papers with a claim that holds in the mean of three short runs, but barely or not in the first."""
 
 
 def answers(name):

@@ -120,7 +120,7 @@ class Flight:
             self._given = None
             return
         self._given, self.now, self.count = None, at, flight.count if flight else 0
-        # a new one: it only knows sessions after this time
+        # A new one, since it only knows sessions after this time.
         self.draws = TaskDraws(self.times, self.clients)
         self.busy_N = bytearray(self.clients)
         queues = self.times.devices.queues
@@ -241,7 +241,7 @@ class Flight:
         self._queue(place, self._while_present(task) if self._leave else task)
 
     def _sending(self, place: int, client: int, drawn: int) -> int:
-        """Return the nanoseconds that a task's messages take, beyond those that are the same for all its tasks."""
+        """Return the nanoseconds that a task's messages take, beyond the client's fixed times."""
         (received, sent), took, devices = self._bits, 0, self.times.devices
         if self._upload:
             sent = self._upload(client, drawn, self._x_P)

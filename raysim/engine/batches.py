@@ -159,19 +159,16 @@ class Batches:
         size_1C1, start_1C1, per_epoch_1C1 = each if on_cpu else torch.from_numpy(each).to(device)
         count: Any = np.arange if on_cpu else functools.partial(torch.arange, device=device)
         step_K11 = count(1 if self.full else self.steps).reshape(-1, 1, 1)
-        place_KCB = step_K11 % per_epoch_1C1 * (local.batch_size or 0) + count(
-            self.width
-        )  # in the epoch's order
+        # Positions in the epoch's order, and then in the client's data.
+        place_KCB = step_K11 % per_epoch_1C1 * (local.batch_size or 0) + count(self.width)
         if local.batch_size and self.width > local.batch_size:  # only padding beyond the batch
             place_KCB[..., local.batch_size :] = int(self.size_C.max())
         chosen_KCB = place_KCB
         if local.batch_size and local.shuffle and self.steps:
             order_CEM = self._orders(local.batch_size, torch.as_tensor(size_1C1[0]))
             order_CEM = order_CEM.numpy() if on_cpu else order_CEM
-            within_KCB = place_KCB.clip(max=order_CEM.shape[2] - 1)
-            chosen_KCB = order_CEM[
-                count(len(start_C)).reshape(1, -1, 1), step_K11 // per_epoch_1C1, within_KCB
-            ]
+            client_1C1, epoch_KC1 = count(len(start_C)).reshape(1, -1, 1), step_K11 // per_epoch_1C1
+            chosen_KCB = order_CEM[client_1C1, epoch_KC1, place_KCB.clip(max=order_CEM.shape[2] - 1)]
         if padded:
             valid_KCB = place_KCB < size_1C1
             valid_CKB = torch.as_tensor(valid_KCB).transpose(0, 1).contiguous()

@@ -17,6 +17,7 @@ import ray
 from ray.exceptions import OutOfMemoryError, RayActorError, RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulingStrategy
 
+from raysim.core.interfaces import Dataset
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
@@ -59,13 +60,9 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
     placement = simulation.placement
     tell = lambda text: watch(Waiting(text))
     folder = place.resolve() if isinstance(place, Path) else place
-    started, read = None, []
+    started, early = None, placement_groups.would_start(placement)
     try:
-        with (
-            read_meanwhile(simulation, watch)
-            if placement_groups.would_start(placement)
-            else nullcontext([]) as read
-        ):
+        with read_meanwhile(simulation, watch) if early else nullcontext(list[Dataset]()) as read:
             placement_groups.connect(placement)
             started = waiting_actors.take(placement) or _started(placement, place, tell)
     except BaseException:
