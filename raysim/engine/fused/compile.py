@@ -21,10 +21,10 @@ config: Any = numba_config  # its names are created when it is loaded
 
 FOLDER = folder()
 OPTIONS: Any = {"nogil": True, "error_model": "numpy"}
-INNER: Any = {**OPTIONS, "no_cpython_wrapper": True, "no_cfunc_wrapper": True, "_nrt": False}
+INNER: Any = {**OPTIONS, "no_cfunc_wrapper": True, "_nrt": False}
 
 inner = njit(**INNER)
-"""Decorator of functions that only compiled functions call. They neither allocate nor return arrays."""
+"""Decorator of functions that compiled functions call. They neither allocate nor return arrays."""
 inlined = njit(inline="always")
 """Decorator of small functions that do, and so become part of their callers."""
 
