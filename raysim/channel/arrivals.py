@@ -204,9 +204,8 @@ class Arrivals(Ledger):
             reports=self._reports,
             queues=self._flight.link.state if self._flight.link else None,
         )
-        staleness = self.staleness_C.tolist()
-        self.note("staleness", sum(staleness) / len(staleness))
-        self.note("staleness_max", max(staleness))
+        self.note("staleness", self.staleness_C.mean())
+        self.note("staleness_max", self.staleness_C.max())
         before, after = self._server.state, server.state
         state = replace(
             before,  # entries that a rule does not return stay

@@ -103,12 +103,10 @@ class Flight:
         upload: Callable[[int, int, Tensor], float] | None = None,
         bits: tuple[float, float] = (0, 0),
     ) -> None:
-        self.times, self.working, self.clients = times, int(working), len(took_N)
-        # Single numbers are read quicker from this than from arrays.
-        self._times_2N = np.stack([took_N, compute_N], 1).reshape(-1).data
+        self.times, self.working, self.took_N, self.compute_N = times, int(working), took_N, compute_N
         self._leave = times.devices.availability is not None
         self._upload, self._bits, self._x_P = upload, bits, torch.empty(0)
-        self._slots = self.clients * self.working  # entries of the queue that one moment can have
+        self._slots = len(self.took_N) * self.working  # entries of the queue that one moment can have
         self._given: Tensor | None = None  # the tasks in the next round's state, unless it is an earlier one
 
     # ---- from round to round ---------------------------------------------------------------------------------
@@ -121,8 +119,8 @@ class Flight:
             return
         self._given, self.now, self.count = None, at, flight.count if flight else 0
         # A new one, since it only knows sessions after this time.
-        self.draws = TaskDraws(self.times, self.clients)
-        self.busy_N = bytearray(self.clients)
+        self.draws = TaskDraws(self.times, len(self.took_N))
+        self.busy_N = bytearray(len(self.took_N))
         queues = self.times.devices.queues
         self.link = TaskQueues(self.working, flight.queues if flight else None) if queues else None
         self.free: deque[int] = deque()
@@ -156,6 +154,7 @@ class Flight:
         """The versions of the model that working clients began from."""
         status_K, version_K = self.tasks[:, STATUS], self.tasks[:, VERSION]
         version_k = np.sort(version_K[(status_K == WORKING) | (status_K == FAILING)])
+        # np.unique, with less overhead
         return {*version_k[:1].tolist(), *version_k[1:][version_k[1:] != version_k[:-1]].tolist()}
 
     # ---- events ----------------------------------------------------------------------------------------------
@@ -230,11 +229,11 @@ class Flight:
             self._queue(place, (client, version, version, at, at, PENDING))
             return
         jitter, fails = self.draws.of(count)
-        computing = self._times_2N[2 * client + 1] * jitter
+        computing = self.compute_N.item(client) * jitter
         if computing > _LONGEST:
             raise ConfigError(too_long(computing / SECOND))
         drawn = version + (self._again[client] << AGAIN) if client in self._again else version
-        took = self._times_2N[2 * client] + round(computing)
+        took = self.took_N.item(client) + round(computing)
         if self._upload or self.link:
             took += self._sending(place, client, drawn)
         task = client, version, drawn, at, at + (took or 1), FAILING if fails else WORKING

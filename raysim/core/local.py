@@ -71,7 +71,7 @@ class Local(Plugin):
         assert self.epochs is not None
         if self.batch_size is None:
             return np.full(sizes_C.shape, self.epochs, np.int64)
-        return (sizes_C // -self.batch_size * -self.epochs).astype(np.int64, copy=False)  # rounds up
+        return (self.epochs * -(-sizes_C // self.batch_size)).astype(np.int64, copy=False)
 
     def work_of(self, sizes_C: np.ndarray, steps_C: np.ndarray | None = None) -> np.ndarray:
         """Return the examples that clients process in a round, plus one for the overhead of taking part.

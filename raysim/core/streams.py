@@ -66,14 +66,9 @@ def _key_on_cpu(parts: list[int | Tensor]) -> Tensor:
     for part in parts:
         value: Any = part.numpy() if isinstance(part, Tensor) else part
         z = z ^ (value.astype(np.uint64) if getattr(value, "ndim", 0) else int(value) & _ALL)
-        if isinstance(z, int):
-            z = (z + GOLDEN) & _ALL
-            z = (z ^ z >> 30) * _MUL1 & _ALL
-            z = (z ^ z >> 27) * _MUL2 & _ALL
-        else:
-            z += GOLDEN & _ALL
-            z = (z ^ z >> 30) * (_MUL1 & _ALL)
-            z = (z ^ z >> 27) * (_MUL2 & _ALL)
+        z = (z + (GOLDEN & _ALL)) & _ALL  # then as in ``mix``, where shifts need masks
+        z = (z ^ z >> 30) * (_MUL1 & _ALL) & _ALL
+        z = (z ^ z >> 27) * (_MUL2 & _ALL) & _ALL
         z ^= z >> 31
     return torch.from_numpy(np.asarray(z, np.uint64).view(np.int64))
 

@@ -191,10 +191,7 @@ def test_a_million_devices_take_little_memory():
     flight.take(100, 0)
     in_rounds = bytes_each(times, N)
     assert in_rounds <= 24
-    assert (
-        in_rounds + bytes_each(flight, N) + flight._times_2N.nbytes / N + bytes_each(flight.draws.presence, N)
-        < 100
-    )
+    assert in_rounds + bytes_each(flight, N) + bytes_each(flight.draws.presence, N) < 100
 
 
 def bytes_each(owner, N):
