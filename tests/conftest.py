@@ -1,6 +1,8 @@
 """One small Ray for each process of the session, its own token, home and temporary folder; one torch thread."""
 
 import atexit
+import ctypes
+import fcntl
 import functools
 import gc
 import os
@@ -8,6 +10,7 @@ import secrets
 import shutil
 import signal
 import socket
+import struct
 import sys
 import tempfile
 from pathlib import Path
@@ -122,6 +125,26 @@ def closed_port():
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         yield bound.getsockname()[1]
+
+
+@pytest.fixture
+def own_network():
+    """The test and the processes that it starts have a network of their own, with nothing in it but loopback.
+
+    Ray listens on all interfaces unless its node is 127.0.0.1, and several nodes need several addresses.
+    """
+    libc, new_network, set_flags, up = ctypes.CDLL(None), 0x40000000, 0x8914, 1  # from Linux's headers
+    if sys.platform != "linux":
+        pytest.skip("needs Linux's network namespaces")
+    with open("/proc/thread-self/ns/net") as usual:
+        if libc.unshare(new_network):
+            pytest.skip("needs a network namespace: run pytest as root or with `unshare -rn`")
+        try:
+            with socket.socket() as handle:
+                fcntl.ioctl(handle, set_flags, struct.pack("16sH22x", b"lo", up))
+            yield
+        finally:
+            assert libc.setns(usual.fileno(), new_network) == 0
 
 
 @pytest.fixture(scope="session")

@@ -46,7 +46,8 @@ class Placement(Plugin):
         threads: threads per actor or process. More than 1 may change the last bits of torch's sums. None uses one for
             torch, and all CPUs for the execution form ``fused``, whose results do not depend on it.
         device: "auto" (see above; actors take the GPU if they have one), "cpu", or "cuda" for this process.
-        address: Ray cluster to connect to ("auto" or host:port). None uses the running Ray or starts one here.
+        address: Ray cluster to connect to ("auto" or host:port). None uses the running Ray or starts one here, which
+            listens on 127.0.0.1 only. To let other machines join, use ``ray start --head`` and give its address.
         timeout: maximum time to wait for the actors in one exchange, in seconds.
         wait: maximum time to wait for CPUs and GPUs that other work on the cluster uses, in seconds.
     """

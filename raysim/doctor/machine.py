@@ -21,6 +21,7 @@ START = 120  # seconds for Ray to start; even a busy laptop needs less
 PROBE = """
 import json, os
 os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")
+os.environ.setdefault("RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER", "0")  # listen on loopback only
 import ray
 quiet = dict(log_to_driver=False, logging_level="ERROR")
 ray.init(address="local", num_cpus=1, include_dashboard=False, **quiet)

@@ -64,7 +64,7 @@ def machine(home, address, options):
 
 
 @pytest.fixture
-def laptop():
+def laptop(own_network):
     """The folder of it all, and the environment of somebody's laptop."""
     with tempfile.TemporaryDirectory(prefix="ru", dir="/tmp", ignore_cleanup_errors=True) as folder:
         home = Path(folder)

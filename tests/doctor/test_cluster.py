@@ -180,6 +180,7 @@ def three_nodes(env, errors):
 @pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.usefixtures("own_network")
 def test_a_cluster_of_three_nodes(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join([str(ROOT), os.environ.get("PYTHONPATH", "")]))
     runs = tmp_path / "runs"

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import ray
+from ray._private import ray_constants
 from ray.exceptions import RayActorError, RayError, RaySystemError, RayTaskError
 from ray.util.placement_group import PlacementGroup
 from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
@@ -71,8 +72,24 @@ def connect(placement: Placement) -> None:
     os.environ.setdefault("RAY_worker_niceness", "0")
     os.environ.setdefault(DIRECT, str(1 << 20))
     cpus = max(os.cpu_count() or 1, math.ceil(placement.actors * placement.cpus_per_actor))
-    ray.init(address="local", num_cpus=cpus, include_dashboard=False, **quiet)
+    with _on_loopback():
+        ray.init(address="local", num_cpus=cpus, include_dashboard=False, **quiet)
     _started.append(ray.get_runtime_context().gcs_address)
+
+
+@contextmanager
+def _on_loopback() -> Iterator[None]:
+    """Let a Ray that starts within this context listen on 127.0.0.1 only, unless the environment decides otherwise.
+
+    Ray has no argument for this, and reads its variable when it is imported.
+    """
+    constants: Any = ray_constants
+    before = getattr(constants, "ENABLE_RAY_CLUSTER", True)
+    constants.ENABLE_RAY_CLUSTER = before and "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER" in os.environ
+    try:
+        yield
+    finally:
+        constants.ENABLE_RAY_CLUSTER = before
 
 
 _started: list[str] = []

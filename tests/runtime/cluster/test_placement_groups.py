@@ -1,11 +1,13 @@
 """Resources that others have, that the cluster may grow to, and that it can never have; a run without client actors."""
 
 import math
+import os
 import time
 from types import SimpleNamespace
 
 import pytest
 import ray
+from ray._private import ray_constants, services
 
 import raysim as rs
 from raysim.runtime.cluster import capacity, node_facts, placement_groups, reserving
@@ -221,3 +223,25 @@ def test_more_actors_than_this_machine_has_memory_for_are_refused_before_ray_sta
     monkeypatch.delenv(placement_groups.IN_JOB, raising=False)
     with pytest.raises(rs.ConfigError, match=r"Placement.actors .*100,000.* GB "):
         placement_groups.connect(rs.Placement(actors=100_000))
+
+
+@pytest.mark.parametrize(("variable", "expected"), [(None, "127.0.0.1"), ("1", "10.0.0.5")])
+def test_a_ray_that_starts_here_is_on_loopback_unless_the_environment_says_otherwise(
+    variable, expected, monkeypatch
+):
+    """Ray listens on all interfaces unless its node's address is 127.0.0.1."""
+    monkeypatch.setattr(
+        os, "environ", {ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR: variable} if variable else {}
+    )
+    monkeypatch.setattr(ray_constants, "ENABLE_RAY_CLUSTER", True)  # as on Linux
+    monkeypatch.setattr(ray._private.worker, "_global_node", None)
+    monkeypatch.setattr(services, "node_ip_address_from_perspective", lambda _: "10.0.0.5")
+    monkeypatch.setattr(ray, "is_initialized", lambda: False)
+
+    def init(**_):
+        raise LookupError(services.get_node_ip_address())
+
+    monkeypatch.setattr(ray, "init", init)
+    with pytest.raises(LookupError, match=expected):
+        placement_groups.connect(rs.Placement(actors=1))
+    assert services.get_node_ip_address() == "10.0.0.5"  # for a cluster that is joined later
