@@ -147,6 +147,7 @@ def need(simulation: Simulation) -> Need:
     from raysim.engine.execution import choose_execution
     from raysim.engine.round_plan import number_of_blocks
     from raysim.network.function import NetworkFunction
+    from raysim.rules.asynchronous import in_a_round
 
     sim = simulation
     dataset, shards = sim.load()
@@ -163,7 +164,7 @@ def need(simulation: Simulation) -> Need:
     text = f"{network.P:,} parameters x (block of {block} x {_COPIES} copies + {_MODELS})"
     text += f" + {state:,} values of optimiser state" if state else ""
     text += f" + state kept for {shards.number:,} clients" if kept else ""
-    idle = without_work(size, most, device, actors, given)
+    idle = without_work(in_a_round(sim.rule, size), most, device, actors, given)
     return Need(text, _PROCESS[device], work, float(data), idle, least)
 
 

@@ -100,7 +100,7 @@ def without_work(
     number, unit = (busy, "block") if many else (clients, "client")
     has = f"{number:,} {unit}{'s' * (number > 1)}"
     if not many:
-        advice = f"Use {busy:,}, or a larger cohort."
+        advice = f"Use {busy:,}, or more clients in a round."
     elif resumed:
         advice = f"Use {busy:,}."
     else:

@@ -57,3 +57,10 @@ class Asynchronous(Rule):
     def round(self, clients: Any, server: Server) -> Server:
         """Update the server's model once."""
         return self.arrive(clients, server)
+
+
+def in_a_round(rule: Rule, cohort: int) -> int:
+    """Return how many of the clients at work can train side by side: no more than a buffer holds."""
+    if isinstance(rule, Asynchronous) and rule.arrivals > 1 and not rule.grace_time:
+        return min(cohort, rule.arrivals)
+    return cohort

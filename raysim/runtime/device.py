@@ -22,6 +22,7 @@ from raysim.engine.gpu_choice import worth_gpu
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 from raysim.report.units import data_size
+from raysim.rules.asynchronous import in_a_round
 
 if TYPE_CHECKING:
     from raysim.runtime.prepare import Prepared
@@ -166,7 +167,9 @@ def advice(ready: Prepared, resumed: bool = False) -> Iterator[str]:
     if text := shared_gpus(place, ready.form):
         yield text
     given = sim.execution.block
-    if text := without_work(cohort, ready.block, ready.device, place.actors, given, resumed):
+    if text := without_work(
+        in_a_round(sim.rule, cohort), ready.block, ready.device, place.actors, given, resumed
+    ):
         yield text
 
 

@@ -108,6 +108,18 @@ def test_what_computes(place, words):
     assert device.computes(ready, []) == words
 
 
+def test_a_buffer_that_leaves_actors_without_work_is_told():
+    fields = {
+        "cohort": 20,
+        "execution": rs.Execution(block=5),
+        "placement": rs.Placement(actors=4, device="cpu"),
+    }
+    advice = lambda rule: " ".join(device.advice(prepare(digits(rule=rule, **fields))))
+    assert "2 of 4 actors have no work: a round has 2 blocks" in advice(rs.rules.FedBuff(buffer=8))
+    assert "or more clients in a round" in advice(rs.rules.FedBuff(buffer=2))
+    assert advice(rs.rules.FedBuff(buffer=20)) == advice(rs.rules.FedAsync()) == ""
+
+
 def test_advice_for_gpus_and_actors_without_work(gpu, monkeypatch, tmp_path):
     advice = lambda **place: " ".join(
         device.advice(prepare(digits(**LARGE, placement=rs.Placement(**place))))
