@@ -26,7 +26,7 @@ from raysim.clock.flight import (
 )
 from raysim.core import streams
 from raysim.core.server import ClockState, Server
-from raysim.engine.exchange import Table
+from raysim.engine.exchange import LazyTable, Table
 from raysim.engine.sent_updates import cosine
 
 BITS = "bits"  # reported by clients that train ahead of time: the size of each one's message
@@ -67,7 +67,7 @@ class Arrivals(Ledger):
         self._answer: Tensor | None = None
         # Each entry includes the positions of its clients in this round:
         self._exchanges: list[tuple[Clients, np.ndarray]] = []
-        self._row_P = torch.empty(0)  # of the client that arrived, if it was trained ahead of time
+        self._row_P: Tensor | None = None  # of the client that arrived, if it was trained ahead of time
 
     @property
     def staleness_C(self) -> np.ndarray:
@@ -77,11 +77,11 @@ class Arrivals(Ledger):
     @cached_property
     def starts_CP(self) -> Tensor:
         """The model that each client began from, [C, P]."""
-        return self._starts(self.done.version_C.tolist())
+        return torch.stack(self._starts(self.done.version_C.tolist()))
 
-    def _starts(self, versions: list[int]) -> Tensor:
+    def _starts(self, versions: list[int]) -> list[Tensor]:
         """Return the server's model at each of these versions."""
-        return torch.stack([self._before.starts.get(v, self._server.x_P) for v in versions])
+        return [self._before.starts.get(v, self._server.x_P) for v in versions]
 
     @property
     def working(self) -> int:
@@ -132,7 +132,7 @@ class Arrivals(Ledger):
 
     def _handle(self, tasks: ClientTasks) -> tuple[Clients, Table]:
         """A handle on the clients of these tasks, and the models that they began from."""
-        return self._clients(tasks, self._server), Table(self._starts(sorted(set(tasks.version_C.tolist()))))
+        return self._clients(tasks, self._server), LazyTable(self._starts(tasks.versions))
 
     def _settle(self, clients: Clients) -> None:
         """Store the channel's state for these clients' messages."""
@@ -172,7 +172,7 @@ class Arrivals(Ledger):
 
     def sent(self, step_P: Tensor) -> dict[str, np.ndarray]:
         """See ``Clients.sent``."""
-        if len(self._row_P):
+        if self._row_P is not None:
             norm, length = (
                 float(torch.linalg.vector_norm(v, dtype=torch.float64)) for v in (self._row_P, step_P)
             )
@@ -204,8 +204,9 @@ class Arrivals(Ledger):
             reports=self._reports,
             queues=self._flight.link.state if self._flight.link else None,
         )
-        self.note("staleness", self.staleness_C.mean())
-        self.note("staleness_max", self.staleness_C.max())
+        staleness = self.staleness_C.tolist()
+        self.note("staleness", sum(staleness) / self.number)
+        self.note("staleness_max", max(staleness))
         before, after = self._server.state, server.state
         state = replace(
             before,  # entries that a rule does not return stay

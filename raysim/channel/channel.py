@@ -145,9 +145,10 @@ class ChannelRound:
         return self._down(name, value, free)
 
     def _down(self, name: str, value: Any, free: bool) -> Any:
-        tensor = value.value if isinstance(value, Message) else value
-        tensor = tensor.rows_GP if isinstance(tensor, Table) else tensor
-        if free or not isinstance(tensor, Tensor) or not tensor.dim():
+        tensor: Any = value.value if isinstance(value, Message) else value
+        is_message = isinstance(tensor, Table) or (isinstance(tensor, Tensor) and tensor.dim())
+        tensor = tensor.rows if isinstance(tensor, Table) else tensor
+        if free or not is_message:
             return value.value if isinstance(value, Message) else value
         for sent, received in self._received:
             if sent is tensor:
@@ -156,7 +157,7 @@ class ChannelRound:
         if isinstance(value, Message):
             self._to_all(value.bits)
         elif isinstance(value, Table):
-            self._to_cohort(FLOAT * (tensor.numel() // len(tensor)))
+            self._to_cohort(FLOAT * tensor[0].numel())
         elif self.channel.downlink is not None and tensor.dim() == 1 and len(tensor) == self._P:
             trained = self._P - self.channel.statistics
             received = self._compressed(name, tensor[:trained], self.channel.downlink)

@@ -11,6 +11,7 @@ import struct
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
 import torch
@@ -52,6 +53,11 @@ class ClientTasks:
     ids_C: np.ndarray
     version_C: np.ndarray
     round_C: np.ndarray
+
+    @cached_property
+    def versions(self) -> list[int]:
+        """The versions that these tasks began from, each once, in increasing order."""
+        return sorted(set(self.version_C.tolist()))
 
     def only(self, chosen: np.ndarray) -> ClientTasks:
         """Return the tasks at these positions."""
@@ -104,6 +110,8 @@ class Flight:
         bits: tuple[float, float] = (0, 0),
     ) -> None:
         self.times, self.working, self.took_N, self.compute_N = times, int(working), took_N, compute_N
+        self._took, self._compute = took_N.data, compute_N.data  # quicker to index than arrays
+        self._moment = times.moment if times.resolution > 1 else int
         self._leave = times.devices.availability is not None
         self._upload, self._bits, self._x_P = upload, bits, torch.empty(0)
         self._slots = len(self.took_N) * self.working  # entries of the queue that one moment can have
@@ -127,12 +135,15 @@ class Flight:
         self._again: dict[int, int] = {}  # how many tasks each client has begun and finished in this round
         # A heap of the moment of each task's end, its client and its slot; in one number, which is quicker to compare.
         self.queue: list[int] = []
+        self._tasks_from: dict[int, int] = {}  # number of working clients by the version that they began from
         if flight and flight.tasks is not None:
             self.tasks = flight.tasks.numpy().copy()
             self._rows = self.tasks.data
             for place, row in enumerate(self.tasks.tolist()):
                 if row[STATUS] != GONE:
                     self._queue(place, tuple(row))
+                if row[STATUS] in (WORKING, FAILING):
+                    self._tasks_from[row[VERSION]] = self._tasks_from.get(row[VERSION], 0) + 1
             return
         self.tasks = np.full((self.working, 6), GONE, np.int64)
         self._rows = self.tasks.data
@@ -146,16 +157,14 @@ class Flight:
         self._x_P = x_P
         self._again.clear()
         self._fill(version)
+        self._tasks_from = {began: number for began, number in self._tasks_from.items() if number}
         self._given = torch.from_numpy(self.tasks.copy())
         return self._given
 
     @property
     def versions(self) -> set[int]:
-        """The versions of the model that working clients began from."""
-        status_K, version_K = self.tasks[:, STATUS], self.tasks[:, VERSION]
-        version_k = np.sort(version_K[(status_K == WORKING) | (status_K == FAILING)])
-        # np.unique, with less overhead
-        return {*version_k[:1].tolist(), *version_k[1:][version_k[1:] != version_k[:-1]].tolist()}
+        """The versions of the model that working clients began from, after ``end``."""
+        return set(self._tasks_from)
 
     # ---- events ----------------------------------------------------------------------------------------------
 
@@ -165,7 +174,7 @@ class Flight:
         Raises:
             NoMoreRounds: no client is available any more, or all tasks fail.
         """
-        done, last, queue, moment, slots = list[int](), NEVER, self.queue, self.times.moment, self._slots
+        done, last, queue, moment, slots = bytearray(), NEVER, self.queue, self._moment, self._slots
         lost, in_a_row, waited, count = 0, 0, [], 0
         while count < number or (grace and queue and queue[0] // slots <= moment(last)):
             if self.free and last == NEVER and (not queue or queue[0] // slots > moment(self.now)):
@@ -177,11 +186,12 @@ class Flight:
                 )
             place = heapq.heappop(queue) % self.working
             client, began, round, begin, end, status = task = _ROW.unpack_from(self._rows, _ROW.size * place)
-            self.now = max(self.now, end)
+            self.now = end if end > self.now else self.now
             if (status == PENDING or self.link) and self._goes_on(place, task, version):
                 continue
             self.busy_N[client] = False
             self.free.append(place)
+            self._tasks_from[began] -= 1
             if status == FAILING:
                 lost, in_a_row = lost + 1, in_a_row + 1
                 if in_a_row == HOPELESS + 20 * self.working:
@@ -192,7 +202,7 @@ class Flight:
                     )
                 continue
             in_a_row, count = 0, count + 1
-            done += client, began, round, place, begin, self.now
+            done += _ROW.pack(client, began, round, place, begin, self.now)
             if self.link:
                 waited.append(self.link.waited_K3[place, :NEEDS].tolist())
             if began == version:
@@ -200,7 +210,7 @@ class Flight:
             if count == number:
                 last = self.now + grace
         self.now = max(self.now, last)
-        columns = np.array(done, np.int64).reshape(count, -1).T
+        columns = np.frombuffer(done, np.int64).reshape(count, -1).T
         return FinishedTasks(*columns, lost=lost, waited_C2=np.array(waited) if waited else None)
 
     def _goes_on(self, place: int, task: Task, version: int) -> bool:
@@ -229,13 +239,14 @@ class Flight:
             self._queue(place, (client, version, version, at, at, PENDING))
             return
         jitter, fails = self.draws.of(count)
-        computing = self.compute_N.item(client) * jitter
+        computing = self._compute[client] * jitter
         if computing > _LONGEST:
             raise ConfigError(too_long(computing / SECOND))
         drawn = version + (self._again[client] << AGAIN) if client in self._again else version
-        took = self.took_N.item(client) + round(computing)
+        took = self._took[client] + round(computing)
         if self._upload or self.link:
             took += self._sending(place, client, drawn)
+        self._tasks_from[version] = self._tasks_from.get(version, 0) + 1
         task = client, version, drawn, at, at + (took or 1), FAILING if fails else WORKING
         self._queue(place, self._while_present(task) if self._leave else task)
 
@@ -267,4 +278,4 @@ class Flight:
         client = task[CLIENT]
         self.busy_N[client] = True
         _ROW.pack_into(self._rows, _ROW.size * place, *task)
-        heapq.heappush(self.queue, self.times.moment(task[END]) * self._slots + client * self.working + place)
+        heapq.heappush(self.queue, self._moment(task[END]) * self._slots + client * self.working + place)

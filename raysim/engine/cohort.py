@@ -236,7 +236,7 @@ class Cohort:
         if weight_C is not None:
             if not self.steps_C.any():
                 return weight_C.new_zeros(self.P)
-            models = Models(start.rows_GP, self._row_of(start)) if isinstance(start, Table) else start
+            models = Models(start, self._row_of(start)) if isinstance(start, Table) else start
             return self._train(models, step, self.workspace.buffer(len(self)), True, weight_C)
         start = self.of(start) if isinstance(start, Table) else start
         beside = None if self.state.holds(start) else self._beside
@@ -397,7 +397,7 @@ class Cohort:
         """Each client's row of a table, [C, P]; one row [P] if the clients' tasks all have the same."""
         row_C = self._row_of(table)
         if not len(table.group_N):
-            return Models(table.rows_GP, row_C).of_clients()
+            return Models(table, row_C).of_clients()
         return table.rows_GP[torch.from_numpy(row_C).to(table.rows_GP.device)]
 
     def _row_of(self, table: Table) -> np.ndarray:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Literal, Protocol
 
 import numpy as np
@@ -144,6 +145,28 @@ class Table:
 
     rows_GP: Tensor
     group_N: np.ndarray = field(default_factory=lambda: np.empty(0, np.int64))
+
+    @property
+    def rows(self) -> Tensor | Sequence[Tensor]:
+        """The rows where they are in memory, which need not be one tensor."""
+        return self.rows_GP
+
+
+class LazyTable(Table):
+    """A ``Table`` whose rows are separate tensors. They are copied into ``rows_GP`` only if that is read."""
+
+    def __init__(self, rows_GP: Tensor | Sequence[Tensor], group_N: np.ndarray | None = None) -> None:
+        vars(self).update(_rows=rows_GP, group_N=np.empty(0, np.int64) if group_N is None else group_N)
+
+    @cached_property
+    def rows_GP(self) -> Tensor:  # type: ignore[override]
+        """The rows as one tensor."""
+        return torch.stack(tuple(self.rows))
+
+    @property
+    def rows(self) -> Tensor | Sequence[Tensor]:
+        """See ``Table``."""
+        return vars(self).get("rows_GP", vars(self)["_rows"])
 
 
 class Fleet(Protocol):

@@ -21,7 +21,17 @@ from raysim.engine import gpu_memory
 from raysim.engine.alignment import aligned
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Exchange, Partial, Reduce, Table, Tree, parts_of, require_rows, sums_itself
+from raysim.engine.exchange import (
+    Exchange,
+    LazyTable,
+    Partial,
+    Reduce,
+    Table,
+    Tree,
+    parts_of,
+    require_rows,
+    sums_itself,
+)
 from raysim.engine.file_array import FileArray
 from raysim.engine.local_training import LocalStep, LocalTraining, weighted_sum
 from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
@@ -275,13 +285,15 @@ class ClientReports:
 
     def arrays(self) -> tuple[dict[str, np.ndarray], np.ndarray | None]:
         """Reports by name, [C], and bits, [C]; None for bits that were not counted."""
-        joined = lambda parts: torch.cat(parts).cpu().numpy()
+        joined = lambda parts: (torch.cat(parts) if len(parts) > 1 else parts[0]).cpu().numpy().copy()
         reports = {name: joined(parts) for name, parts in self._reports.items()}
         return reports, joined(self._bits) if self._bits else None
 
 
 def on_device(value: Any, device: torch.device) -> Any:
     """A shared value as client functions receive it: with aligned tensors on their device."""
+    if isinstance(value, LazyTable) and device.type == "cpu" and value.rows[0].is_cpu:
+        return value  # its copy will be aligned
     if isinstance(value, Table):
         return replace(value, rows_GP=on_device(value.rows_GP, device))
     return aligned(value.to(device)) if isinstance(value, Tensor) else value
@@ -291,7 +303,7 @@ def _weights(weight_C: np.ndarray, reduce: Reduce, device: torch.device) -> Tens
     """Each client's weight in a sum of rows, [C]; None if rows are not summed."""
     if reduce == "sum":
         return torch.ones(len(weight_C), device=device)
-    return torch.from_numpy(weight_C).to(device, torch.float32) if reduce == "mean" else None
+    return torch.from_numpy(weight_C.astype(np.float32)).to(device) if reduce == "mean" else None
 
 
 def _add(total: tuple[Tensor, ...], parts: tuple[Tensor, ...]) -> tuple[Tensor, ...]:

@@ -12,6 +12,7 @@ from torch import Tensor
 
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
+from raysim.engine.exchange import Table
 from raysim.engine.per_row import cut, cycle_of
 from raysim.engine.terms import Pull, Term
 
@@ -52,12 +53,17 @@ class Models(NamedTuple):
     """Several models to start from.
 
     Args:
-        rows_VP: the models.
+        table: the models.
         model_C: index of each client's starting model; clients with the same model are adjacent.
     """
 
-    rows_VP: Tensor
+    table: Table
     model_C: np.ndarray
+
+    @property
+    def rows_VP(self) -> Tensor:
+        """The models as one tensor."""
+        return self.table.rows_GP
 
     def of_clients(self) -> Tensor:
         """Each client's model, [C, P]; one row [P] where it is the same for all."""

@@ -74,10 +74,10 @@ class AsynchronousRounds:
     def clients(self, tasks: ClientTasks, server: Server) -> Clients:
         """Return a handle on the clients of these tasks. They receive a ``Table`` with one row per model version."""
         ready, local, ids_C = self.ready, self.ready.simulation.local, tasks.ids_C
-        versions, start_C = np.unique(tasks.version_C, return_inverse=True)
+        start_C = np.array(tasks.versions).searchsorted(tasks.version_C)
         lr, lr_C = local.optimizer.lr, None
         if isinstance(lr, Schedule):
-            lr_C = np.array([at_round(lr, version) for version in versions.tolist()])[start_C]
+            lr_C = np.array([at_round(lr, version) for version in tasks.versions])[start_C]
         steps_C = None if self.steps_N is None else self.steps_N[ids_C]
         each = Tasks(steps_C, tasks.round_C, start_C, lr_C)
         plan = plan_tasks(local, ready.shards, ids_C, server.round, ready.block, each, ready.shares)

@@ -74,7 +74,8 @@ torch.set_num_threads(1)
 def network():  # every kind of layer in one network: each kind of network is compiled by itself, for half a minute
     return nn.Sequential(
         nn.Conv2d(1, 5, 3, padding=1), nn.ReLU(), nn.MaxPool2d(2), nn.Conv2d(5, 17, 3, padding=1), nn.ReLU(),
-        nn.MaxPool2d(2), nn.Flatten(), nn.Linear(68, 19), nn.Tanh(), nn.Linear(19, 10),
+        nn.MaxPool2d(2), nn.Flatten(), nn.Linear(68, 150), nn.Tanh(), nn.Linear(150, 19), nn.ReLU(),
+        nn.Linear(19, 10),
     )
 sim = rs.Simulation(
     data=rs.data.Digits(), partition=rs.partitions.Dirichlet(clients=8, alpha=0.5), model=rs.models.Custom(network),

@@ -12,6 +12,7 @@ from torch import nn
 
 import raysim as rs
 from raysim.engine.examples_on_disk import examples_of
+from raysim.engine.exchange import LazyTable
 from raysim.engine.execution import choose_form
 from raysim.engine.forms.inplace import InPlace
 from raysim.report.events import Waiting
@@ -251,6 +252,7 @@ SINGLE = {
         "partition": rs.partitions.Sizes(clients=12, exponent=1.0)
     },
     "three layers": {"model": rs.models.MLP(hidden=(9, 17), activation="tanh")},
+    "wide layers with zeros": {"model": rs.models.MLP(hidden=(300, 70))},
     "targets": {"data": rs.data.Quadratic(clients=12, dimension=5), "partition": rs.partitions.ByGroup()},
 }
 
@@ -268,6 +270,54 @@ def test_single_steps_from_several_models_are_summed_in_the_loops(changes, monke
     assert summed.metrics["staleness_max"].max() > 1
     torch.testing.assert_close(summed.x_P, loop.x_P)
     np.testing.assert_allclose(summed.metrics["train_loss"], loop.metrics["train_loss"], rtol=1e-5)
+
+
+@pytest.mark.parametrize("steps", [1, 2])
+def test_the_loops_read_the_versions_where_they_are(steps, monkeypatch):
+    stack, copied = LazyTable.rows_GP.func, []
+    monkeypatch.setattr(LazyTable, "rows_GP", property(lambda t: copied.append(len(t.rows)) or stack(t)))
+    result = buffered("fused", local=rs.Local(SGD(lr=0.03), steps=steps)).run(None)
+    assert result.metrics["staleness_max"].max() > 1
+    assert max(copied, default=1) == 1
+
+
+@dataclasses.dataclass(frozen=True)
+class Answers(rs.rules.FedBuff):
+    """Lets clients continue from the server's model, laid out in another way."""
+
+    kind: str = "strided"
+
+    def arrive(self, arrivals, server):
+        after = super().arrive(arrivals, server)
+        x_P = after.x_P
+        kinds = {"strided": x_P.repeat_interleave(2)[::2], "float64": x_P.double(), "short": x_P[1:]}
+        arrivals.answer(kinds[self.kind])
+        return after
+
+
+def test_the_loops_read_only_rows_of_the_model():
+    assert same(buffered("fused", rule=Answers(buffer=6)).run(None), buffered("fused").run(None))
+    for kind in ("float64", "short"):
+        with pytest.raises(RuntimeError, match=r"float32 rows|equal size"):
+            buffered("fused", rule=Answers(buffer=6, kind=kind)).run(None)
+
+
+@pytest.mark.parametrize("shape", [(1, 1, 128), (17, 33, 300), (40, 70, 1200), (5, 6, 127)])
+@pytest.mark.parametrize("beta", [0.0, 0.9])
+@pytest.mark.parametrize("zeros", [0.0, 0.5, 1.0])
+def test_skipping_zeros_and_loading_ahead_change_no_bit(shape, beta, zeros):
+    from raysim.engine.fused.gradient import accumulate_weight
+
+    (O, B, I), rng = shape, np.random.default_rng(0)
+    z, h, old = (rng.standard_normal(size, np.float32) for size in ((B, O + 3), (B, I + 5), (O * I,)))
+    z[rng.random(z.shape) < zeros] = 0
+    coming, factors = h.ctypes.data + h.strides[0] * np.arange(B), (np.float32(beta), np.float32(-0.1))
+    dense, sparse = np.full((2, O * I), np.nan, np.float32)
+    accumulate_weight(z, h, old, dense, (B, O, I, 0), *factors, coming[:0])
+    accumulate_weight(z, h, old, sparse, (B, O, I, 1), *factors, coming)
+    assert sparse.tobytes() == dense.tobytes()
+    expected = beta * old - 0.1 * (z[:, :O].T.astype(float) @ h[:, :I]).ravel()
+    np.testing.assert_allclose(sparse, expected, atol=1e-5)
 
 
 def test_summed_steps_have_the_same_bits_on_disk_and_after_an_interruption(tmp_path):

@@ -9,7 +9,7 @@ the same bits.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache, cached_property
@@ -130,11 +130,12 @@ class Fused(Form):
         if arrays is None or size_C1 is None:
             return None
         grad_CP, loss_C, steps_C = memory(x_CP), np.zeros(C, np.float32), np.ones(C, np.int64)
+        starts = _Starts.of(x_CP.detach(), np.arange(C), P)
         given = (
             *self._layers,
             tuple(arrays),
             (np.arange(C * B).reshape(1, C, B), size_C1, steps_C),
-            (_rows(grad_CP), _shared_rows(x_CP.detach(), P), np.arange(C), *_moments({}, C, P)),
+            (_rows(grad_CP), starts.address_C, *_moments({}, C, P)),
             _numbers(Velocity(), -1.0, {}, C),
             (_column(0.0, C), _shared_rows(None, P)),
             (np.float32(0), _shared_rows(None, P)),
@@ -182,8 +183,9 @@ class Fused(Form):
         from raysim.engine.fused.training import sum_gradients
 
         (C, P), size_C = training.x_CP.shape, np.ascontiguousarray(_sizes(batches)[0][:, 0])
-        total_P, loss_C = np.zeros(P, np.float32), np.empty(C, np.float32)
-        given = _starts(training), np.float32(alpha) * training.weight_C.numpy(), total_P, loss_C
+        total_P, loss_C = training.x_CP.new_zeros(P).numpy(), np.empty(C, np.float32)  # torch aligns it
+        starts = _starts(training)
+        given = starts.address_C, np.float32(alpha) * training.weight_C.numpy(), total_P, loss_C
         for clients, arrays, index_KCB in self._seen(batches):
             sum_gradients(self._layers[0], tuple(arrays), (index_KCB[0], size_C), *given, clients)
         return Trained({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
@@ -229,15 +231,14 @@ class Fused(Form):
     def _run(
         self,
         x_CP: Tensor,
-        start: tuple[np.ndarray, np.ndarray] | None,
+        starts: _Starts | None,
         state: Rows,
         batches: Batches,
         step: LocalStep,
     ) -> Tensor:
         """Train rows and state in place, and return summed losses, [C].
 
-        If ``start`` is given, the rows receive the updates instead. It holds the rows to start from, and which of them
-        each client starts from.
+        If ``starts`` are given, the rows receive the updates instead.
         """
         from raysim.engine.fused.training import train
 
@@ -246,9 +247,8 @@ class Fused(Form):
         formula = step.optimizer.formula(state, step.lr)
         term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
-        start = start or (_shared_rows(None, P), np.empty(0, np.int64))
         arguments = (
-            (_rows(x_CP), *start, *_moments(state, C, P)),
+            (_rows(x_CP), starts.address_C if starts else np.empty(0, np.int64), *_moments(state, C, P)),
             _numbers(formula, step.lr, state, C),
             (_column(formula.decay + term.scale, C), _shared_rows(term.linear, P)),
             (np.float32(pull.strength if pull else 0), _shared_rows(pull and pull.towards, P)),
@@ -272,14 +272,34 @@ class Fused(Form):
             yield clients, arrays.of(example_n, x.view(len(x), -1).numpy()), index_KCB
 
 
-def _starts(training: LocalTraining) -> tuple[np.ndarray, np.ndarray]:
-    """Rows that clients start from, and which of them each client starts from, [C]."""
+class _Starts(NamedTuple):
+    """The address of the row that each client starts from, [C], and the tensors that must outlive its use."""
+
+    address_C: np.ndarray
+    memory: object
+
+    @classmethod
+    def of(cls, rows: Tensor | Sequence[Tensor], row_C: np.ndarray, P: int) -> _Starts:
+        """Locate each client's row, in one tensor or in a tensor for each row."""
+        if isinstance(rows, Tensor):
+            rows = rows.reshape(-1, P).contiguous()
+            fit, address_V = rows.dtype == torch.float32, rows.data_ptr() + 4 * P * np.arange(len(rows))
+        else:
+            rows = [row.contiguous() for row in rows]
+            fit = all(row.dtype == torch.float32 and row.numel() == P for row in rows)
+            address_V = np.array([row.data_ptr() for row in rows])
+        if not fit or not rows[0].is_cpu:  # the loops would read other memory
+            raise ValueError(f"Clients must start from float32 rows of {P} numbers on the CPU.")
+        return cls(address_V[row_C], rows)
+
+
+def _starts(training: LocalTraining) -> _Starts:
     start, C, P = training.start, *training.x_CP.shape
     if isinstance(start, Models):
-        return _shared_rows(start.rows_VP, P), start.model_C.astype(np.int64)
+        return _Starts.of(start.table.rows, start.model_C, P)
     common = training.common_start
-    rows = _shared_rows(start if common is None else common, P)
-    return rows, np.arange(C) % len(rows)
+    rows = start if common is None else common
+    return _Starts.of(rows, np.arange(C) % (rows.numel() // P), P)
 
 
 def _rows(x_CP: Tensor) -> np.ndarray:

@@ -5,7 +5,7 @@ gradient.py     loss and gradient of the linear layers
 front.py        dispatches to the layers before the linear ones
 images.py       convolutions and pooling; stages.py describes their geometry as tables
 tokens.py       embeddings
-tiles.py        small matrix products with a fixed order of summation
+tiles.py        small matrix products with a fixed order of summation, and loads into the cache
 arrays.py       addresses, views and copies
 activations.py  activations and their derivatives
 exponential.py  exp and log with the same bits on every CPU

@@ -31,7 +31,8 @@ def activate_back(kind, h, z, O):
     for i in range(len(h)):
         if kind == RELU:
             for j in range(O):
-                z[i, j] = z[i, j] if h[i, j] > 0 else np.float32(0)
+                z_ij = z[i, j]  # read in either case, or the compiler makes a branch that cannot be predicted
+                z[i, j] = z_ij if h[i, j] > 0 else np.float32(0)
         elif kind == TANH:
             for j in range(O):
                 z[i, j] *= np.float32(1) - h[i, j] * h[i, j]

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
+from numba import carray, types
+from numba.extending import intrinsic
 
 from raysim.engine.fused.compile import inlined, inner
 
@@ -11,6 +15,21 @@ from raysim.engine.fused.compile import inlined, inner
 def address(array):
     """Return the address of an array's first element."""
     return np.int64(array.ctypes.data)
+
+
+@intrinsic
+def _pointer(context: Any, address: Any) -> Any:
+    kind = types.CPointer(types.float32)
+    return kind(types.int64), lambda context, b, _, given: b.inttoptr(given[0], context.get_value_type(kind))
+
+
+pointer: Any = _pointer  # Numba supplies its first argument
+
+
+@inlined
+def numbers_at(address, length):
+    """View the float32 numbers at an address."""
+    return carray(pointer(address), length)
 
 
 @inlined

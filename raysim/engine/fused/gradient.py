@@ -13,16 +13,20 @@ import numpy as np
 from numba import float32, int64
 
 from raysim.engine.fused import tiles
-from raysim.engine.fused.activations import activate, activate_back
+from raysim.engine.fused.activations import RELU, activate, activate_back
 from raysim.engine.fused.arrays import address
 from raysim.engine.fused.compile import inner, separate
 from raysim.engine.fused.exponential import exp, log
 from raysim.engine.fused.front import look, look_back
-from raysim.engine.fused.tiles import DOTS, LANES, ROWS
+from raysim.engine.fused.tiles import DOTS, LANES, MARKS, ROWS, RUN
 
 dots: Any = tiles.dots
+marks: Any = tiles.marks
+sparse_mixture: Any = tiles.sparse_mixture
+prefetch: Any = tiles.prefetch
 mixtures: Any = tiles.mixtures  # Numba supplies their first argument
 PANEL, STRIP = 1024, 32  # columns and rows at a time, which fix the order of sums
+SPARSE = 128  # zeros are skipped in a multiple of this many columns, whatever the width of a tile
 BATCH = 24  # examples at a time, whose inputs stay in the second-level cache
 
 
@@ -39,34 +43,75 @@ def multiply(B, I, O, x, lx, w, z, lz):
                     dots(min(M, last - b), min(N, O - o), min(PANEL, I - p), x_b, lx, w_o, I, z_b, lz)
 
 
-@separate(*[int64] * 11, float32, float32)
-def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha):
+@inner
+def load_ahead(coming, number, turn, turns, column, columns):
+    """Start to load some columns of every ``turns``-th row into the cache; arguments as for ``mix``."""
+    while turn < number:
+        for i in range(column, column + columns, LANES):
+            prefetch(coming, turn, i)
+        turn += turns
+
+
+@separate(*[int64] * 11, float32, float32, *[int64] * 3)
+def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha, sparse, coming, number):
     """Target <- beta source + alpha a y for a [M, K], y [K, I] and the others [M, I].
 
-    Each matrix is an address and the distance to the next row (for a, also to the next column).
+    Each matrix is an address and the distance to the next row (for a, also to the next column). With ``sparse`` the
+    zeros in a are skipped, which does not change sums of finite numbers. ``coming`` is the address of the addresses of
+    a ``number`` of rows [I], which are loaded into the cache meanwhile.
     """
+    skipping = I - I % SPARSE if sparse else 0
     for k in range(0, K, STRIP):
         rows, old, scale = min(STRIP, K - k), target if k else source, np.float32(1) if k else beta
-        for p in range(0, I, PANEL):
+        a_k, y_k, ahead = a + 4 * k * ak, y + 4 * k * ly, 0 if k else number
+        for first in range(0, M if skipping else 0, MARKS):
+            marked = marks(min(MARKS, M - first), rows, a_k + 4 * first * am, am, ak)
+            for i in range(0, skipping, RUN):
+                for m in range(first, min(M, first + MARKS)):
+                    load_ahead(coming, ahead, m, M, i, RUN)
+                    s, t = old + 4 * (m * lt + i), target + 4 * (m * lt + i)
+                    sparse_mixture(
+                        marked, m - first, a_k + 4 * m * am, ak, y_k + 4 * i, ly, s, t, scale, alpha
+                    )
+        for p in range(skipping, I, PANEL):
             for m in range(0, M, ROWS):
                 for i in range(p, min(I, p + PANEL), LANES):
-                    a_mk, y_k, place = a + 4 * (m * am + k * ak), y + 4 * (k * ly + i), 4 * (m * lt + i)
-                    s, t = old + place, target + place
-                    mixtures(min(ROWS, M - m), I - i, rows, a_mk, am, ak, y_k, ly, s, t, lt, scale, alpha)
+                    load_ahead(coming, ahead, m // ROWS, -(-M // ROWS), i, LANES)
+                    a_mk, s, t = a_k + 4 * m * am, old + 4 * (m * lt + i), target + 4 * (m * lt + i)
+                    mixtures(
+                        min(ROWS, M - m), I - i, rows, a_mk, am, ak, y_k + 4 * i, ly, s, t, lt, scale, alpha
+                    )
 
 
 @inner
 def backpropagate(z, w, below, shape):
-    """Below <- z w for z [B, >= O], contiguous w [O, I] and below [B, >= I]."""
-    (B, O, I), to, zero, one = shape, address(below), np.float32(0), np.float32(1)
-    mix(B, O, I, address(z), z.shape[1], 1, address(w), I, to, to, below.shape[1], zero, one)
+    """Below <- z w for z [B, >= O], contiguous w [O, I] and below [B, >= I]; the shape ends with ``sparse``."""
+    (B, O, I, sparse), to, zero, one = shape, address(below), np.float32(0), np.float32(1)
+    mix(B, O, I, address(z), z.shape[1], 1, address(w), I, to, to, below.shape[1], zero, one, sparse, 0, 0)
 
 
 @inner
-def accumulate_weight(z, h, source, target, shape, beta, alpha):
+def accumulate_weight(z, h, source, target, shape, beta, alpha, coming):
     """Target <- beta source + alpha z^T h for z [B, >= O], h [B, >= I], and contiguous source and target [O, I]."""
-    (B, O, I), old, new = shape, address(source), address(target)
-    mix(O, B, I, address(z), 1, z.shape[1], address(h), h.shape[1], old, new, I, beta, alpha)
+    (B, O, I, sparse), old, new, lz, lh = shape, address(source), address(target), z.shape[1], h.shape[1]
+    mix(
+        O,
+        B,
+        I,
+        address(z),
+        1,
+        lz,
+        address(h),
+        lh,
+        old,
+        new,
+        I,
+        beta,
+        alpha,
+        sparse,
+        address(coming),
+        len(coming),
+    )
 
 
 @inner
@@ -125,18 +170,20 @@ def forward(layers, w, x, outputs):
 @inner
 def backward(layers, front, w, source, target, beta, alpha, x, own):
     """Target <- beta source + alpha gradient, where ``own`` has the loss's gradient in place of the last outputs."""
-    outputs, grads = own
+    outputs, grads, coming = own
     B, L = len(x), len(layers)
     z = outputs[L - 1, :B]
     for back in range(L):
         l = L - 1 - back
-        I, O, bias, _, at = layers[l]
+        I, O, bias, kind, at = layers[l]
+        shape = B, O, I, int(kind == RELU)  # about half of z is zero then
         h, below = (outputs[l - 1, :B], grads[l, :B]) if l else (x, z)
         if l:  # before the weight can change
-            backpropagate(z, w[at:], below, (B, O, I))
+            backpropagate(z, w[at:], below, shape)
         elif front is not None:
-            backpropagate(z, w[at:], front.features_grad[:B], (B, O, I))
-        accumulate_weight(z, h, source[at:], target[at:], (B, O, I), beta, alpha)
+            backpropagate(z, w[at:], front.features_grad[:B], shape)
+        inputs = coming if l == 0 and front is None else coming[:0]
+        accumulate_weight(z, h, source[at:], target[at:], shape, beta, alpha, inputs)
         if bias:
             add_rows(source[at + I * O :], target[at + I * O : at + I * O + O], beta, alpha, z)
         if l:
@@ -167,7 +214,8 @@ def accumulate(layers, front, w, source, target, beta, alpha, batch, own):
         beta: factor of the source.
         alpha: factor of the gradient.
         batch: inputs [B, >= I], and labels [B] or targets [B, O]; the other is empty.
-        own: memory for the outputs of every layer and their gradients, [L, >= B, >= widest] each.
+        own: memory for the outputs of every layer and their gradients, [L, >= B, >= widest] each; and the
+            addresses of the next batch's inputs, which are loaded into the cache meanwhile.
     """
     x, label, y = batch
     if front is not None:

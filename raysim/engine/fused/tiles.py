@@ -28,6 +28,10 @@ DOTS = (4, 4) if WIDE else (3, 2)
 """Rows of each matrix in a tile of ``dots``."""
 ROWS = 8 if WIDE else 4
 """Rows in a tile of ``mixtures``, which has 16 columns."""
+RUN = 128 if WIDE else 64
+"""Columns in a tile of ``sparse_mixture``, which has one row."""
+MARKS = 16
+"""Rows whose factors ``marks`` has room for."""
 PLACES = 8
 """Places in a tile of ``responses``."""
 PIECES = 10
@@ -76,6 +80,63 @@ def mixtures(
         return context.get_dummy_value()
 
     return types.void(*[types.int64] * 11, types.float32, types.float32), emit
+
+
+@intrinsic
+def marks(context: Any, rows: Any, number: Any, a: Any, am: Any, ak: Any) -> Any:
+    """Return the address of an integer for each of at most ``MARKS`` rows m: its bit k is set unless a[m, k] = 0.
+
+    The integers are overwritten by the next call. a is given as for ``mixtures``, with a ``number`` of columns.
+    """
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        rows, number, a, am, ak = arguments
+        memory, bits = cgutils.alloca_once(b, INT, MARKS), cgutils.alloca_once(b, INT)
+        with cgutils.for_range(b, rows) as m:
+            b.store(INT(0), bits)
+            with cgutils.for_range(b, number) as k:
+                counts = b.fcmp_unordered(
+                    "!=", _number(b, _behind(b, a, (am, m.index), (ak, k.index))), FLOAT(0)
+                )
+                b.store(b.or_(b.load(bits, typ=INT), b.shl(b.zext(counts, INT), k.index)), bits)
+            b.store(b.load(bits, typ=INT), b.gep(memory, [m.index], source_etype=INT))
+        return b.ptrtoint(memory, INT)
+
+    return types.int64(*[types.int64] * 5), emit
+
+
+@intrinsic
+def sparse_mixture(
+    context: Any,
+    marked: Any,
+    row: Any,
+    a: Any,
+    ak: Any,
+    y: Any,
+    ly: Any,
+    s: Any,
+    c: Any,
+    beta: Any,
+    alpha: Any,
+) -> Any:
+    """As ``mixtures`` for one row and ``RUN`` columns, but only over the k that ``marks`` set for this row."""
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        marked, row, a, ak, y, ly, s, c, beta, alpha = arguments
+        bits, left = _integer(b, marked, row), cgutils.alloca_once(b, INT)
+        b.store(bits, left)
+        sums = [_Sum(b) for _ in range(RUN // LANES)]
+        with cgutils.for_range(b, b.ctpop(bits)):
+            bits = b.load(left, typ=INT)
+            k = b.cttz(bits, cgutils.true_bit)
+            b.store(b.and_(bits, b.sub(bits, INT(1))), left)  # without the lowest
+            factor = _splat(b, _number(b, _behind(b, a, (ak, k))))
+            for j, total in enumerate(sums):
+                total.add(factor, _load(b, _behind(b, y, (ly, k), (INT(LANES), j))))
+        _combine(b, sums, (s, c, INT(LANES)), (beta, alpha), None)
+        return context.get_dummy_value()
+
+    return types.void(*[types.int64] * 8, types.float32, types.float32), emit
 
 
 @intrinsic
@@ -158,6 +219,20 @@ def largest(context: Any, columns: Any, places: Any, number: Any, z: Any, lz: An
     return types.void(*[types.int64] * 7), emit
 
 
+@intrinsic
+def prefetch(context: Any, rows: Any, row: Any, column: Any) -> Any:
+    """Start to load a number into the second-level cache; ``rows`` is the address of the rows' addresses."""
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        rows, row, column = arguments
+        pointer = b.inttoptr(_behind(b, _integer(b, rows, row), (column, 1)), FLOAT.as_pointer())
+        for_reading, locality, data = LANE(0), LANE(2), LANE(1)
+        _call(b, "llvm.prefetch.p0", ir.VoidType(), pointer, for_reading, locality, data)
+        return context.get_dummy_value()
+
+    return types.void(*[types.int64] * 3), emit
+
+
 def _responses(b: Builder, M: int, kind: Any, inputs: Any, runs: Any, w: Any, z: Value) -> None:
     """A tile of ``responses`` with M places."""
     (places, x), (runs, number, length), (w, lw) = inputs, runs, w
@@ -171,8 +246,7 @@ def _responses(b: Builder, M: int, kind: Any, inputs: Any, runs: Any, w: Any, z:
             at, place = b.load(row, typ=INT), b.add(begin, t.index)
             weights = _load(b, at, kind=kind)
             for m in range(M):
-                pointer = b.inttoptr(_behind(b, bases[m], (place, 1)), FLOAT.as_pointer())
-                sums[m].add(_splat(b, b.load(pointer, typ=FLOAT), kind.count), weights)
+                sums[m].add(_splat(b, _number(b, _behind(b, bases[m], (place, 1))), kind.count), weights)
             b.store(_behind(b, at, (lw, 1)), row)
     for m in range(M):
         _store(b, sums[m].value, _behind(b, z, (lw, m)))
@@ -190,12 +264,15 @@ def _add_scaled(
     sums = [_Sum(b, SHORT, _load(b, at, kind=SHORT)) for at in targets]
     with cgutils.for_range(b, number) as loop:
         item = _integer(b, items, loop.index)
-        factor = b.inttoptr(_behind(b, factors, (loop.index, 1)), FLOAT.as_pointer())
-        factor = _splat(b, b.load(factor, typ=FLOAT), HALF)
+        factor = _splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
         for j in range(J):
             sums[j].add(factor, _load(b, _behind(b, sources[j], (item, 1)), kind=SHORT))
     for j in range(J):
         _store(b, sums[j].value, targets[j])
+
+
+def _number(b: Builder, address: Value) -> Value:
+    return b.load(b.inttoptr(address, FLOAT.as_pointer()), typ=FLOAT)
 
 
 def _integer(b: Builder, numbers: Value, i: int | Value) -> Value:
@@ -232,13 +309,18 @@ def _mixtures(
     b: Builder, M: int, number: Value, a: Any, y: Any, c: Any, numbers: Any, mask: Value | None
 ) -> None:
     """A tile of ``mixtures`` with M rows."""
-    (a, am, ak), (y, ly), (source, target, lc), (beta, alpha) = a, y, c, numbers
+    (a, am, ak), (y, ly) = a, y
     sums = [_Sum(b) for _ in range(M)]
     with cgutils.for_range(b, number) as loop:
         row = _load(b, _behind(b, y, (ly, loop.index)), mask)
         for m in range(M):
-            factor = b.inttoptr(_behind(b, a, (am, m), (ak, loop.index)), FLOAT.as_pointer())
-            sums[m].add(_splat(b, b.load(factor, typ=FLOAT)), row)
+            sums[m].add(_splat(b, _number(b, _behind(b, a, (am, m), (ak, loop.index)))), row)
+    _combine(b, sums, c, numbers, mask)
+
+
+def _combine(b: Builder, sums: list[_Sum], c: Any, numbers: Any, mask: Value | None) -> None:
+    """Target <- beta source + alpha sums, for vectors that are equally far apart."""
+    (source, target, lc), (beta, alpha), M = c, numbers, len(sums)
     alpha, zero = _splat(b, alpha), b.fcmp_ordered("==", beta, FLOAT(0.0))
     beta = _splat(b, beta)
     places = [_behind(b, target, (lc, m)) for m in range(M)]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim.engine.fused.arrays import copy
+from raysim.engine.fused.arrays import address, copy, numbers_at
 from raysim.engine.fused.compile import inlined, inner, kept
 from raysim.engine.fused.front import memory_for
 from raysim.engine.fused.gradient import backward, forward, mean_loss, spread
@@ -16,6 +16,8 @@ from raysim.engine.fused.steps import PLAIN, VELOCITY, step
 
 TOGETHER = 96
 """Examples of clients with the same model that ``sum_gradients`` takes at once, unless one client has more."""
+AHEAD = 64
+"""Rows of the next model's first layer that it loads into the cache meanwhile."""
 
 
 @inlined
@@ -41,6 +43,14 @@ def gather(examples, places, room, first):
             copy(y_NO[places[i]], y[first + i])
 
 
+@inner
+def locate(x_NI, places, address_B, first):
+    """Write the addresses of the inputs at these positions, from entry ``first`` on; return where they end."""
+    for i in range(len(places)):
+        address_B[first + i] = address(x_NI[places[i]])
+    return first + len(places)
+
+
 @inlined
 def row_of(rows, c):
     """Client c's row, of rows for each client or of rows that clients use in turn; empty if there are none."""
@@ -57,8 +67,8 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
             ``Table`` of ``tokens.py``, or None.
         examples: inputs [N, I], and labels [N] or targets [N, O]; the other is empty.
         batches: examples of each step, [K, C, B]; their number, [C, K]; and number of steps of each client, [C].
-        rows: x, [C, >= P], receives the trained rows. With rows to start from, and which of them each client takes, x
-            receives the change from them instead. Both moments are rows like x, or empty if all clients start with the
+        rows: x, [C, >= P], receives the trained rows. With the address of the row that each client starts from, [C], x
+            receives the change from it instead. Both moments are rows like x, or empty if all clients start with the
             last entry, [2, P].
         formula: the rule; lr and its numbers for every client, [C, 5]; and earlier steps, [C], for bias correction, or
             empty for no correction.
@@ -67,16 +77,16 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
         loss_C: receives the sum of each client's losses.
         part: the clients begin..end-1.
     """
-    (index_KCB, size_CK, steps_C), (x_CP, start, start_C, first, second, fresh_2P) = batches, rows
+    (index_KCB, size_CK, steps_C), (x_CP, start_C, first, second, fresh_2P) = batches, rows
     (rule, numbers_C5, taken_C), (s_C, linear), (strength, towards) = formula, term, pull
     (K, _, B), P = index_KCB.shape, fresh_2P.shape[1]
     room, own = room_for(layers, examples, B)
-    memory = own, np.empty(P, np.float32)
+    grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
     memory_before = memory_for(before, B, layers[0, 0])
     own_2P = np.empty_like(fresh_2P)
     for c in range(part[0], part[1]):
         w, b, z = x_CP[c, :P], row_of(linear, c), row_of(towards, c)
-        begin = row_of(start, start_C[c] if len(start_C) else 0)
+        begin = numbers_at(start_C[c], P) if len(start_C) else w[:0]
         if rule != PLAIN and len(first) == 0:
             copy(fresh_2P[0], own_2P[0])
         if rule > VELOCITY and len(second) == 0:
@@ -92,6 +102,10 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
             n = size_CK[c, now]
             gather(examples, index_KCB[now, c, :n], room, 0)
             batch = room[0][:n], room[1][:n], room[2][:n]
+            then, d, coming = (min(k + 1, K - 1), c, 0) if k + 1 < steps_C[c] else (0, c + 1, 0)
+            if d < part[1]:
+                coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)
+            memory = (own[0], own[1], coming_B[:coming]), grad_P
             at, t = begin if k == 0 and len(begin) else w, taken_C[c] + k + 1 if len(taken_C) else 0
             own_formula = rule, lr, (numbers[0], numbers[1], numbers[2], numbers[3])
             loss_C[c] += step(
@@ -104,31 +118,46 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
                 w[j] -= begin[j]
 
 
+@inner
+def end_of_group(start_C, size_C, first, last, most):
+    """Return the end of the clients from ``first`` on that have the same model, and ``most`` examples at most."""
+    end, n = first, 0
+    while end < last and start_C[end] == start_C[first] and n + size_C[end] <= most:
+        end, n = end + 1, n + size_C[end]
+    return end
+
+
 @kept
-def sum_gradients(layers, examples, batch, models, factor_C, total_P, loss_C, part):
+def sum_gradients(layers, examples, batch, start_C, factor_C, total_P, loss_C, part):
     """Add the gradients of some clients, each at its own model and times its factor, without a row for each.
 
     Args:
         layers: see ``accumulate``; there are none before them.
         examples: see ``train``.
         batch: each client's examples, [C, B], and their number, [C].
-        models: rows [V, P], and which of them each client has, [C].
+        start_C: address of each client's model.
         factor_C: factors of the gradients.
         total_P: the sum to add to.
         loss_C: receives each client's loss.
         part: the clients begin..end-1.
     """
-    (index_CB, size_C), (models_VP, model_C), O, one = batch, models, layers[-1, 1], np.float32(1)
+    (index_CB, size_C), (first, last), O, one = batch, part, layers[-1, 1], np.float32(1)
     most = max(TOGETHER, index_CB.shape[1])
-    room, own = room_for(layers, examples, most)
-    (x, label, y), out = room, own[0][len(layers) - 1]
-    first = part[0]
-    while first < part[1]:
-        end, n, w = first, 0, models_VP[model_C[first]]
-        while end < part[1] and model_C[end] == model_C[first] and n + size_C[end] <= most:
-            gather(examples, index_CB[end, : size_C[end]], room, n)
-            end, n = end + 1, n + size_C[end]
-        forward(layers, w, x[:n], own[0])
+    room, (outputs, grads) = room_for(layers, examples, most)
+    (x, label, y), out, coming_B = room, outputs[len(layers) - 1], np.empty(most + AHEAD, np.int64)
+    while first < last:
+        end, n, coming = end_of_group(start_C, size_C, first, last, most), 0, 0
+        for c in range(first, end):
+            gather(examples, index_CB[c, : size_C[c]], room, n)
+            n += size_C[c]
+        for c in range(end, end_of_group(start_C, size_C, end, last, most)):
+            coming = locate(examples[0], index_CB[c, : size_C[c]], coming_B, coming)
+        if end < last and start_C[end] != start_C[first]:
+            for o in range(min(AHEAD, layers[0, 1])):  # rows of the next model, as long as the inputs
+                coming_B[coming] = start_C[end] + 4 * (layers[0, 4] + o * layers[0, 0])
+                coming += 1
+        w = numbers_at(start_C[first], len(total_P))
+        forward(layers, w, x[:n], outputs)
         a = 0
         for c in range(first, end):
             b = a + size_C[c]
@@ -137,5 +166,5 @@ def sum_gradients(layers, examples, batch, models, factor_C, total_P, loss_C, pa
                 for j in range(O):
                     out[i, j] *= factor_C[c]
             a = b
-        backward(layers, None, w, total_P, total_P, one, one, x[:n], own)
+        backward(layers, None, w, total_P, total_P, one, one, x[:n], (outputs, grads, coming_B[:coming]))
         first = end
