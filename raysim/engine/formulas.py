@@ -50,9 +50,10 @@ def declares(optimizer: Optimizer, method: str) -> bool:
 
     It does not where a subclass overrides the step and inherits the shortcut.
     """
-    classes = type(optimizer).__mro__
-    place = lambda name: next(i for i, c in enumerate(classes) if name in vars(c))
-    return place(method) <= min(map(place, ("init", "update", "step")))
+    for own in map(vars, type(optimizer).__mro__):
+        if method in own or "init" in own or "update" in own or "step" in own:
+            return method in own
+    return False
 
 
 def needs_loss(optimizer: Optimizer) -> bool:

@@ -141,11 +141,10 @@ class Workspace:
             or self._drawn.ids_C is not plan.ids_C
             or not self._drawn.first <= begin < end <= self._drawn.end
         ):
-            sizes = self.examples.shards.sizes_N[plan.ids_C[begin:]]
             steps = plan.steps_C(self.local, self.examples.shards.sizes_N[plan.ids_C])
-            numbers = steps[begin:] * np.minimum(sizes, self.local.batch_size or sizes)
-            many = int(np.searchsorted(np.cumsum(numbers), DRAW))
-            last = max(end, min(len(plan.ids_C), begin + many))
+            last = (
+                end if end == len(plan.ids_C) else max(end, begin + self._drawn_at_once(plan, begin, steps))
+            )
             ids, tasks = plan.ids_C[begin:last], plan.tasks.of(slice(begin, last))
             draws = self.network.draws or self.local.objective is not None
             if draws or self.local.shuffle or self.examples.augment:
@@ -157,10 +156,16 @@ class Workspace:
             self._drawn = Drawn(plan.ids_C, begin, last, drawn)
         return self._part(self._drawn, plan, begin, end)
 
+    def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
+        """Return how many clients, from ``begin`` on, see ``DRAW`` examples together."""
+        sizes = self.examples.shards.sizes_N[plan.ids_C[begin:]]
+        numbers = steps_C[begin:] * np.minimum(sizes, self.local.batch_size or sizes)
+        return int(np.searchsorted(np.cumsum(numbers), DRAW))
+
     def _part(self, drawn: Drawn, plan: RoundPlan, begin: int, end: int) -> Batches:
         """Some clients' batches, linked to those of the next block if these have been drawn."""
         part = drawn.batches.part(begin - drawn.first, end - drawn.first, self.width)
-        bound = int(np.searchsorted(plan.bounds, end, side="right"))
+        bound = int(plan.bounds.searchsorted(end, side="right"))
         if bound < len(plan.bounds) and plan.bounds[bound] <= drawn.end:
             part.next = lambda: self._part(drawn, plan, end, int(plan.bounds[bound]))
         return part
