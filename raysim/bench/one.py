@@ -61,6 +61,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("workload", choices=[*WORKLOADS, *NETWORKS, "reference", "pair", "sgemm"])
     parser.add_argument("--of", default="mlp", help="workload or network of the reference loop")
+    parser.add_argument(
+        "--beside", choices=WORKLOADS, help="run in turn with this workload, and compare the rates"
+    )
     parser.add_argument("--actors", type=int, default=0)
     parser.add_argument("--form", default="auto")
     parser.add_argument("--block", type=int)
@@ -68,7 +71,14 @@ def main() -> None:
     parser.add_argument("--threads", type=int, default=1)
     args = parser.parse_args()
     torch.set_num_threads(1)
-    if args.workload == "sgemm":
+    if args.beside:
+        others = (args.actors, args.form, args.block, args.threads)
+        if args.workload not in WORKLOADS or others != (0, "auto", None, 1):
+            parser.error(
+                "use --beside with two workloads, and no other option than --rounds for the number of turns"
+            )
+        print(json.dumps(paired.beside(args.workload, args.beside, args.rounds or 300)))  # noqa: T201
+    elif args.workload == "sgemm":
         print(json.dumps({"gflops": machine.sgemm(args.threads)}))  # noqa: T201
     elif args.workload == "reference":
         w = {**WORKLOADS, **NETWORKS}[args.of]

@@ -1,4 +1,4 @@
-"""raysim and the hand-written loop on the same clients, round by round in turn.
+"""Two timings in turn, so that both meet the same machine: raysim and the hand-written loop, or two workloads.
 
 The loop has a process of its own, since raysim changes how its process allocates memory.
 """
@@ -19,11 +19,16 @@ import torch
 from raysim.bench.networks import NETWORKS
 from raysim.bench.reference import Loop
 from raysim.bench.workloads import WORKLOADS, Workload, simulation
+from raysim.engine.allocator import reusing_memory
+from raysim.engine.threads import threads
 from raysim.report.events import Event, RoundDone
-from raysim.runtime.conduct import conduct
+from raysim.runtime.conduct import conduct, coordinator_of
+from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.events import EventLog
 
 WARM = 2
+TURN = 1_000
+"""Client updates that a workload makes at least before the other has its turn."""
 
 _loop: Loop
 """The loop by hand, in its process."""
@@ -61,6 +66,30 @@ def pair(name: str, form: str = "auto", **changes: Any) -> dict[str, Any]:
         "block": outcome.block, "by_hand_s": by_hand, "raysim_s": by_raysim,
         "difference": float(np.linalg.norm(outcome.server.x_P.numpy() - end_P) / np.linalg.norm(end_P - begin_P)),
     }  # fmt: skip
+
+
+def beside(name: str, other: str, turns: int = 300) -> dict[str, Any]:
+    """Run two workloads in turn, in this process and on one thread.
+
+    Returns:
+        The medians of their client updates per second, and the median of the ratios of these, turn by turn.
+    """
+    sims = [simulation(WORKLOADS[each], 0, "auto", None, (WARM + turns) * TURN) for each in (name, other)]
+    with threads(1), reusing_memory():
+        runs = [coordinator_of(sim) for sim in sims]
+        for run in runs:
+            run.begin()
+        pairs = [[_rate_of_turn(run) for run in runs] for _ in range(WARM + turns)][WARM:]
+    own, others = (statistics.median(rates) for rates in zip(*pairs, strict=True))
+    return {"updates_per_s": own, "other_per_s": others, "ratio": statistics.median(a / b for a, b in pairs)}
+
+
+def _rate_of_turn(run: Coordinator) -> float:
+    updates, seconds = run.tally.client_updates, run.tally.seconds
+    while run.tally.client_updates < updates + TURN:
+        if (status := run.run(1).status) != "stopped":
+            raise RuntimeError(f"The workload has {status} in round {run.server.round}. Use fewer rounds.")
+    return (run.tally.client_updates - updates) / (run.tally.seconds - seconds)
 
 
 def _workload(name: str, changes: dict[str, Any]) -> Workload:

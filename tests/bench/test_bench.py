@@ -1,5 +1,6 @@
 """The benchmark measures what it says: its workloads, its counts, its reference."""
 
+import dataclasses
 import json
 from types import SimpleNamespace
 
@@ -39,6 +40,16 @@ def test_measuring(monkeypatch):
     assert found["updates_per_s"] > 0
     assert found["form"] == "inplace"
     assert np.isfinite(found["loss"])
+
+
+def test_two_workloads_in_turn(monkeypatch):
+    """Ten times the steps take longer."""
+    for name, steps in (("short", 3), ("long", 30)):
+        monkeypatch.setitem(WORKLOADS, name, dataclasses.replace(SMALL, steps=steps))
+    monkeypatch.setattr(paired, "TURN", 8)
+    found = paired.beside("long", "short", turns=9)
+    assert found["ratio"] < 1
+    assert 0 < found["updates_per_s"] < found["other_per_s"]
 
 
 def test_suite_and_table(monkeypatch, capsys):
