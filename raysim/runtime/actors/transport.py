@@ -9,6 +9,7 @@ die.
 from __future__ import annotations
 
 import contextlib
+import math
 import mmap
 import os
 import pickle
@@ -31,7 +32,7 @@ from torch import Tensor
 
 from raysim import vision
 from raysim.core.plugin import ConfigError
-from raysim.engine.exchange import Partial
+from raysim.engine.exchange import LazyTable, Partial, Table
 from raysim.network.tensors import as_tensor
 from raysim.runtime.cluster import placement_groups
 from raysim.user_code import import_paths
@@ -61,6 +62,14 @@ class StoreRef:
     number: int
 
 
+@dataclass(frozen=True)
+class TableRef:
+    """A ``Table`` whose rows are sent as any other tensor."""
+
+    rows: ArrayRef | StoreRef
+    group_N: np.ndarray
+
+
 class SharedMemory:
     """Memory mapped by two processes, with a side for each: 0 is written by the coordinator, 1 by the actor.
 
@@ -78,19 +87,27 @@ class SharedMemory:
         """Start a new message."""
         self._next = 0
 
-    def put(self, side: int, array: np.ndarray) -> ArrayRef | None:
-        """Copy an array into the memory. Return None if there is no room."""
-        if array.nbytes > SIDE - self._next:
+    def put(self, side: int, array: np.ndarray | list[np.ndarray]) -> ArrayRef | None:
+        """Copy an array, or a list of its rows, into the memory. Return None if there is no room."""
+        whole = not isinstance(array, list)
+        shape, dtype = (
+            (array.shape, array.dtype) if whole else ((len(array), *array[0].shape), array[0].dtype)
+        )
+        size = dtype.itemsize * math.prod(shape)
+        if size > SIDE - self._next:
             return None
-        ref = ArrayRef(side * SIDE + self._next, array.shape, array.dtype.str)
-        self.get(ref)[...] = array
-        self._next += -(-array.nbytes // ALIGN) * ALIGN
+        ref = ArrayRef(side * SIDE + self._next, shape, dtype.str)
+        if whole:
+            self.get(ref)[...] = array
+        else:
+            np.stack(array, out=self.get(ref))
+        self._next += -(-size // ALIGN) * ALIGN
         return ref
 
     def get(self, ref: ArrayRef) -> np.ndarray:
         """Return an array in place; it is valid until the writer's next message."""
         dtype = np.dtype(ref.dtype)
-        end = ref.offset + dtype.itemsize * int(np.prod(ref.shape))
+        end = ref.offset + dtype.itemsize * math.prod(ref.shape)
         return self._bytes[ref.offset : end].view(dtype).reshape(ref.shape)
 
 
@@ -99,7 +116,7 @@ def sent(x: Tensor) -> Any:
 
     Readers map numpy arrays in the store without copying; a torch tensor would be copied for each of them.
     """
-    array = x.detach().cpu().contiguous().numpy()
+    array = _array(x)
     return ray.put(array) if array.nbytes > placement_groups.inline_bytes() else array
 
 
@@ -108,8 +125,8 @@ def packed(
 ) -> dict[int, tuple[tuple[Any, ...], list[Any]]]:
     """Return the shared values of an exchange for each actor, and the arguments that are sent separately.
 
-    Tensors become references to shared memory, if an actor has enough of it free. For all others they are sent through
-    Ray, once.
+    Tensors and the rows of tables become references to shared memory, if an actor has enough of it free. For all others
+    they are sent through Ray, once.
 
     Args:
         shared: the values.
@@ -120,26 +137,35 @@ def packed(
         if memory:
             memory.begin()
     for value in shared:
-        array = value.detach().cpu().contiguous().numpy() if isinstance(value, Tensor) else None
-        by_ray = None
+        table = value if type(value) in (Table, LazyTable) else None
+        if table is None and not isinstance(value, Tensor):
+            for values, _ in packed.values():
+                values.append(value)
+            continue
+        rows, by_ray = table.rows if table else value, None
+        arrays = _array(rows) if isinstance(rows, Tensor) else [_array(row) for row in rows]
         for i, (values, beside) in packed.items():
-            memory = memories[i]
-            ref = memory.put(0, array) if memory and array is not None else None
-            if array is not None and ref is None:
-                by_ray = sent(value) if by_ray is None else by_ray
-                values.append(StoreRef(len(beside)))
+            ref: Any = memory.put(0, arrays) if (memory := memories[i]) else None
+            if ref is None:
+                by_ray = sent(table.rows_GP if table else value) if by_ray is None else by_ray
+                ref = StoreRef(len(beside))
                 beside.append(by_ray)
-            else:
-                values.append(value if ref is None else ref)
+            values.append(TableRef(ref, table.group_N) if table else ref)
     return {i: (tuple(values), beside) for i, (values, beside) in packed.items()}
 
 
 def unpacked(value: Any, memory: SharedMemory | None, beside: tuple[np.ndarray, ...]) -> Any:
     """Return a shared value in the actor; tensors are not copied."""
+    if isinstance(value, TableRef):
+        return Table(unpacked(value.rows, memory, beside), value.group_N)
     if isinstance(value, ArrayRef):
         assert memory is not None, "references are made for this memory"
         return as_tensor(memory.get(value))
     return as_tensor(beside[value.number]) if isinstance(value, StoreRef) else value
+
+
+def _array(x: Tensor) -> np.ndarray:
+    return x.detach().cpu().contiguous().numpy()
 
 
 def answered(partial: Partial, memory: SharedMemory | None) -> Partial:

@@ -11,9 +11,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 import ray.cloudpickle
+import torch
 
 import raysim as rs
 from raysim import vision
+from raysim.engine.exchange import LazyTable, Table
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.actors.transport import Address, Line, LineListener, carried, pickled
@@ -110,19 +112,33 @@ def test_both_ends_read_the_arrays_of_the_other(listener, line):
     assert ends[0].put(0, np.zeros(transport.SIDE, np.uint8)).offset == 0
 
 
+@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="no shared memory without names here")
+def test_tables_go_through_shared_memory(listener, line):
+    rows_GP = torch.arange(30_000.0).view(3, -1)
+    tables = Table(rows_GP, np.array([2, 0])), LazyTable(list(rows_GP))
+    values, beside = transport.packed(tables, {0: line.memory})[0]
+    assert not beside
+    assert len(pickled(values)) < 1000
+    for table, value in zip(tables, values, strict=True):
+        got = transport.unpacked(value, listener.memory, ())
+        assert torch.equal(got.rows_GP, rows_GP)
+        np.testing.assert_array_equal(got.group_N, table.group_N)
+
+
 def no_line(*_):
     raise OSError
 
 
 @pytest.mark.ray
-def test_results_are_the_same_without_lines_and_without_room_in_memory(ray_session, monkeypatch):
-    sim = digits()
+@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
+def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray_session, monkeypatch):
+    sim = digits(rule=rule)
     expected = sim.run(None)
     put, refused = transport.SharedMemory.put, []
 
     def small(memory, side, array):
-        refused.append(array.nbytes > 1000)
-        return None if array.nbytes > 1000 else put(memory, side, array)
+        refused.append(np.asarray(array).nbytes > 1000)
+        return None if refused[-1] else put(memory, side, array)
 
     with monkeypatch.context() as patch:
         patch.setattr(transport.SharedMemory, "put", small)
