@@ -161,7 +161,7 @@ class LazyTable(Table):
     @cached_property
     def rows_GP(self) -> Tensor:  # type: ignore[override]
         """The rows as one tensor."""
-        return torch.stack(tuple(self.rows))
+        return self.rows if isinstance(self.rows, Tensor) else torch.stack(tuple(self.rows))
 
     @property
     def rows(self) -> Tensor | Sequence[Tensor]:

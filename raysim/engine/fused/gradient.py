@@ -92,26 +92,13 @@ def backpropagate(z, w, below, shape):
 
 @inner
 def accumulate_weight(z, h, source, target, shape, beta, alpha, coming):
-    """Target <- beta source + alpha z^T h for z [B, >= O], h [B, >= I], and contiguous source and target [O, I]."""
-    (B, O, I, sparse), old, new, lz, lh = shape, address(source), address(target), z.shape[1], h.shape[1]
-    mix(
-        O,
-        B,
-        I,
-        address(z),
-        1,
-        lz,
-        address(h),
-        lh,
-        old,
-        new,
-        I,
-        beta,
-        alpha,
-        sparse,
-        address(coming),
-        len(coming),
-    )
+    """Target <- beta source + alpha z^T h for z [B, >= O], h [B, >= I], and contiguous source and target [O, I].
+
+    The shape ends with ``sparse``, and ``coming`` holds addresses, both as in ``mix``.
+    """
+    (B, O, I, sparse), old, new, ahead = shape, address(source), address(target), address(coming)
+    a, ak, y, ly = address(z), z.shape[1], address(h), h.shape[1]
+    mix(O, B, I, a, 1, ak, y, ly, old, new, I, beta, alpha, sparse, ahead, len(coming))
 
 
 @inner

@@ -107,18 +107,8 @@ def marks(context: Any, rows: Any, number: Any, a: Any, am: Any, ak: Any) -> Any
 
 @intrinsic
 def sparse_mixture(
-    context: Any,
-    marked: Any,
-    row: Any,
-    a: Any,
-    ak: Any,
-    y: Any,
-    ly: Any,
-    s: Any,
-    c: Any,
-    beta: Any,
-    alpha: Any,
-) -> Any:
+    context: Any, marked: Any, row: Any, a: Any, ak: Any, y: Any, ly: Any, s: Any, c: Any, beta: Any, alpha: Any
+) -> Any:  # fmt: skip
     """As ``mixtures`` for one row and ``RUN`` columns, but only over the k that ``marks`` set for this row."""
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:

@@ -102,6 +102,7 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
             n = size_CK[c, now]
             gather(examples, index_KCB[now, c, :n], room, 0)
             batch = room[0][:n], room[1][:n], room[2][:n]
+            # The next batch: this client's, or else the first of the next client.
             then, d, coming = (min(k + 1, K - 1), c, 0) if k + 1 < steps_C[c] else (0, c + 1, 0)
             if d < part[1]:
                 coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)

@@ -137,7 +137,7 @@ def packed(
         if memory:
             memory.begin()
     for value in shared:
-        table = value if type(value) in (Table, LazyTable) else None
+        table = value if _is_table_of_floats(value) else None
         if table is None and not isinstance(value, Tensor):
             for values, _ in packed.values():
                 values.append(value)
@@ -162,6 +162,11 @@ def unpacked(value: Any, memory: SharedMemory | None, beside: tuple[np.ndarray, 
         assert memory is not None, "references are made for this memory"
         return as_tensor(memory.get(value))
     return as_tensor(beside[value.number]) if isinstance(value, StoreRef) else value
+
+
+def _is_table_of_floats(value: Any) -> bool:
+    """Other tables are pickled: NumPy lacks some of torch's types, and a subclass may have more fields."""
+    return type(value) in (Table, LazyTable) and len(value.rows) > 0 and value.rows[0].dtype == torch.float32
 
 
 def _array(x: Tensor) -> np.ndarray:

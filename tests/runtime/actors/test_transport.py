@@ -125,6 +125,11 @@ def test_tables_go_through_shared_memory(listener, line):
         np.testing.assert_array_equal(got.group_N, table.group_N)
 
 
+def test_tables_of_other_types_are_sent_whole():
+    table = Table(torch.ones(2, 3, dtype=torch.bfloat16))
+    assert transport.packed((table,), {0: None})[0][0][0] is table
+
+
 def no_line(*_):
     raise OSError
 
