@@ -313,8 +313,8 @@ def test_skipping_zeros_and_loading_ahead_change_no_bit(shape, beta, zeros):
     z[rng.random(z.shape) < zeros] = 0
     coming, factors = h.ctypes.data + h.strides[0] * np.arange(B), (np.float32(beta), np.float32(-0.1))
     dense, sparse = np.full((2, O * I), np.nan, np.float32)
-    accumulate_weight(z, h, old, dense, (B, O, I, 0), *factors, coming[:0])
-    accumulate_weight(z, h, old, sparse, (B, O, I, 1), *factors, coming)
+    accumulate_weight(z, h, old, dense, (B, O, I), *factors)
+    accumulate_weight(z, h, old, sparse, (B, O, I), *factors, 1, coming.ctypes.data, B)
     assert sparse.tobytes() == dense.tobytes()
     expected = beta * old - 0.1 * (z[:, :O].T.astype(float) @ h[:, :I]).ravel()
     np.testing.assert_allclose(sparse, expected, atol=1e-5)

@@ -84,21 +84,21 @@ def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha, sparse, comi
 
 
 @inner
-def backpropagate(z, w, below, shape):
-    """Below <- z w for z [B, >= O], contiguous w [O, I] and below [B, >= I]; the shape ends with ``sparse``."""
-    (B, O, I, sparse), to, zero, one = shape, address(below), np.float32(0), np.float32(1)
+def backpropagate(z, w, below, shape, sparse=0):
+    """Below <- z w for z [B, >= O], contiguous w [O, I] and below [B, >= I]; ``sparse`` is as in ``mix``."""
+    (B, O, I), to, zero, one = shape, address(below), np.float32(0), np.float32(1)
     mix(B, O, I, address(z), z.shape[1], 1, address(w), I, to, to, below.shape[1], zero, one, sparse, 0, 0)
 
 
 @inner
-def accumulate_weight(z, h, source, target, shape, beta, alpha, coming):
+def accumulate_weight(z, h, source, target, shape, beta, alpha, sparse=0, coming=0, number=0):
     """Target <- beta source + alpha z^T h for z [B, >= O], h [B, >= I], and contiguous source and target [O, I].
 
-    The shape ends with ``sparse``, and ``coming`` holds addresses, both as in ``mix``.
+    The last three arguments are as in ``mix``.
     """
-    (B, O, I, sparse), old, new, ahead = shape, address(source), address(target), address(coming)
+    (B, O, I), old, new = shape, address(source), address(target)
     a, ak, y, ly = address(z), z.shape[1], address(h), h.shape[1]
-    mix(O, B, I, a, 1, ak, y, ly, old, new, I, beta, alpha, sparse, ahead, len(coming))
+    mix(O, B, I, a, 1, ak, y, ly, old, new, I, beta, alpha, sparse, coming, number)
 
 
 @inner
@@ -163,14 +163,14 @@ def backward(layers, front, w, source, target, beta, alpha, x, own):
     for back in range(L):
         l = L - 1 - back
         I, O, bias, kind, at = layers[l]
-        shape = B, O, I, int(kind == RELU)  # about half of z is zero then
+        shape, sparse = (B, O, I), int(kind == RELU)  # about half of z is zero then
         h, below = (outputs[l - 1, :B], grads[l, :B]) if l else (x, z)
         if l:  # before the weight can change
-            backpropagate(z, w[at:], below, shape)
+            backpropagate(z, w[at:], below, shape, sparse)
         elif front is not None:
-            backpropagate(z, w[at:], front.features_grad[:B], shape)
-        inputs = coming if l == 0 and front is None else coming[:0]
-        accumulate_weight(z, h, source[at:], target[at:], shape, beta, alpha, inputs)
+            backpropagate(z, w[at:], front.features_grad[:B], shape, sparse)
+        ahead = len(coming) if l == 0 and front is None else 0
+        accumulate_weight(z, h, source[at:], target[at:], shape, beta, alpha, sparse, address(coming), ahead)
         if bias:
             add_rows(source[at + I * O :], target[at + I * O : at + I * O + O], beta, alpha, z)
         if l:
