@@ -204,7 +204,7 @@ class Arrivals(Ledger):
             reports=self._reports,
             queues=self._flight.link.state if self._flight.link else None,
         )
-        staleness = self.staleness_C.tolist()
+        staleness = self.staleness_C.tolist()  # for a buffer's few numbers, quicker than NumPy
         self.note("staleness", sum(staleness) / self.number)
         self.note("staleness_max", max(staleness))
         before, after = self._server.state, server.state

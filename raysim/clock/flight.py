@@ -135,15 +135,12 @@ class Flight:
         self._again: dict[int, int] = {}  # how many tasks each client has begun and finished in this round
         # A heap of the moment of each task's end, its client and its slot; in one number, which is quicker to compare.
         self.queue: list[int] = []
-        self._tasks_from: dict[int, int] = {}  # number of working clients by the version that they began from
         if flight and flight.tasks is not None:
             self.tasks = flight.tasks.numpy().copy()
             self._rows = self.tasks.data
             for place, row in enumerate(self.tasks.tolist()):
                 if row[STATUS] != GONE:
                     self._queue(place, tuple(row))
-                if row[STATUS] in (WORKING, FAILING):
-                    self._tasks_from[row[VERSION]] = self._tasks_from.get(row[VERSION], 0) + 1
             return
         self.tasks = np.full((self.working, 6), GONE, np.int64)
         self._rows = self.tasks.data
@@ -157,14 +154,16 @@ class Flight:
         self._x_P = x_P
         self._again.clear()
         self._fill(version)
-        self._tasks_from = {began: number for began, number in self._tasks_from.items() if number}
         self._given = torch.from_numpy(self.tasks.copy())
         return self._given
 
     @property
     def versions(self) -> set[int]:
-        """The versions of the model that working clients began from, after ``end``."""
-        return set(self._tasks_from)
+        """The versions of the model that working clients began from."""
+        status_K, version_K = self.tasks[:, STATUS], self.tasks[:, VERSION]
+        version_k = np.sort(version_K[(status_K == WORKING) | (status_K == FAILING)])
+        # np.unique, with less overhead
+        return {*version_k[:1].tolist(), *version_k[1:][version_k[1:] != version_k[:-1]].tolist()}
 
     # ---- events ----------------------------------------------------------------------------------------------
 
@@ -191,7 +190,6 @@ class Flight:
                 continue
             self.busy_N[client] = False
             self.free.append(place)
-            self._tasks_from[began] -= 1
             if status == FAILING:
                 lost, in_a_row = lost + 1, in_a_row + 1
                 if in_a_row == HOPELESS + 20 * self.working:
@@ -246,7 +244,6 @@ class Flight:
         took = self._took[client] + round(computing)
         if self._upload or self.link:
             took += self._sending(place, client, drawn)
-        self._tasks_from[version] = self._tasks_from.get(version, 0) + 1
         task = client, version, drawn, at, at + (took or 1), FAILING if fails else WORKING
         self._queue(place, self._while_present(task) if self._leave else task)
 

@@ -126,12 +126,9 @@ class Batches:
         """The batches of clients a..b-1, with as many steps and examples as these need, or with this width."""
         part = copy.copy(self)
         part._fixed = None
-        if (
-            (a, b) == (0, len(self.size_C))
-            and width in (None, self.width)
-            and self.width <= self.size_C.max()
-        ):
-            return part
+        everyone = (a, b) == (0, len(self.size_C))
+        if everyone and width in (None, self.width) and self.width <= self.size_C.max():
+            return part  # nothing to cut off, as in most small rounds
         part.size_C, part.steps_C, part.key_C = self.size_C[a:b], self.steps_C[a:b], self.key_C[a:b]
         part.steps, part.width = (
             int(part.steps_C.max(initial=0)),

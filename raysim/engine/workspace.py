@@ -142,9 +142,9 @@ class Workspace:
             or not self._drawn.first <= begin < end <= self._drawn.end
         ):
             steps = plan.steps_C(self.local, self.examples.shards.sizes_N[plan.ids_C])
-            last = (
-                end if end == len(plan.ids_C) else max(end, begin + self._drawn_at_once(plan, begin, steps))
-            )
+            last = end
+            if end < len(plan.ids_C):
+                last = max(end, begin + self._drawn_at_once(plan, begin, steps))
             ids, tasks = plan.ids_C[begin:last], plan.tasks.of(slice(begin, last))
             draws = self.network.draws or self.local.objective is not None
             if draws or self.local.shuffle or self.examples.augment:

@@ -166,10 +166,8 @@ def advice(ready: Prepared, resumed: bool = False) -> Iterator[str]:
         yield f"One of {gpus} GPUs is used; for more, set placement.actors={number} and placement.gpus_per_actor=1."
     if text := shared_gpus(place, ready.form):
         yield text
-    given = sim.execution.block
-    if text := without_work(
-        in_a_round(sim.rule, cohort), ready.block, ready.device, place.actors, given, resumed
-    ):
+    given, together = sim.execution.block, in_a_round(sim.rule, cohort)
+    if text := without_work(together, ready.block, ready.device, place.actors, given, resumed):
         yield text
 
 
