@@ -91,7 +91,7 @@ def backpropagate(z, w, below, shape, sparse=0):
 
 
 @inner
-def accumulate_weight(z, h, source, target, shape, beta, alpha, sparse=0, coming=0, number=0):
+def accumulate_weight(z, h, source, target, shape, beta, alpha, sparse=0, coming: Any = 0, number=0):
     """Target <- beta source + alpha z^T h for z [B, >= O], h [B, >= I], and contiguous source and target [O, I].
 
     The last three arguments are as in ``mix``.
