@@ -1,16 +1,16 @@
 """A real autoscaling Ray cluster on this machine: Ray's own autoscaler over a provider that starts local raylets."""
 
-import contextlib
 import json
 import os
 import secrets
-import signal
 import subprocess
 import sys
 import time
 from pathlib import Path
 
 import yaml
+
+from tests.processes import kill
 
 IP = "127.0.0.2"  # loopback that Ray does not replace by the machine's own address
 HEAD = "f" * 51 + "00000"  # what the fake provider calls the head
@@ -142,8 +142,7 @@ def end(home):
     deadline = time.time() + 20
     while (pids := pids_of(home)) and time.time() < deadline:
         for pid in pids:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+            kill(pid)
         time.sleep(0.1)
 
 
@@ -168,4 +167,4 @@ def children_of(parent):
 def lose(raylet):
     """A node is lost at once and without a word: its raylet and all of its workers."""
     for pid in [raylet, *children_of(raylet)]:
-        os.kill(pid, signal.SIGKILL)
+        kill(pid)  # workers end by themselves when their raylet does

@@ -3,7 +3,6 @@
 import os
 import secrets
 import shutil
-import signal
 import socket
 import subprocess
 import sys
@@ -11,6 +10,8 @@ import tempfile
 import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from tests.processes import kill
 
 PORTS = range(22001, 23000)
 
@@ -100,8 +101,7 @@ class Head:
         for _ in range(20):
             pids = self.pids()
             for pid in pids:
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+                kill(pid)
             if not pids:
                 return
             time.sleep(0.2)

@@ -51,7 +51,7 @@ def killed(folder, runs, *overrides, wait=120.0):
         if file.exists() and len(file.read_text().splitlines()) >= 2:
             break
         time.sleep(0.02)
-    os.kill(process.pid, signal.SIGKILL)
+    process.kill()
     output = process.communicate()[0].decode()
     assert process.returncode == -signal.SIGKILL, output
     return file.parent, file.read_text().split("\n")[:-1]  # without one that was cut short

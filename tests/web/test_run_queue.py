@@ -6,7 +6,6 @@ import errno
 import json
 import os
 import shutil
-import signal
 import subprocess
 import sys
 import textwrap
@@ -22,6 +21,7 @@ from raysim.runtime.folder import owner
 from raysim.web.queue import queue_routes, run_queue, untrusted
 from raysim.web.queue.run_queue import QueuedRun, RunQueue, Sender
 from raysim.web.site import SITE, Site
+from tests.processes import kill
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -39,11 +39,9 @@ rounds: 3
 def folder(tmp_path):
     """A served folder; runs that a test has left there end with it."""
     yield tmp_path
-    for place in left_in_queue(tmp_path):
-        with contextlib.suppress(ValueError):  # a test's own entry
-            run = QueuedRun(place)
-            if run.lives and run.pid:
-                os.kill(run.pid, signal.SIGKILL)
+    for run in queued_runs(tmp_path):
+        if run.lives and run.pid:
+            kill(run.pid)
 
 
 @pytest.fixture
@@ -96,6 +94,12 @@ def starts(root):
 
 def left_in_queue(root):
     return [file.parent for file in root.glob(".raysim-queue/*/request.json")]
+
+
+def queued_runs(root):
+    for place in left_in_queue(root):
+        with contextlib.suppress(FileNotFoundError, ValueError):  # removed just now, or a test's own entry
+            yield QueuedRun(place)
 
 
 # ---- taking turns ---
@@ -489,7 +493,7 @@ def test_real_runs_finish_and_stop(folder):
         assert await ask("experiment/start", text=EXPERIMENT, where="here") == (201, {"path": "run-1"})
         assert await ask("experiment/start", text=long, where="here") == (201, {"path": "long-1"})
         await asyncio.to_thread(until, (folder / "long-1" / "run.json").exists)
-        pid = next(run.pid for run in map(QueuedRun, left_in_queue(folder)) if run.request.path == "long-1")
+        pid = next(run.pid for run in queued_runs(folder) if run.request.path == "long-1")
         assert os.getpriority(os.PRIO_PROCESS, pid) >= min(19, os.nice(0) + 5)
         assert "checkpoint" in (await ask("runs/stop", path="long-1"))[1]["message"]
         await asyncio.to_thread(until, lambda: not left_in_queue(folder))

@@ -21,6 +21,7 @@ from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.actors.transport import Address, Line, LineListener, carried, pickled
 from raysim.runtime.conduct import conduct
 from tests.experiments import digits, same
+from tests.processes import kill
 from tests.runtime.client_actors import conducted, on
 from tests.spec.own import as_new_process, project
 
@@ -172,7 +173,7 @@ def test_a_frozen_actor_is_given_up_after_the_timeout(monkeypatch):
         with pytest.raises(RuntimeError, match="did not answer within 2 s"):
             conduct(digits(placement=on(1), rounds=3))
     finally:
-        os.kill(stopped[0], signal.SIGCONT)
+        kill(stopped[0], signal.SIGCONT)  # Ray may have killed it by now
 
 
 # ---- modules of the user ---
