@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import time
 
 import pytest
 
@@ -27,6 +28,17 @@ def opened_browser():
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=list(SILENT))
         yield browser
         browser.close()
+
+
+def until(page, said, seconds=100):
+    """Wait until something holds; the page may have to hear of it first."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        with contextlib.suppress(IndexError):  # a run that is not in the table yet
+            if said():
+                return
+        page.wait_for_timeout(200)
+    assert said()
 
 
 class Watched:

@@ -12,7 +12,7 @@ from pathlib import Path
 from urllib.request import Request, urlopen
 
 from raysim.web.page_server import Server
-from tests.web.browser import Watched, opened_browser
+from tests.web.browser import Watched, opened_browser, until
 from tests.web.made_runs import MadeRun, falling, many, row
 
 LONG_TASKS = """
@@ -21,6 +21,15 @@ LONG_TASKS = """
     .observe({type: "longtask", buffered: true});
 """
 """Notes every time for which the page does nothing but compute, from 50 milliseconds on."""
+
+RUNS_READ = """async () => {
+  const {runs} = await import("/assets/runs.js");
+  return [...runs.values()].filter((run) => run.rows).length;
+}"""
+ROWS_LOADED = """async ([path, names]) => {
+  const {columnsOf} = await import("/assets/curves.js");
+  return Math.min(...(columnsOf({path}, names) ?? [[]]).map((column) => column.length));
+}"""
 
 SLOW = "let sum = 0; for (let i = 0; i < 3e7; i++) sum += i % 7; sum"  # some 40 ms on a laptop
 
@@ -60,7 +69,7 @@ def browsed(browser, folder, runs):
             lambda: (watched.open(), page.locator(".runs tbody tr").first.wait_for())
         )
         page.get_by_text(f"{runs + 1:,} runs").wait_for()
-        _wait_for_quiet(page, lambda: server.site.index.number)
+        until(page, lambda: page.evaluate(RUNS_READ) == runs + 1)
         _wait_for_quiet(page)
         found["longest task while runs are read, ms"] = max(page.evaluate("window.tasks"), default=0)
         page.evaluate("window.tasks = []")
@@ -78,14 +87,7 @@ def browsed(browser, folder, runs):
         found["largest answer, bytes"] = max(size for url, size in watched.sizes)
         page.get_by_role("button", name="untick").click()
         page.get_by_label("filter runs").fill("live")
-        _wait_for_quiet(page)
-        moved, network = [], watched.context.new_cdp_session(page)
-        network.send("Network.enable")
-        network.on("Network.dataReceived", lambda event: moved.append(event["dataLength"]))
-        live.add([row(round, 0.5) for round in range(1000, 1010)])
-        page.get_by_text("1,009 / 2,000").wait_for()
-        _wait_for_quiet(page)
-        found["ten new rounds, bytes"] = sum(moved)
+        found["ten new rounds, bytes"] = bytes_of_ten_rounds(watched, live, runs + 1, ["loss", "accuracy"])
         found["slowness"] = slowness(page)
         return found
     finally:
@@ -93,10 +95,35 @@ def browsed(browser, folder, runs):
         server.close()
 
 
-def _wait_for_quiet(page, counted=None):
-    """Until a number stays the same for half a second: that of long tasks, if no other is given."""
-    counted, before = counted or (lambda: page.evaluate("window.tasks.length")), -1
-    while (now := counted()) != before:
+def bytes_of_ten_rounds(watched, live, runs, charts):
+    """Add eleven rounds to a run, and count the bytes that the page receives for the last ten.
+
+    Args:
+        watched: a page that is filtered to this run.
+        live: the run.
+        runs: number of runs in the folder.
+        charts: the metrics that the page draws.
+    """
+    page, name = watched.page, live.path.name
+
+    def add(rounds):
+        rows = live.digest.rows + rounds
+        live.add([row(round, 0.5) for round in range(live.digest.rows, rows)])
+        until(page, lambda: page.evaluate(ROWS_LOADED, [name, charts]) == rows)
+
+    until(page, lambda: page.evaluate(RUNS_READ) == runs and watched.names() == [name])
+    add(1)  # the page asks for one thing at a time, so nothing older is under way after this
+    moved, network = [], watched.context.new_cdp_session(page)
+    network.send("Network.enable")
+    network.on("Network.dataReceived", lambda event: moved.append(event["dataLength"]))
+    add(10)
+    return sum(moved)
+
+
+def _wait_for_quiet(page):
+    """Until half a second has passed without a long task."""
+    before = -1
+    while (now := page.evaluate("window.tasks.length")) != before:
         before = now
         page.wait_for_timeout(500)
 

@@ -4,9 +4,8 @@ import pytest
 
 from raysim.web.page_server import Server
 from tests.service.fakes import line
-from tests.web.browser import Watched
+from tests.web.browser import Watched, until
 from tests.web.test_cluster_runs import ADDRESS, fake  # noqa: F401 (a fixture)
-from tests.web.test_page import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

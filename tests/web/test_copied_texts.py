@@ -9,8 +9,8 @@ import yaml
 import raysim as rs
 import tuning
 from raysim.study.variants import variant
+from tests.web.browser import until
 from tests.web.made_runs import MadeRun, falling, with_fields
-from tests.web.test_page import until
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -3,9 +3,8 @@
 import pytest
 
 from raysim.web.page_server import Server
-from tests.web.browser import Watched
+from tests.web.browser import Watched, until
 from tests.web.made_runs import MadeRun, falling
-from tests.web.test_page import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

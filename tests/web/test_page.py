@@ -1,10 +1,8 @@
 """The page in a real browser. Any error or warning in its console fails the test."""
 
-import contextlib
 import csv
 import json
 import re
-import time
 from pathlib import Path
 
 import pytest
@@ -12,6 +10,8 @@ import yaml
 
 import raysim as rs
 import tuning
+from tests.web.browser import until
+from tests.web.load import bytes_of_ten_rounds
 from tests.web.made_runs import MadeRun, falling, many, row, with_fields
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -28,17 +28,6 @@ def cells(page, name):
 
 def heads(page):
     return [text.strip(" ↑↓") for text in page.locator(".runs thead th").all_inner_texts()]
-
-
-def until(page, said, seconds=100):
-    """Wait until something holds; the page may have to hear of it first."""
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        with contextlib.suppress(IndexError):  # a run that is not in the table yet
-            if said():
-                return
-        page.wait_for_timeout(200)
-    assert said()
 
 
 def saved(page, kind):
@@ -206,18 +195,10 @@ def test_only_new_rows_of_a_running_run_are_sent(tmp_path, served):
     run = MadeRun(tmp_path / "live", rounds=400).add(falling(200))
     watched = served("#charts=loss&filter=live")
     page = watched.page
-    page.get_by_text("199 / 400").wait_for()
-    until(page, lambda: len(saved(page, "csv").splitlines()) == 1 + 200)
-    page.wait_for_timeout(1000)
-    network = watched.context.new_cdp_session(page)
-    moved = []
-    network.send("Network.enable")
-    network.on("Network.dataReceived", lambda event: moved.append(event["dataLength"]))
-    run.add([row(round, 0.5) for round in range(200, 210)])
-    page.get_by_text("209 / 400").wait_for()
-    page.wait_for_timeout(1000)
-    assert 10 * 2 * 8 <= sum(moved) < 5000  # ten rounds of two columns, and one line of the table
-    until(page, lambda: len(saved(page, "csv").splitlines()) == 1 + 210)
+    moved = bytes_of_ten_rounds(watched, run, 51, ["loss"])
+    assert 10 * 2 * 8 <= moved < 5000  # ten rounds of two columns, and one line of the table
+    page.get_by_text("210 / 400").wait_for()
+    until(page, lambda: len(saved(page, "csv").splitlines()) == 1 + 211)
     run.end("diverged")
     page.get_by_text("diverged").first.wait_for()
 

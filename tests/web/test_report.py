@@ -9,9 +9,9 @@ import pytest
 
 from raysim.web import report_file
 from tests.commands import call
-from tests.web.browser import Watched
+from tests.web.browser import Watched, until
 from tests.web.made_runs import MadeRun, falling, many
-from tests.web.test_page import cells, saved, until
+from tests.web.test_page import cells, saved
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

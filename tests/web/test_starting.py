@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.web.test_page import cells, until
+from tests.web.browser import until
+from tests.web.test_page import cells
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
