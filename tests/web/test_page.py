@@ -196,7 +196,7 @@ def test_only_new_rows_of_a_running_run_are_sent(tmp_path, served):
     watched = served("#charts=loss&filter=live")
     page = watched.page
     moved = bytes_of_ten_rounds(watched, run, 51, ["loss"])
-    assert 10 * 2 * 8 <= moved < 5000  # ten rounds of two columns, and one line of the table
+    assert 10 * 2 * 8 <= moved < 2000  # ten rounds of two columns, and one line of the table
     page.get_by_text("210 / 400").wait_for()
     until(page, lambda: len(saved(page, "csv").splitlines()) == 1 + 211)
     run.end("diverged")
