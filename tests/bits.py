@@ -1,4 +1,4 @@
-"""Digests of what some two hundred short experiments come to, to hold one version of raysim against another.
+"""Digests of what some sixteen hundred short experiments come to, to hold one version of raysim against another.
 
     python -m tests.bits record FILE      # with the version before
     python -m tests.bits compare FILE     # with the version after: names what differs
@@ -23,6 +23,8 @@ import raysim as rs
 from tests.compressors.examples import ALL as COMPRESSORS
 from tests.experiments import digits
 from tests.laws import local_for, ragged
+from tests.reference.features import FEATURES, IMPOSSIBLE, experiment
+from tests.reference.test_pairs import CHOICES
 from tests.rules.test_laws import EXAMPLES as RULES
 
 o, c, a = rs.optimizers, rs.compressors, rs.attacks
@@ -88,13 +90,23 @@ def tokens(**changes):
 
 def experiments():
     """Experiments by name."""
-    yield from {**rules(), **optimizers(), **messages(), **networks(), **measured(), **on_actors()}.items()
+    for group in (rules, optimizers, messages, networks, measured, pairs, on_actors):
+        yield from group().items()
+
+
+def pairs():
+    """The experiments of the pair tests, each in every form that takes it. About half of them record their clients."""
+    found = {}
+    for (i, choice), form in itertools.product(enumerate(CHOICES), FEATURES["form"]):
+        if not any(tuple(sorted((("form", form), value))) in IMPOSSIBLE for value in choice.items()):
+            found[f"pairs {i} {choice['rule']}, {form}"] = experiment(choice | {"form": form})
+    return found
 
 
 def rules():
     """Every rule, as the laws try it."""
-    pairs = [(name, i, rule) for name, many in RULES.items() for i, rule in enumerate(many)]
-    return {f"rule {name} {i}": ragged(rule, local_for(rule)) for name, i, rule in pairs}
+    listed = [(name, i, rule) for name, many in RULES.items() for i, rule in enumerate(many)]
+    return {f"rule {name} {i}": ragged(rule, local_for(rule)) for name, i, rule in listed}
 
 
 def optimizers():
@@ -156,17 +168,21 @@ def on_actors():
     chosen = {f"actors {name}": ragged(many[0], local_for(many[0])) for name, many in RULES.items()}
     chosen |= {f"actors uplink {x}": digits(uplink=(x,)) for x in sorted(COMPRESSORS, key=str)[::8]}
     chosen["actors epochs"] = digits(cohort=None)
+    chosen |= {f"actors pairs {i}": experiment(choice) for i, choice in list(enumerate(CHOICES))[::8]}
     return {name: replace(sim, placement=placement) for name, sim in chosen.items()}
 
 
 def digest(simulation):
-    """Hex digest of final weights and of every metric but time."""
+    """Hex digest of final weights, of every metric but time, and of the tables of clients."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         result = simulation.run(None)
     metrics = result.metrics.drop(columns="seconds")
     found = hashlib.sha256(result.x_P.numpy().tobytes())
     found.update(metrics.to_json(double_precision=15).encode())
+    recorded = range(1, simulation.rounds + 1) if simulation.record else ()
+    for table in (result.clients, *map(result.cohort, recorded)):
+        found.update(table.to_json(double_precision=15).encode())
     return found.hexdigest()[:16]
 
 

@@ -97,7 +97,7 @@ FEATURES = {
     },
     "weighting": {"examples": "examples", "uniform": "uniform"},
     "model": {
-        "linear": lambda outputs: nn.Linear(5, outputs),
+        "linear": lambda outputs: nn.Sequential(nn.Linear(5, outputs)),
         "normalised": lambda outputs: nn.Sequential(
             nn.Linear(5, 6, bias=False), nn.BatchNorm1d(6, eps=0.1), nn.Tanh(), nn.Linear(6, outputs)
         ),
@@ -117,8 +117,8 @@ FEATURES = {
     },
     "keep": {
         "nothing": {"linear": [], "normalised": []},
-        "output": {"linear": ["bias"], "normalised": ["3.*"]},
-        "normalisation": {"linear": ["weight"], "normalised": ["1.*"]},
+        "output": {"linear": ["0.bias"], "normalised": ["3.*"]},
+        "normalisation": {"linear": ["0.weight"], "normalised": ["1.*"]},
     },
     "uplink": {
         "as it is": (),
@@ -167,6 +167,8 @@ FEATURES = {
         "test, validation": {"test": 0.25, "validation": 0.25},
         "unseen": {"unseen": 0.25},
     },
+    "form": {"looped": "loop", "stacked": "stacked", "in place": "inplace", "fused": "fused"},
+    "record": {"unrecorded": None, "recorded": "clients"},
 }
 
 STATEFUL = ("momentum", "Adam, kept")
@@ -229,6 +231,8 @@ REFUSED = (
     ("the vote goes down in a bit or two", "rule", ("majority",), "downlink", ("top-k",)),
     ("clients' running statistics are not averaged", "rule", NOT_AVERAGED, "model", ("normalised",)),
     ("there are no running statistics", "model", ("linear",), "statistics", ("reestimated",)),
+    ("these forms take perceptrons", "form", ("in place", "fused"), "model", ("normalised",)),
+    ("the loops know two losses", "form", ("fused",), "loss", ("balanced", "smoothed", "focal", "Huber")),
     ("numbers have no labels", "loss", ("squared", "Huber"), "uplink", ("wrong labels",)),
 )
 """Pairs that raysim refuses: why, and of which features which values."""
@@ -289,5 +293,7 @@ def experiment(choice):
         evaluation=rs.Evaluation(
             **at["held out"], metrics=at["metrics"][numbers], statistics=at["statistics"]
         ),
+        execution=rs.Execution(at["form"], block=4),
+        record=at["record"],
         rounds=3,
     )
