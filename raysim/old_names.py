@@ -43,20 +43,20 @@ raysim.core.chain              raysim.network.chain
 raysim.core.channel            raysim.channel.channel raysim.channel.server_context Desk=ServerContext
 raysim.core.clients            raysim.channel.clients
 raysim.core.code               raysim.channel.encoding
-raysim.core.cohort             raysim.engine.exchange raysim.engine.cohort
+raysim.core.cohort             raysim.engine.table raysim.engine.cohort
 raysim.core.cohorts            raysim.engine.round_plan Plan=RoundPlan
 raysim.core.columns            raysim.core.optimizer raysim.engine.arithmetic
 raysim.core.compiled           raysim.engine.forms.compiled
 raysim.core.execution          raysim.engine.execution
-raysim.core.fleet              raysim.engine.exchange
-raysim.core.host               raysim.engine.exchange raysim.engine.workspace raysim.engine.host
+raysim.core.fleet              raysim.channel.exchange
+raysim.core.host               raysim.channel.exchange raysim.engine.table raysim.engine.host
 raysim.core.layout             raysim.engine.alignment
 raysim.core.local_training     raysim.engine.local_training Training=LocalTraining
 raysim.core.mixing             raysim.engine.mixing
 raysim.core.population         raysim.engine.per_row
-raysim.core.reduction          raysim.engine.exchange
+raysim.core.reduction          raysim.channel.exchange
 raysim.core.rows               raysim.engine.row_store
-raysim.core.sending            raysim.channel.ledger raysim.channel.uplink raysim.channel.sender
+raysim.core.sending            raysim.channel.ledger raysim.channel.exchange raysim.channel.uplink raysim.channel.sender
 raysim.core.state              raysim.engine.client_state State=ClientState
 raysim.core.task               raysim.network.random_functions
 raysim.core.terms              raysim.engine.terms
@@ -66,9 +66,11 @@ raysim.core.vision             raysim.vision
 raysim.data.apportion          raysim.data.partitions.dealing
 raysim.data.files              raysim.files.file_paths
 raysim.doctor.process          raysim.doctor.finding Silent=NoAnswer
-raysim.engine.summation        raysim.engine.exchange
-raysim.engine.totals           raysim.engine.exchange total_update=raysim.old_names.total
+raysim.engine.exchange         raysim.engine.table raysim.channel.exchange summed_by=raysim.old_names.summed_by
+raysim.engine.summation        raysim.channel.exchange
+raysim.engine.totals           raysim.channel.exchange total_update=raysim.old_names.total
 raysim.engine.totals           total_gradient=raysim.old_names.total
+raysim.engine.workspace        raysim.engine.host Workspace=Host
 raysim.field_paths             raysim.spec.fields raysim.spec.reading
 raysim.models.own_network      raysim.models.custom
 raysim.network.channels_last   raysim.network.cpu_layers ChannelsLast=CpuLayers
@@ -194,7 +196,6 @@ NAMES = {
     "raysim.engine.execution.CPU_BLOCK_BYTES": "raysim.engine.blocks.CPU_BLOCK_BYTES",
     "raysim.engine.execution.GPU_BLOCK": "raysim.engine.blocks.GPU_BLOCK",
     "raysim.engine.execution.cpu_block": "raysim.engine.blocks.cpu_block",
-    "raysim.engine.exchange.summed_by": "raysim.old_names.summed_by",
     "raysim.models.norms.check_norm": "raysim.old_names.check_norm",
     "raysim.models.norms.group_normalised": "raysim.old_names.group_normalised",
     "raysim.rules.fednova.sgd_momentum": "raysim.old_names.sgd_momentum",

@@ -1,14 +1,23 @@
 """Messages between clients and server: attacks, clipping, noise, compression, and their length in bits.
 
-clients.py         a rule's handle on the cohort: runs client functions, and receives their messages
-arrivals.py        the same for asynchronous rules
-channel.py         the channel of one round: compresses and counts downloads, and sets up the uplink
-uplink.py          applies the transforms in attacks/, privacy/ and compressors/ to the rows that clients send
-message_names.py   names messages, so that each has its own memory and random numbers
-transforms.py      base classes of these transforms
-sender.py          the clients' side of a transform; server_context.py is the server's side
-encoding.py        compressed messages as fields of bits
-abstaining.py      lets sign compressors send zeros
-ledger.py          the bits and reports of a round
-recorded.py        records the norm and direction of each client's update
+Two functions tell what an exchange does: ``Clients.exchange`` on the server, and ``run_block`` for a block of clients.
+
+The server's half:
+    clients.py            a rule's handle on the cohort; arrivals.py is that of asynchronous rules
+    downlink.py           counts and compresses what the server sends
+    uplink.py             announces the transforms of the clients' rows, and applies their part at the server
+    message_names.py      names messages, so that each has its own memory and random numbers
+    server_statistics.py  averages the running statistics of batch normalisation
+    ledger.py             the bits and reports of a round
+
+The clients' half:
+    answer.py             runs the client function on each block of a host
+    sending.py            applies the transforms in attacks/, privacy/ and compressors/ to the rows
+    recorded.py           records the norm and direction of each client's update
+
+Both:
+    exchange.py           the request, the answers, and their sum with the same bits on any number of hosts
+    channel.py            an experiment's transforms and compressor
+    transforms.py         base classes of transforms; sender.py and server_context.py are what they are given
+    encoding.py           compressed messages as fields of bits; abstaining.py lets sign compressors send zeros
 """

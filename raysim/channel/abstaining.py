@@ -8,8 +8,8 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
+from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor, Transform
-from raysim.channel.uplink import Sender
 
 
 @dataclass(frozen=True)

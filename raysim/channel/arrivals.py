@@ -17,8 +17,8 @@ from raysim.channel.recorded import COMPARED
 from raysim.clock.flight import CLIENT, ROUND, VERSION, ClientTasks, FinishedTasks, Flight
 from raysim.core import streams
 from raysim.core.server import ClockState, Server
-from raysim.engine.exchange import LazyTable, Table
 from raysim.engine.sent_updates import cosine
+from raysim.engine.table import LazyTable, Table
 
 BITS = "bits"  # reported by clients that train ahead of time: the size of each one's message
 
@@ -31,9 +31,10 @@ class Arrivals(Ledger):
         flight: all working clients.
         server: the server before the round.
         work: the client function; takes a cohort and a ``Table`` of the models that its clients started from.
-        clients: returns a handle on the clients of these tasks.
+        clients: (tasks, server, recording) -> a handle on the clients of these tasks.
         ahead: train all working clients together as soon as one finishes, and keep their rows until each arrives.
         received: bits that each client was sent.
+        recording: see ``Ledger``.
     """
 
     def __init__(
@@ -42,11 +43,12 @@ class Arrivals(Ledger):
         flight: Flight,
         server: Server,
         work: Callable[..., Any],
-        clients: Callable[[ClientTasks, Server], Clients],
+        clients: Callable[[ClientTasks, Server, bool], Clients],
         ahead: bool,
         received: int,
+        recording: bool = False,
     ) -> None:
-        super().__init__(flight.times.sizes_N[done.ids_C].astype(float))
+        super().__init__(flight.times.sizes_N[done.ids_C].astype(float), recording)
         self.done, self.ids, self.round, self.number = done, done.ids_C, server.round, len(done.ids_C)
         self.throw_away(done.lost, received)
         self.bits_down = received * self.number + self.bits_unused
@@ -130,7 +132,6 @@ class Arrivals(Ledger):
         """
         for chosen_C in _turns(self.ids):
             clients, starts = self._handle(self.done.only(chosen_C))
-            clients.recording = self.recording
             order_C = chosen_C[np.searchsorted(self.ids[chosen_C], clients.ids)]
             yield clients, starts, order_C
             self.bits_up += clients.bits_up
@@ -142,7 +143,8 @@ class Arrivals(Ledger):
 
     def _handle(self, tasks: ClientTasks) -> tuple[Clients, Table]:
         """A handle on the clients of these tasks, and the models that they began from."""
-        return self._clients(tasks, self._server), LazyTable(self._starts(tasks.versions))
+        recording = self.recording and not self._ahead  # rows trained ahead of time are here already
+        return self._clients(tasks, self._server, recording), LazyTable(self._starts(tasks.versions))
 
     def _settle(self, clients: Clients) -> None:
         """Store the channel's state for these clients' messages."""

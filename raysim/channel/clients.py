@@ -12,6 +12,7 @@ Data only passes between clients and server in its exchanges, so these count the
 
 from __future__ import annotations
 
+import functools
 import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -22,28 +23,22 @@ from scipy.sparse import csr_array
 from torch import Tensor
 
 from raysim import old_names
-from raysim.channel.channel import Channel, ChannelRound
+from raysim.channel.channel import Channel
+from raysim.channel.downlink import Downlink
+from raysim.channel.exchange import ROWS_LIMIT, Exchange, Fleet, Partial, ask, require_gatherable, sums_itself
 from raysim.channel.ledger import Ledger, sent_bits
-from raysim.channel.recorded import COMPARED, Recorded, compared
+from raysim.channel.message_names import MessageNames
+from raysim.channel.recorded import COMPARED, compared
+from raysim.channel.sending import honest_rows
+from raysim.channel.server_statistics import ServerStatistics
 from raysim.channel.transforms import Compressor
-from raysim.channel.uplink import HonestRows
+from raysim.channel.uplink import Uplink
 from raysim.clock.round_clock import RoundClock
 from raysim.core import streams
 from raysim.core.server import Server, ServerState
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import (
-    ROWS_LIMIT,
-    Exchange,
-    Fleet,
-    Partial,
-    Reduce,
-    gathered,
-    require_gatherable,
-    summed,
-)
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.server_statistics import ServerStatistics
 
 NO_COSINES = (
     "The record of each round has no cosines: all updates of a round would have to stay in memory until it "
@@ -52,7 +47,7 @@ NO_COSINES = (
 
 
 class Clients(Ledger):
-    """This round's cohort.
+    """This round's cohort, as a rule's ``round`` receives it.
 
     Args:
         fleet: the hosts.
@@ -62,6 +57,9 @@ class Clients(Ledger):
         channel: transforms and compressor of the messages.
         state: the server's state, from which the channel and its transforms continue.
         clock: simulated time; None if the experiment simulates none.
+        statistics: the running statistics of the server's model, if they are averaged apart from the rule's rows.
+        recording: hosts keep what each client sends, for ``Simulation.record``.
+        late: clients that began but are not counted, and nanoseconds until each was done or lost.
     """
 
     def __init__(
@@ -73,66 +71,85 @@ class Clients(Ledger):
         channel: Channel = Channel(),  # noqa: B008 (it is frozen)
         state: ServerState | None = None,
         clock: RoundClock | None = None,
+        statistics: ServerStatistics | None = None,
+        recording: bool = False,
+        late: tuple[np.ndarray, np.ndarray] | None = None,
     ) -> None:
-        self.fleet, self.plan, self._P, self.clock = fleet, plan, P, clock
-        self.total = len(plan.ids_C) if total is None else total
-        super().__init__(plan.weight_C)
-        self._bits_mixed = self._exchanges = 0
-        self.late: tuple[np.ndarray, np.ndarray] | None = None
-        """Clients that began but are not counted, and nanoseconds until each was done or lost; None if all must be."""
-        self.stepped = self.passed = False
-        """Whether clients have taken local steps in this round, and whether they have used all their examples."""
-        self.statistics: ServerStatistics | None = None  # of the server's model, hidden from rules
+        super().__init__(plan.weight_C, recording)
+        self.fleet, self.plan, self._P, self._channel, self.clock = fleet, plan, P, channel, clock
+        self.statistics, self.late = statistics, late
+        self.total: int = len(plan.ids_C) if total is None else total
+        """Number of clients in the experiment."""
         state = ServerState() if state is None else state
-        self._channel = ChannelRound(channel, plan, self.total, state, self.reports, self.note)
+        self._names = MessageNames()
+        self._downlink = Downlink(channel, plan, self.total, state)
+        self._uplink = Uplink(channel, plan, self.total, state, self)
+        self._bits_mixed = self._exchanges = 0
 
-    @property
-    def bits_down(self) -> int:
-        """Bits that all clients received so far."""
-        return self._channel.bits_down + self._bits_mixed + self.bits_unused
+    # ---- an exchange: the server's half ----------------------------------------------------------------------
 
-    @property
-    def received(self) -> int:
-        """Bits that each client of the cohort received so far."""
-        return self._channel.downloaded
+    def exchange(
+        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
+    ) -> list[Partial]:
+        """Send a request to the cohort, and count what it costs. ``answer.run_block`` is the clients' half.
 
-    @property
-    def received_alone(self) -> int:
-        """The part of ``received`` that only the cohort received, not all clients of the experiment."""
-        return self._channel.downloaded_alone
+        Args:
+            exchange: the rule's client function and its values, as the server has them.
+            compressor: the rule's own compressor, if any.
+            sends: whether clients send the rows; if not, the simulator only looks at them.
 
-    def settled(self, server: Server) -> Server:
-        """The server after the round, with the state of channel and clock."""
-        self._channel.settle()
-        if self.protects:
-            self.withstand()  # such a transform sends zeros for rows that are not finite
-        return self._after(server)
+        Returns:
+            A list of one answer, which covers all clients.
+        """
+        sends, before = sends and exchange.reduce != "none", self.received
+        request = self.asked(exchange, compressor, sends)  # download the values, announce the transforms
+        answer = ask(self.fleet, request)  # hosts run their blocks, and their sums are added
+        if self.statistics:
+            self.statistics.take_out(answer)
+        if not exchange.measure:
+            self._exchanges += 1
+            self.count([answer], sends)  # bits, reports and work
+            if sends:
+                self._uplink.count(answer)
+            if self.clock:
+                self.clock.exchange(self.received - before, answer.work, sent_bits(answer) if sends else None)
+        return [answer]
 
-    def skipped(self, server: Server) -> Server:
-        """The server after a round in which no client was counted, with the state of channel and clock."""
-        return self._after(server)
+    def asked(self, exchange: Exchange, compressor: Compressor | None, sends: bool) -> Exchange:
+        """Return the request that hosts run: with the values as clients receive them, and the transforms of rows."""
+        counted = not exchange.measure
+        sends = sends and counted
+        named = (counted and self._channel.downlink) or (sends and (self._channel.uplink or compressor))
+        name = self._names.of(exchange.function, self._downlink.copies) if named else ""
+        shared = self._downlink.send(name, exchange.shared, free=not counted)
+        watch = functools.partial(self._honest, exchange, shared)
+        uplink = self._uplink.announce(compressor, self._downlink, watch) if sends else ()
+        return replace(
+            exchange,
+            shared=shared,
+            statistics_S=self.statistics.begun_S if self.statistics and counted else None,
+            number=self._exchanges,
+            name=name,
+            uplink=uplink,
+            record=("rows" if self._rows_fit else "norms") if self.recording and sends else None,
+            sums=exchange.reduce in ("mean", "sum") and not uplink and sums_itself(exchange.function),
+        )
 
-    def follow(self, message: Clients) -> None:
-        """Remember what all clients received before the round was skipped, or the next difference would omit it."""
-        self._channel.follow(message._channel)
+    def _honest(
+        self, exchange: Exchange, shared: tuple[Any, ...], weight_C: np.ndarray, squares: float
+    ) -> tuple[Tensor, ...]:
+        """Weighted means of what clients are about to send, and of its squares. Nothing is counted as sent for it."""
+        plan = replace(exchange.plan, weight_C=weight_C.astype(np.float64))
+        values = (exchange.function, squares, *shared)
+        return ask(
+            self.fleet, Exchange(honest_rows, values, plan, "mean", True, number=self._exchanges)
+        ).parts
 
-    @property
-    def protects(self) -> bool:
-        """True if a transform must see everything that clients send, including running statistics."""
-        return any(transform.covers for transform in self._channel.channel.uplink)
-
-    def _after(self, server: Server) -> Server:
-        """The server with the state of channel and clock after the round."""
-        state = self._channel.update(server.state)
-        if self.clock:
-            self.clock.end()
-            self.notes |= self.clock.notes()
-            state = replace(state, clock=self.clock.state)
-        return replace(server, state=state)
+    # ---- what rules read and call ----------------------------------------------------------------------------
 
     def key(self, purpose: str) -> Tensor:
         """A random key of this round for the server."""
-        return streams.key(self._channel.channel.seed, self.round, "server", purpose)
+        return streams.key(self._channel.seed, self.round, "server", purpose)
 
     @property
     def round(self) -> int:
@@ -158,7 +175,7 @@ class Clients(Ledger):
     def all_informed(self) -> bool:
         """True if every client receives every message of the server, and in full."""
         lost = self.clock is not None and self.clock.times.devices.loses
-        in_full = self._channel.channel.downlink is None
+        in_full = self._channel.downlink is None
         return self.number == self.total and self.plan.uniform and in_full and not lost
 
     @property
@@ -204,9 +221,8 @@ class Clients(Ledger):
     ) -> Any:
         """Weighted sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
         plan = replace(self.plan, weight_C=weight_C)
-        exchange = Exchange(function, shared, plan, "mean", measure)
-        total = self._summed(exchange, compressor)
-        return _unwrap(total if measure else self._channel.received(total, float(weight_C.max()), uniform))
+        total = self.exchange(Exchange(function, shared, plan, "mean", measure), compressor)[0].parts
+        return _unwrap(total if measure else self._uplink.received(total, float(weight_C.max()), uniform))
 
     def sum(
         self,
@@ -216,9 +232,8 @@ class Clients(Ledger):
         compressor: Compressor | None = None,
     ) -> Any:
         """Plain sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
-        exchange = Exchange(function, shared, self.plan, "sum", measure)
-        total = self._summed(exchange, compressor)
-        return _unwrap(total if measure else self._channel.received(total, 1.0, True))
+        total = self.exchange(Exchange(function, shared, self.plan, "sum", measure), compressor)[0].parts
+        return _unwrap(total if measure else self._uplink.received(total, 1.0, True))
 
     def rows(
         self,
@@ -241,8 +256,9 @@ class Clients(Ledger):
             ConfigError: they would take more than 4 GB on one machine.
         """
         require_gatherable(self.number, width or self._P)
-        partials = self.exchange(Exchange(function, shared, self.plan, "rows", measure), compressor)
-        return _unwrap(self._parameters(partials, gathered(partials), "rows"))
+        return _unwrap(
+            self.exchange(Exchange(function, shared, self.plan, "rows", measure), compressor)[0].parts
+        )
 
     def run(self, function: Callable[..., Any], *shared: Any, look: bool = False) -> Any:
         """Run ``function`` on the clients, which change their own rows and send nothing.
@@ -256,7 +272,7 @@ class Clients(Ledger):
             self.exchange(Exchange(function, shared, self.plan, "none"))
             return None
         plan = replace(self.plan, weight_C=np.full(self.number, 1 / self.number))
-        return _unwrap(self._summed(Exchange(function, shared, plan), sends=False))
+        return _unwrap(self.exchange(Exchange(function, shared, plan), sends=False)[0].parts)
 
     @old_names.arguments(name="names")
     def mix(self, names: str | Sequence[str], matrix_CC: csr_array, bits_C: np.ndarray | None = None) -> None:
@@ -311,7 +327,7 @@ class Clients(Ledger):
 
     def _warn_of_uplink(self, how: str) -> None:
         """Warn that the uplink does not change rows that clients keep."""
-        changing = [t for t in self._channel.channel.uplink if not t.on_data]
+        changing = [t for t in self._channel.uplink if not t.on_data]
         if changing:
             warnings.warn(
                 f"This rule sends rows that clients keep (Clients.{how}) as they are: "
@@ -320,34 +336,48 @@ class Clients(Ledger):
                 stacklevel=3,
             )
 
-    def exchange(
-        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
-    ) -> list[Partial]:
-        """Run an exchange on the hosts, through the channel if clients send something, and count it.
+    # ---- the end of the round --------------------------------------------------------------------------------
 
-        Args:
-            exchange: the rule's client function and its values, as the server has them.
-            compressor: the rule's own compressor, if any.
-            sends: whether clients send the rows.
-        """
-        measure, received = exchange.measure, self.received
-        sends = sends and exchange.reduce != "none"
-        request = self.asked(exchange, compressor, sends)
-        if self.recording and sends and not measure:
-            request = replace(request, function=Recorded(request.function, self._rows_fit))
-        partials = self.fleet.exchange(request)
-        if not measure:
-            self._exchanges += 1
-            work = partials[0].work
-            self.stepped |= bool(work.rounds or work.steps)
-            self.passed |= bool(work.passes)
-            self.count(partials, sends)
-            if sends and partials[0].bits_C is not None:
-                self._channel.sent(partials[0].width, any(p.keeps for p in partials))
-            if self.clock:
-                sent = sent_bits(partials) if sends else None
-                self.clock.exchange(self.received - received, work, sent)
-        return partials
+    @property
+    def bits_down(self) -> int:
+        """Bits that all clients received so far."""
+        return self._downlink.bits + self._bits_mixed + self.bits_unused
+
+    @property
+    def received(self) -> int:
+        """Bits that each client of the cohort received so far."""
+        return self._downlink.downloaded
+
+    @property
+    def received_alone(self) -> int:
+        """The part of ``received`` that only the cohort received, not all clients of the experiment."""
+        return self._downlink.downloaded_alone
+
+    @property
+    def protects(self) -> bool:
+        """See ``Channel.protects``."""
+        return self._channel.protects
+
+    def settled(self, server: Server) -> Server:
+        """The server after the round, with its running statistics and the state of channel and clock."""
+        self._downlink.settle(answered=self._uplink.used)
+        self._uplink.settle()
+        if self.protects:
+            self.ignore_diverged_clients()  # such a transform sends zeros for rows that are not finite
+        return self.skipped(self.statistics.settled(server) if self.statistics else server)
+
+    def skipped(self, server: Server) -> Server:
+        """The server with the state of channel and clock: all that changes if no client is counted."""
+        state = replace(server.state, uplink=self._uplink.state, downlink=self._downlink.copies)
+        if self.clock:
+            self.clock.end()
+            self.notes |= self.clock.notes()
+            state = replace(state, clock=self.clock.state)
+        return replace(server, state=state)
+
+    def follow(self, message: Clients) -> None:
+        """Remember what all clients received before the round was skipped, or the next difference would omit it."""
+        self._downlink.copies = message._downlink.copies
 
     @property
     def _rows_fit(self) -> bool:
@@ -359,7 +389,7 @@ class Clients(Ledger):
 
         Some rules keep that model in their state, and report another, such as a mean of the last ones.
         """
-        rows = [value for value in self._channel.values_sent if isinstance(value, Tensor)]
+        rows = [value for value in self._downlink.values_sent if isinstance(value, Tensor)]
         rows = [value for value in rows if value.shape == before.x_P.shape]
         if rows and not any(row_P is before.x_P for row_P in rows):
             for name, value in before.state.rule.items():
@@ -375,40 +405,8 @@ class Clients(Ledger):
         """
         if not self._rows_fit:
             warnings.warn(NO_COSINES, stacklevel=2)
-        partials = self.fleet.exchange(Exchange(compared, (step_P,), self.plan, "none", measure=True))
-        return {name: np.concatenate([p.reports[name] for p in partials]) for name in COMPARED}
-
-    def _summed(
-        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
-    ) -> tuple[Tensor, ...]:
-        """Return the sum over all hosts, without running statistics."""
-        partials = self.exchange(exchange, compressor, sends)
-        return self._parameters(partials, summed(partials, exchange.plan.blocks), exchange.reduce)
-
-    def _parameters(
-        self, partials: list[Partial], parts: tuple[Tensor, ...], reduce: Reduce
-    ) -> tuple[Tensor, ...]:
-        return self.statistics.taken_out(partials, parts, reduce) if self.statistics else parts
-
-    def asked(self, exchange: Exchange, compressor: Compressor | None, sends: bool) -> Exchange:
-        """Return the exchange that hosts run: the client function with its transforms, and the values as received."""
-        measure = exchange.measure
-        values = self._channel.down(exchange.function, exchange.shared, free=measure)
-        begun_S = self.statistics.begun_S if self.statistics and not measure else None
-        exchange = replace(exchange, shared=values, statistics_S=begun_S, number=self._exchanges)
-        if measure or not sends:
-            return exchange
-        honest = lambda weight_C, squares: self._honest(exchange, weight_C, squares)
-        function, values = self._channel.up(exchange.function, values, compressor, honest)
-        unchanged = function is exchange.function and values is exchange.shared
-        return exchange if unchanged else replace(exchange, function=function, shared=values)
-
-    def _honest(self, exchange: Exchange, weight_C: np.ndarray, squares: float) -> tuple[Tensor, ...]:
-        """Weighted means of what clients are about to send, and of its squares. Nothing is counted as sent for it."""
-        plan = replace(exchange.plan, weight_C=weight_C.astype(np.float64))
-        seen = HonestRows(exchange.function, squares)
-        watching = Exchange(seen, exchange.shared, plan, "mean", True, number=exchange.number)
-        return summed(self.fleet.exchange(watching), plan.blocks)
+        reports = ask(self.fleet, Exchange(compared, (step_P,), self.plan, "none", measure=True)).reports
+        return {name: reports[name] for name in COMPARED}
 
 
 def _as_rows(cohort: Cohort, score: Callable[..., Tensor], *shared: Any) -> Tensor:

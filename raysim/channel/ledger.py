@@ -6,8 +6,9 @@ import warnings
 
 import numpy as np
 
+from raysim import old_names
 from raysim.channel.encoding import FLOAT
-from raysim.engine.exchange import Partial
+from raysim.channel.exchange import Partial
 
 BITS = "message_bits"  # metric: bits that each client sent through transforms
 LOST = (
@@ -21,10 +22,13 @@ class Ledger:
 
     Args:
         weight_C: each client's weight in metrics: its number of examples.
+        recording: whether hosts keep what each client sends (see ``channel/recorded.py``).
     """
 
-    def __init__(self, weight_C: np.ndarray) -> None:
-        self._weight_C = weight_C
+    withstand = old_names.Attribute("ignore_diverged_clients")
+
+    def __init__(self, weight_C: np.ndarray, recording: bool = False) -> None:
+        self._weight_C, self.recording = weight_C, recording
         self.trained = len(weight_C)  # clients that trained, counted or not
         self.reports: dict[str, np.ndarray] = {}
         self.notes: dict[str, float] = {}
@@ -32,7 +36,9 @@ class Ledger:
         self._lost_C = np.zeros(len(weight_C), bool)
         self.sent_bits_C = np.zeros(len(weight_C))  # of messages that went through transforms
         self.bits_C = np.zeros(len(weight_C))  # of all messages
-        self.recording = False  # whether to keep what each client sends (see ``channel/recorded.py``)
+        self.stepped = self.passed = (
+            False  # clients have taken local steps; they have used all their examples
+        )
 
     def note(self, name: str, value: float) -> None:
         """Add a metric of the whole round."""
@@ -45,6 +51,9 @@ class Ledger:
 
     def count(self, partials: list[Partial], sends: bool) -> None:
         """Count the bits that clients sent, and keep their reports."""
+        work = partials[0].work
+        self.stepped |= bool(work.rounds or work.steps)
+        self.passed |= bool(work.passes)
         for name in partials[0].reports:
             self.reports[name] = np.concatenate([p.reports[name] for p in partials])
         bits = [p.bits_C for p in partials if p.bits_C is not None]
@@ -58,7 +67,7 @@ class Ledger:
             self.bits_up += FLOAT * partials[0].width * len(self._weight_C)
             self.bits_C += FLOAT * partials[0].width
 
-    def withstand(self) -> None:
+    def ignore_diverged_clients(self) -> None:
         """Leave clients whose training diverged out of the metrics, for rules that tolerate them.
 
         Without this call, and if all clients diverge, a loss that is not finite ends the run.
@@ -82,7 +91,6 @@ class Ledger:
         return means | self.notes
 
 
-def sent_bits(partials: list[Partial]) -> float | np.ndarray:
-    """Bits that each client sends in an exchange, [C], or one number for all."""
-    bits = [p.bits_C for p in partials if p.bits_C is not None]
-    return np.concatenate(bits) if bits else float(FLOAT * partials[0].width)
+def sent_bits(answer: Partial) -> float | np.ndarray:
+    """Bits that each client sends in the whole cohort's answer, [C], or one number for all."""
+    return float(FLOAT * answer.width) if answer.bits_C is None else answer.bits_C

@@ -1,160 +1,142 @@
-"""The uplink: applies attacks, clipping, noise and compressors to the rows that a block's clients send."""
+"""The server's side of the uplink in one round; ``sending.py`` is the clients' side."""
 
 from __future__ import annotations
 
 import itertools
-import warnings
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import replace
 
+import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.channel.abstaining import with_abstention
+from raysim.channel.channel import Channel
+from raysim.channel.downlink import Downlink
 from raysim.channel.encoding import FLOAT
-from raysim.channel.sender import Sender
+from raysim.channel.exchange import Partial, Stage
+from raysim.channel.ledger import Ledger
+from raysim.channel.sender import hostile_ids
+from raysim.channel.sending import warn_of_untouched
+from raysim.channel.server_context import ServerContext
 from raysim.channel.transforms import Compressor, Transform
+from raysim.core import streams
+from raysim.core.norms import SHORT, UNIT
 from raysim.core.plugin import ConfigError
-from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Table, name_of, parts_of, require_rows
+from raysim.core.portable import square_root
+from raysim.core.server import ServerState
+from raysim.engine.round_plan import RoundPlan
+
+Watch = Callable[[np.ndarray, float], tuple[Tensor, ...]]
+"""(weight_C, squares) -> weighted means of the parts that clients are about to send; see ``sending.honest_rows``."""
 
 
-@dataclass(frozen=True)
 class Uplink:
-    """A client function whose rows are sent. Every row as long as the model goes through the transforms.
+    """Announces transforms to the clients, and lets them act on what the server receives.
 
     Args:
-        function: the client function.
-        transforms: applied to its rows in this order.
-        shared: number of values that belong to the function; the values after them are for the transforms.
-        names: names of the values for each transform.
-        name: name of the message (see ``message_names.py``).
+        channel: has the transforms.
+        plan: the cohort.
+        total: number of clients in the experiment.
+        state: the server's state before the round.
+        ledger: has the clients' reports, and takes the transforms' metrics.
     """
 
-    function: Callable[..., Any]
-    transforms: tuple[Transform, ...]
-    shared: int
-    names: tuple[tuple[str, ...], ...]
-    name: str
+    def __init__(
+        self, channel: Channel, plan: RoundPlan, total: int, state: ServerState, ledger: Ledger
+    ) -> None:
+        self.channel, self.ids_C, self.total = channel, plan.ids_C, total
+        self.used = False
+        """True once clients have been asked to send something."""
+        self._rows, self._numbers, self._equal, self._keeps = 0, 0, True, False
+        self._contexts = [
+            ServerContext(
+                round=plan.round,
+                number=len(plan.ids_C),
+                total=total,
+                state=dict(state.uplink.get(i, {})),
+                reports=ledger.reports,
+                note=ledger.note,
+                key=streams.key(channel.seed, plan.round, "uplink", i),
+                ids_C=plan.ids_C,
+                uniform=plan.uniform,
+            )
+            for i in range(len(channel.uplink))
+        ]
 
-    def __call__(self, cohort: Cohort, *values: Any) -> Any:
-        """The rows as the server receives them. The bits that each client sent are in ``cohort.bits_C``."""
-        result = self.function(cohort, *values[: self.shared])
-        require_rows(self.function, result, len(cohort))
-        remaining = iter(values[self.shared :])
-        known = [{name: next(remaining) for name in names} for names in self.names]
-        bits_C = torch.zeros(len(cohort), dtype=torch.float64, device=cohort.device)
-        sent: list[Tensor] = []
-        for part in parts_of(result):
-            sent.append(_unshared(cohort, part.to(cohort.device), (*values, *sent)))
-        untouched = 0
-        for p, part in enumerate(sent):
-            bits: Tensor | float = FLOAT * part[0].numel()
-            if part.dim() == 2 and part.shape[1] == cohort.P:
-                sent[p], bits = self._parameters_sent(cohort, str(p), part, known)
-            else:
-                self._refuse_unprotected(part)
-                if part.shape[-1] == cohort.P:
-                    sent[p], bits = self._several_sent(cohort, p, part, known)
-                else:
-                    untouched += part[0].numel()
-            bits_C += bits
-        if matters(untouched, cohort.P):
-            warn_of_untouched(self.transforms, f"{untouched} numbers that {name_of(self.function)} returns")
-        cohort.bits_C = bits_C
-        return tuple(sent) if isinstance(result, tuple) else sent[0]
+    @property
+    def state(self) -> dict[int, dict[str, Tensor]]:
+        """What the transforms keep at the server, by their position."""
+        return {i: context.state for i, context in enumerate(self._contexts) if context.state}
 
-    def _several_sent(
-        self, cohort: Cohort, p: int, part: Tensor, known: list[dict[str, Tensor]]
-    ) -> tuple[Tensor, Tensor | float]:
-        """As ``_parameters_sent``, for a part [C, ..., P]: each of a client's rows is a message."""
-        sent, total = [], 0.0
-        for e, rows_CP in enumerate(part.flatten(1, -2).unbind(1)):
-            of_row = lambda name, v, e=e: v.flatten(0, -2)[e] if name.startswith(f"{p}.") else v
-            mine = [{n.removeprefix(f"{p}."): of_row(n, v) for n, v in told.items()} for told in known]
-            own_CP = rows_CP.clone(memory_format=torch.contiguous_format)
-            sent_CP, bits = self._parameters_sent(cohort, f"{p}:{e}", own_CP, mine)
-            sent.append(sent_CP)
-            total = total + bits
-        return torch.stack(sent, 1).view(part.shape), total
+    def announce(self, last: Compressor | None, downlink: Downlink, watched: Watch) -> tuple[Stage, ...]:
+        """Return the transforms of an exchange's rows, with the values that clients need for them.
 
-    def _parameters_sent(
-        self, cohort: Cohort, p: str, rows_CP: Tensor, known: list[dict[str, Tensor]]
-    ) -> tuple[Tensor, Tensor | float]:
-        """As ``_sent``, but running statistics (the last columns) skip the transforms unless one must see them."""
-        if not cohort.statistics or any(transform.covers for transform in self.transforms):
-            return self._sent(cohort, p, rows_CP, known)
-        trained, P = cohort.P - cohort.statistics, cohort.P
-        cut = lambda v: v[..., :trained] if v.shape[-1:] == (P,) else v
-        known = [{name: cut(v) for name, v in announced.items()} for announced in known]
-        sent_CP, bits = self._sent(cohort, p, rows_CP[:, :trained].contiguous(), known)
-        return torch.cat([sent_CP, rows_CP[:, trained:]], 1), bits + FLOAT * cohort.statistics
+        Args:
+            last: the rule's own compressor, after the experiment's transforms.
+            downlink: counts the values.
+            watched: for attacks that observe the honest clients, which costs no bits.
+        """
+        stages, self.used = [], True
+        if last is not None:
+            check_order((*self.channel.uplink, last))
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            told = transform.told(context)
+            downlink.to_cohort(FLOAT * sum(value.numel() for value in told.values()))
+            stages.append(Stage(with_abstention(transform), told | self._watched(transform, watched)))
+        return (*stages, *([] if last is None else [Stage(last, self._watched(last, watched))]))
 
-    def _sent(
-        self, cohort: Cohort, p: str, rows_CP: Tensor, known: list[dict[str, Tensor]]
-    ) -> tuple[Tensor, Tensor | float]:
-        """Part p of the rows as the server receives it, and the bits that each client sent for it."""
-        bits: Tensor | float = FLOAT * rows_CP.shape[1]
-        message = f"uplink.{self.name}.{p}"
-        for i, transform in enumerate(self.transforms):
-            mine = {name.removeprefix(f"{p}."): v for name, v in known[i].items()}
-            rows_CP, fewer = transform.apply(rows_CP, Sender.of(cohort, f"{message}.{i}", mine))
-            bits = bits if fewer is None else fewer
-        return rows_CP, bits
+    def _watched(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
+        """Return the statistics of honest rows that a transform watches, by part; zeros if no client is honest.
 
-    def _refuse_unprotected(self, part: Tensor) -> None:
-        for transform in self.transforms:
-            if transform.covers:
-                raise ConfigError(
-                    f"{type(transform).__name__} protects rows as long as the model, but clients also send "
-                    f"{tuple(part.shape[1:])} numbers in {name_of(self.function)}, which it would not protect. Use a "
-                    "rule that only sends updates or gradients, such as Averaging."
-                )
+        "count" holds the number of honest clients in the cohort, and of all clients in it.
+        """
+        if not transform.watches:
+            return {}
+        hostile = hostile_ids(transform.hostile, self.total, self.channel.seed)  # type: ignore[attr-defined]
+        honest_C = ~np.isin(self.ids_C, hostile)
+        if honest_C.all():
+            return {}  # no client would use it
+        seen = {"count": torch.tensor([int(honest_C.sum()), len(honest_C)])}
+        if {"mean", "std"} & set(transform.watches):
+            squares, weight_C = float("std" in transform.watches), honest_C / max(1, honest_C.sum())
+            parts = watched(weight_C, squares)
+            half = len(parts) // 2 if squares else len(parts)
+            for p, mean in enumerate(parts[:half]):
+                seen[f"{p}.mean"] = mean
+                if squares:
+                    square, most = parts[half + p], float(parts[half + p].max())
+                    factor = UNIT if most < SHORT**2 else 1 / UNIT if most == np.inf else 1.0
+                    if factor != 1:  # the squares vanished or overflowed
+                        square = watched(weight_C, factor)[half + p]
+                    seen[f"{p}.std"] = square_root((square - (mean * factor).square()).clamp_(min=0)) / factor
+        if "row" in transform.watches:
+            first = np.where(honest_C, self.ids_C, np.iinfo(np.int64).max).argmin()
+            parts = watched((np.arange(len(honest_C)) == first) & honest_C, False)
+            seen |= {f"{p}.row": row for p, row in enumerate(parts)}
+        return seen
 
+    def count(self, answer: Partial) -> None:
+        """Note how much each client sent through the transforms, and whether clients keep rows."""
+        if answer.bits_C is not None:
+            self._rows += answer.width // self.channel.P if self.channel.P else 0
+            self._numbers += answer.width
+            self._keeps |= answer.keeps
 
-def matters(numbers: int, P: int) -> bool:
-    """Return whether so many numbers are more than the counts and steps that travel beside a model's rows."""
-    return numbers > max(4, P / 10)
+    def received(self, parts: tuple[Tensor, ...], share: float, equal: bool = False) -> tuple[Tensor, ...]:
+        """Reduced rows as the server uses them; ``equal``: all clients have the same weight in any cohort."""
+        self._equal &= equal
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            covered = lambda p: p.dim() == 1 and len(p) == self.channel.P
+            parts = tuple(transform.received(p, share, context) if covered(p) else p for p in parts)
+        return parts
 
-
-def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
-    """Warn that transforms leave a message as it is."""
-    changing = [transform for transform in transforms if not transform.on_data]
-    if changing:
-        warnings.warn(
-            f"{type(changing[0]).__name__} in Simulation.uplink acts on rows as long as the model, so it does not "
-            f"change the {what}. Send whole rows, [clients, ..., parameters], or leave uplink out.",
-            stacklevel=2,
-        )
-
-
-def _unshared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) -> Tensor:
-    """Rows that may be overwritten: a copy if they share memory with rows that clients keep or with other values."""
-    kept = [*cohort.workspace.rows.tensors.values(), *cohort.state.handed_out()]
-    kept += [v.rows_GP if isinstance(v, Table) else v for v in others if isinstance(v, (Table, Tensor))]
-    shared = rows_CP.untyped_storage().data_ptr() in {t.untyped_storage().data_ptr() for t in kept}
-    return rows_CP.clone() if shared or rows_CP.stride(0) == 0 else rows_CP
-
-
-@dataclass(frozen=True)
-class HonestRows:
-    """The rows of a client function as hostile clients observe them. Nothing is counted as sent for it.
-
-    Args:
-        function: the client function.
-        squares: unless 0, also return the squares of the parts times this factor, after all parts.
-    """
-
-    function: Callable[..., Any]
-    squares: float
-
-    def __call__(self, cohort: Cohort, *shared: Any) -> tuple[Tensor, ...]:
-        """The parts, and their squares; zeros for clients with no weight, whose rows may not be finite."""
-        parts = parts_of(self.function(cohort, *shared))
-        unseen_C = torch.from_numpy(cohort.weight_C == 0).to(cohort.device)
-        if unseen_C.any():
-            parts = tuple(p.masked_fill(unseen_C.view(-1, *[1] * (p.dim() - 1)), 0) for p in parts)
-        return (*parts, *((p * self.squares).square_() for p in parts)) if self.squares else parts
+    def settle(self) -> None:
+        """Let the transforms end the round, and warn of messages that passed them by."""
+        if self._numbers and not self._rows:
+            warn_of_untouched(self.channel.uplink, "shorter rows that this rule sends")
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            transform.settle(replace(context, rows=self._rows, equal=self._equal, keeps=self._keeps))
 
 
 def check_order(transforms: tuple[Transform, ...]) -> None:

@@ -78,7 +78,7 @@ def gpu_arithmetic(device: torch.device, wanted: Arithmetic) -> Iterator[None]:
                 _before.pop().restore()
 
 
-def as_asked(method: Callable[..., T]) -> Callable[..., T]:
+def with_gpu_arithmetic(method: Callable[..., T]) -> Callable[..., T]:
     """Run a method within ``gpu_arithmetic(self.device, self.arithmetic)``."""
 
     @functools.wraps(method)

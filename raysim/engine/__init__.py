@@ -2,9 +2,11 @@
 
 Rounds and hosts:
     round_plan.py         a round's cohort, its order and its blocks; blocks.py chooses the block size
-    exchange.py           requests from the coordinator to hosts, and sums with the same bits on any number of them
-    host.py               the clients of one process; workspace.py holds their data, network and buffers
+    host.py               the clients of one process, with their data, network and buffers
     cohort.py             a block of clients, as a rule's client functions see it
+    layout.py             which columns of a row are what; personal_layers.py leaves some with each client
+    statistics.py         follows the running statistics of batch normalisation in a block
+    table.py              rows of which each client receives one
     mixing.py             weighted sums of neighbours' rows, for gossip
     global_generators.py  seeds the random generators from which users' own parts may draw
     work.py               counts computation, for simulated time
@@ -18,8 +20,6 @@ Local training:
     formulas.py           formulas of optimisers' steps
     terms.py              proximal terms, corrections and pulls that rules add
     per_row.py            hyper-parameters that differ between rows; arithmetic.py computes with them
-    personal_layers.py    layers that stay with each client
-    server_statistics.py  averages the running statistics of batch normalisation
 
 Data and state:
     batches.py            the batches of each local step

@@ -6,6 +6,7 @@ client, [C, P]. It must not write to shared tensors.
 
 from __future__ import annotations
 
+import functools
 import warnings
 from collections.abc import Callable
 from dataclasses import replace
@@ -16,61 +17,66 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from raysim import old_names
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError
 from raysim.engine.batches import Batches, whole
 from raysim.engine.client_state import ClientState
-from raysim.engine.exchange import Table, parts_of
-from raysim.engine.local_training import LocalStep, LocalTraining, Models
+from raysim.engine.host import Host
+from raysim.engine.layout import Layout
+from raysim.engine.local_training import LocalStep, LocalTraining, Models, weighted_sum
 from raysim.engine.per_row import cut
-from raysim.engine.personal_layers import ClientLayers
 from raysim.engine.round_plan import RoundPlan, Shards
-from raysim.engine.server_statistics import ClientStatistics
+from raysim.engine.statistics import BlockStatistics
+from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
 from raysim.engine.work import FORWARD, Work
-from raysim.engine.workspace import Workspace
 from raysim.network.batch import Batch
-from raysim.network.running_statistics import without_last
 
 
 class Cohort:
-    """A block of this round's clients.
+    """One block of this round's clients, as a client function receives it. ``Clients`` stands for all of them.
 
     Args:
-        workspace: their data, network and memory.
+        host: their data, network and memory.
         plan: the host's part of the round.
         begin: first of the block's clients in the plan.
         end: one past the last.
         measure: only measure, without changing the rows that clients keep.
-        begun_S: running statistics of the server's model, if they are sent separately from the rows that client
-            functions return (see ``engine/server_statistics.py``).
+        begun_S: see ``Exchange.statistics_S``.
+        state: the rows that they keep; None for those under their ids.
     """
+
+    workspace = old_names.Attribute("host")
 
     def __init__(
         self,
-        workspace: Workspace,
+        host: Host,
         plan: RoundPlan,
         begin: int,
         end: int,
         measure: bool = False,
         begun_S: Tensor | None = None,
+        state: ClientState | None = None,
     ) -> None:
-        self.workspace, self.plan, self.begin, self.measure = workspace, plan, begin, measure
-        # The sent part that has changes of statistics in its last columns.
-        self.statistics_part: int | None = None
-        self._beside = None if begun_S is None else ClientStatistics(begun_S)
-        # models kept by clients, and the steps whose batches have changed their statistics
-        self._own_steps: set[tuple[int, int | None]] = set()
-        self.round, self.ids_C, self.weight_C = plan.round, plan.ids_C[begin:end], plan.weight_C[begin:end]
+        self.host, self.layout, self.plan, self.begin, self.measure = host, host.layout, plan, begin, measure
+        self.round: int = plan.round
+        """This round, from 0."""
+        self.ids_C: np.ndarray = plan.ids_C[begin:end]
+        """The clients' numbers."""
+        self.weight_C: np.ndarray = plan.weight_C[begin:end]
+        """Each client's weight in this exchange."""
+        self.state: ClientState = ClientState(host.rows, self.ids_C, measure) if state is None else state
+        """The rows that these clients keep from round to round."""
         self.tasks, self.work = plan.tasks.of(slice(begin, end)), Work()
-        self.step = LocalStep(workspace.local.optimizer, self._lr(plan.lr))
-        self.state = ClientState(workspace.rows, self.ids_C, measure)
+        self.step = LocalStep(host.local.optimizer, self._lr(plan.lr))
+        self.running = BlockStatistics(self.layout, self.state, begun_S)
         self.reports: dict[str, Tensor] = {}
-        self.bits_C: Tensor | None = None  # sent by each client; None for 32 per number
+        self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
         self._step_losses: Tensor  # sum and count, over steps of which a rule takes gradients
         self._steps_seen: set[int] = set()
-        self._takes_steps = self._trains = False  # takes gradients of single steps; trains locally
+        self._trains = False
         self._deliveries: list[Callable[[tuple[Tensor, ...]], Any]] = []
 
     def __len__(self) -> int:
@@ -83,56 +89,61 @@ class Cohort:
 
     @property
     def P(self) -> int:
-        """Number of parameters of the shared model."""
-        layers = self.workspace.personal
-        return self.workspace.network.P if layers is None else len(layers.shared_S)
+        """Length of a row: the number of parameters that clients and server share."""
+        return self.layout.P
 
     @property
-    def layers(self) -> ClientLayers | None:
-        """Layers that stay with each client; None if all are shared."""
-        layers = self.workspace.personal
-        return None if layers is None else ClientLayers(layers, self.state)
+    def layers(self) -> Layout | None:
+        """The layout of rows if layers stay with each client (``Simulation.keep``); None if all are shared."""
+        return self.layout if self.layout.personal else None
 
     @property
     def statistics(self) -> int:
-        """Number of running statistics, which are the last of the shared parameters and have no gradient."""
-        layers = self.workspace.personal
-        return self.workspace.network.statistics if layers is None else layers.statistics
+        """Number of running statistics, which are the last columns of a row and have no gradient."""
+        return self.layout.statistics
+
+    @property
+    def names(self) -> list[str]:
+        """Names of the shared parameters as in the network's ``state_dict``, in the order in which a row holds them."""
+        return self.layout.names
 
     @property
     def shapes(self) -> list[torch.Size]:
-        """Shapes of the shared parameters, in the order in which a row holds them."""
-        layers = self.workspace.personal
-        return self.workspace.network.shapes if layers is None else layers.shapes
+        """Shapes of the shared parameters, in the order of ``names``."""
+        return self.layout.shapes
 
     @property
     def trained_shapes(self) -> list[torch.Size]:
         """Shapes of the shared parameters that have a gradient."""
-        return without_last(self.shapes, self.statistics)
+        return self.layout.trained_shapes
+
+    def split(self, rows: Tensor) -> dict[str, Tensor]:
+        """Views [..., *shape] of each parameter in a row [P] or in rows [C, P], by name. They may be written."""
+        return self.layout.split(rows)
 
     def trained(self, rows: Tensor) -> Tensor:
         """Rows without running statistics, for lengths, angles and distances."""
-        return rows[..., : self.P - self.statistics]
+        return self.layout.trained(rows)
 
     @property
     def total(self) -> int:
         """Number of clients in the experiment."""
-        return self.workspace.examples.shards.number
+        return self.host.examples.shards.number
 
     @property
     def seed(self) -> int:
         """Seed of the experiment."""
-        return self.workspace.seed
+        return self.host.seed
 
     @property
     def device(self) -> torch.device:
         """The device that holds the rows."""
-        return self.workspace.device
+        return self.host.device
 
     @property
     def local(self) -> Local:
         """The settings of local training."""
-        return self.workspace.local
+        return self.host.local
 
     @property
     def lr(self) -> Any:
@@ -151,30 +162,25 @@ class Cohort:
     @property
     def _objective_gradients(self) -> int:
         """Gradients that the objective computes for a batch, in addition to that of its loss."""
-        objective = self.workspace.local.objective
+        objective = self.host.local.objective
         return objective.gradients if objective else 0
-
-    @property
-    def sums(self) -> bool:
-        """True if a weighted sum of their changes or gradients is all that clients send."""
-        return not self.workspace.personal and not self.workspace.network.statistics
 
     @property
     def steps_C(self) -> np.ndarray:
         """Number of local steps of each client in this round."""
         if self.tasks.steps_C is not None:
             return self.tasks.steps_C
-        return self.workspace.local.steps_of(self.workspace.examples.shards.sizes_N[self.ids_C])
+        return self.host.local.steps_of(self.host.examples.shards.sizes_N[self.ids_C])
 
     @property
     def relative_size_C(self) -> np.ndarray:
         """Each client's number of examples, relative to the mean over all clients of the experiment."""
-        sizes_N = self.workspace.examples.shards.sizes_N
+        sizes_N = self.host.examples.shards.sizes_N
         return sizes_N[self.ids_C] / sizes_N.mean()
 
     def key(self, purpose: str) -> Tensor:
         """A random key for each client, [C], for one purpose in this round (see ``core/streams.py``)."""
-        return self.workspace.keys(self.round, self.ids_C, self.tasks, purpose)
+        return self.host.keys(self.round, self.ids_C, self.tasks, purpose)
 
     # ---- what clients compute --------------------------------------------------------------------------------
 
@@ -199,16 +205,11 @@ class Cohort:
             lr: step size; None for ``self.lr``.
             optimizer: replaces the local optimiser, and must have state of the same names.
         """
-        step = self._step(optimizer, lr, term, pull)
-        if self.layers:
-            trained_CS = self._train_whole(self.layers, start, step)
-            x_CP = start.copy_(trained_CS) if inplace else trained_CS
-        else:
-            x_CP = self._train(
-                start, step, start if inplace else self.workspace.buffer(len(self)), change=False
-            )
-        if self._beside and not inplace and not self.state.holds(start):
-            self._beside.trained((x_CP - start)[:, -self.statistics :])
+        step, begin = self._step(optimizer, lr, term, pull), self.layout.whole(start, self.state)
+        x_CP = self.layout.store(self._train(begin, step, into=begin if inplace else None), self.state)
+        if inplace:
+            return start if x_CP is start else start.copy_(x_CP)
+        self.running.trained(start, x_CP)
         return x_CP
 
     def update(
@@ -232,40 +233,30 @@ class Cohort:
             weight_C: return the sum of the rows with these weights, [P]. The engine passes them to client functions
                 that have this keyword too.
         """
-        step = self._step(optimizer, lr, term)
-        if weight_C is not None:
-            if not self.steps_C.any():
-                return weight_C.new_zeros(self.P)
+        train = functools.partial(self._train, step=self._step(optimizer, lr, term))
+        if weight_C is not None and self.layout.plain:
             models = Models(start, self._row_of(start)) if isinstance(start, Table) else start
-            return self._train(models, step, self.workspace.buffer(len(self)), True, weight_C)
+            return (
+                train(models, change=True, weight_C=weight_C)
+                if self.steps_C.any()
+                else weight_C.new_zeros(self.P)
+            )
         start = self.of(start) if isinstance(start, Table) else start
-        beside = None if self.state.holds(start) else self._beside
-        start = beside.begin(start) if beside else start
-        if self.layers:
-            change_CP = self._train_whole(self.layers, start, step).sub_(start)
-        else:
-            change_CP = self._train(start, step, self.workspace.buffer(len(self)), change=True)
-        if beside:
-            beside.trained(change_CP[:, -self.statistics :])
-            change_CP[:, -self.statistics :] = 0
-        return change_CP
-
-    def _train_whole(self, layers: ClientLayers, start: Tensor, step: LocalStep) -> Tensor:
-        """Train whole models and return their shared parameters, [C, S]."""
-        x_CP = layers.whole(start)
-        return layers.taken_out(self._train(x_CP, step, x_CP, change=False))
+        change_CP = self.running.update(start, lambda begin: self.layout.change(train, begin, self.state))
+        return change_CP if weight_C is None else weighted_sum(change_CP, weight_C)
 
     @torch.no_grad()
     def _train(
         self,
         start: Tensor | Models,
         step: LocalStep,
-        x_CP: Tensor,
-        change: bool,
+        into: Tensor | None = None,
+        change: bool = False,
         weight_C: Tensor | None = None,
     ) -> Tensor:
-        """Train in ``x_CP`` and report; returns the rows, or with weights their sum."""
-        workspace, local, optimizer = self.workspace, self.workspace.local, step.optimizer
+        """Train whole models, in the host's buffer or in ``into``, and report; see ``LocalTraining``."""
+        host, local, optimizer = self.host, self.host.local, step.optimizer
+        x_CP = host.buffer(len(self)) if into is None else into
         fill = self._initial_state() if local.keep_state else {}
         kept = {name: self.state.rows(f"optimizer.{name}", row) for name, row in fill.items()}
         training = LocalTraining(
@@ -277,42 +268,39 @@ class Cohort:
             change=change,
             weight_C=weight_C,
         )
-        form = workspace.form if optimizer is self.step.optimizer else workspace.form.uncompiled()
+        form = host.form if optimizer is self.step.optimizer else host.form.uncompiled()
         reports, total_P = form.train(training)
         self._trains = True
         self.work.rounds += optimizer.gradients + self._objective_gradients
         if local.steps != 0:
             moved = self.round > 0 or all(reports[name].any() for name in optimizer.reported)
-            if not moved and (text := self._why_still(training)):
+            if not moved and (text := self._no_progress_reason(training)):
                 warnings.warn(text, stacklevel=2)
             self.reports |= reports
         return x_CP if total_P is None else total_P
 
-    def _why_still(self, training: LocalTraining) -> str:
+    def _no_progress_reason(self, training: LocalTraining) -> str:
         """Return the reason why the optimiser moved no client, for a warning; "" if all gradients are zero."""
         batch = training.batches.at(0)
         start_CP = training.begin.expand(len(self), -1)[: len(batch.y_CB)].contiguous()
-        _, grad_CP = self.workspace.form.gradient(start_CP, batch)
-        self.workspace.network.without_statistics(grad_CP)
+        _, grad_CP = self.host.form.gradient(start_CP, batch)
+        self.host.network.without_statistics(grad_CP)
         return training.step.optimizer.still(grad_CP)
 
     def _step(
         self, optimizer: Optimizer | None, lr: float | None, term: Term | None, pull: Pull | None = None
     ) -> LocalStep:
         """The round's local step, with the rule's own optimiser, step size, term and pull."""
-        if layers := self.workspace.personal:
-            term, pull = layers.spread(optimizer, term, pull)
-        statistics = self.workspace.network.statistics
-        term = term.without_last(statistics) if term and statistics else term
+        term, pull = self.layout.spread(optimizer, term, pull)
         return LocalStep(optimizer or self.step.optimizer, self.lr if lr is None else lr, term, pull)
 
     def batches(self, a: int, b: int) -> Batches:
         """This round's batches of the block's clients a..b-1."""
-        return self.workspace.batches(self.plan, self.begin + a, self.begin + b)
+        return self.host.batches(self.plan, self.begin + a, self.begin + b)
 
     def _initial_state(self) -> dict[str, Tensor]:
         """The optimiser's state before the first step, one row."""
-        probe = torch.zeros(1, self.workspace.network.P, device=self.device)
+        probe = torch.zeros(1, self.host.network.P, device=self.device)
         return {name: rows[0] for name, rows in cut(self.step.optimizer, 0, 1).init(probe).items()}
 
     @torch.no_grad()
@@ -340,48 +328,39 @@ class Cohort:
             weight_C: return the sum of the rows with these weights, [P], as for ``update``. Then ``at`` is one row.
             augment: apply the data's augmentation to all of a client's examples too, the same throughout a round.
         """
-        if weight_C is not None:
-            assert step is None
-            self.work.passes += not again
-            batch = replace(self._all_examples(augment), normalises=True)
-            return self.workspace.form.total_gradient(at, batch, weight_C)
-        at_CP, layers = self._whole(at), self.workspace.personal
-        batches = None if step is None else self.batches(0, len(self))
-        active = len(self) if batches is None or step is None else batches.active(step)
-        if not active:
-            return at_CP.new_zeros(len(self), self.P)
-        kept, at_CP = self.state.holds(at), at_CP[:active]
-        beside = None if kept or layers or (again and step is None) else self._beside
-        moving_CP = beside.before(at_CP, step) if beside else None
-        at_CP = at_CP if moving_CP is None else moving_CP
-        if batches is None or step is None:
-            batch = self._all_examples(augment)
-        else:
-            batch, self._takes_steps = self.workspace.form.perturbed(at_CP, batches.at(step)), True
-        loss_C, grad_CP = self.workspace.form.gradient(at_CP, replace(batch, normalises=True))
-        after_CS = self.workspace.network.without_statistics(grad_CP)
-        if after_CS is not None and beside and moving_CP is not None:
-            beside.after(after_CS)
-        elif after_CS is not None and kept and not layers and (id(at), step) not in self._own_steps:
-            self._own_steps.add((id(at), step))
-            at[:active, -self.statistics :] = after_CS
-        if step is not None:
-            self._report_step(step, loss_C)
+        form = self.host.form
         if step is None:
             self.work.passes += not again
-        elif not again:
-            self.work.take(step, 1 + self._objective_gradients)
-        found_CP = grad_CP.clone() if layers is None else grad_CP[:, layers.shared_S]
-        return found_CP if active == len(self) else F.pad(found_CP, (0, 0, 0, len(self) - active))
+            batch = replace(self._all_examples(augment), normalises=True)
+            if weight_C is not None and self.layout.plain:
+                return form.total_gradient(at, batch, weight_C)
+        elif (batches := self.batches(0, len(self))).active(step):
+            batch = replace(batches.at(step), normalises=True)
+        else:
+            return at.new_zeros(len(self), self.P) if weight_C is None else at.new_zeros(self.P)
+        active = len(batch.y_CB)
+        at_CP, take_statistics = self.running.for_gradient(at, self._whole(at)[:active], step, again)
+        loss_C, grad_CP = form.gradient(at_CP, form.perturbed(at_CP, batch))
+        after_CS = self.host.network.without_statistics(grad_CP)
+        if take_statistics and after_CS is not None:
+            take_statistics(after_CS)
+        if step is not None:
+            self._count_step(step, loss_C, again)
+        found_CP = F.pad(
+            self.layout.shared(grad_CP), (0, 0, 0, len(self) - active)
+        )  # a copy: forms reuse theirs
+        return found_CP if weight_C is None else weighted_sum(found_CP, weight_C)
 
     def _all_examples(self, augment: bool) -> Batch:
-        batch, change = self.data(), self.workspace.examples.augment
+        batch, change = self.data(), self.host.examples.augment
         if change is None or not augment:
             return batch
         return replace(batch, x_CB=change(batch.x_CB, self.key("augment")))
 
-    def _report_step(self, step: int, loss_C: Tensor) -> None:
-        """Report the mean loss of each client's steps so far, each at the first point that the rule evaluates."""
+    def _count_step(self, step: int, loss_C: Tensor, again: bool) -> None:
+        """Count a gradient's work, and report the mean loss of the steps so far, each at the first point given."""
+        if not again:
+            self.work.take(step, 1 + self._objective_gradients)
         if not self._steps_seen:
             self._step_losses = torch.zeros(2, len(self), device=self.device)
         if step not in self._steps_seen:
@@ -395,17 +374,21 @@ class Cohort:
     def loss(self, at: Tensor) -> Tensor:
         """Loss on all of each client's examples, [C], without the objective, at one row [P] or rows [C, P]."""
         self.work.passes += FORWARD
-        return self.workspace.form.value(self._whole(at), self.data())
+        return self.host.form.value(self._whole(at), self.data())
 
     # ---- their data and messages -----------------------------------------------------------------------------
 
     def held_out(self, part: str) -> Shards:
         """The examples that clients hold out for a purpose (see ``engine/measured_sets.py``)."""
-        return self.workspace.examples.shards.held[part]
+        return self.host.examples.shards.held[part]
 
     def data(self) -> Batch:
-        """All examples of each client."""
-        return whole(self.workspace.examples, self.ids_C)
+        """All training examples of each client: inputs ``x_CB`` [C, B, ...] and targets ``y_CB`` [C, B, ...].
+
+        B is the size of the block's largest client. If sizes differ, the others are padded, and ``weight_CB`` [C, B] is
+        1 / n for each of a client's n examples and 0 for padding; otherwise it is None.
+        """
+        return whole(self.host.examples, self.ids_C)
 
     def of(self, table: Table) -> Tensor:
         """Each client's row of a table, [C, P]; one row [P] if the clients' tasks all have the same."""
@@ -437,27 +420,13 @@ class Cohort:
         Raises:
             ConfigError: clients keep layers to themselves, and nothing trained them.
         """
-        if self.layers and self._takes_steps and not self._trains and not self.measure:
+        if self.layout.personal and self._steps_seen and not self._trains and not self.measure:
             raise ConfigError(
                 "Layers in Simulation.keep are trained by the clients, but this rule only takes gradients of the "
                 "shared layers. Use Cohort.update or Cohort.train in the rule, or another rule, or leave keep out."
             )
         for callback in self._deliveries:
-            callback(parts_of(result))
-
-    def with_statistics(self, parts: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
-        """The parts to send; the first that is as long as the model has changes of statistics in its last columns."""
-        moved_CS = self._beside and self._beside.moved_CS
-        for place, part in enumerate(parts):
-            if (
-                moved_CS is not None
-                and part.dim() == 2
-                and part.shape[1] == self.P
-                and not self.state.holds(part)
-            ):
-                self.statistics_part = place
-                return (*parts[:place], torch.cat([self.trained(part), moved_CS], 1), *parts[place + 1 :])
-        return parts
+            callback(result if isinstance(result, tuple) else (result,))
 
     def report(self, name: str, value_C: Tensor) -> None:
         """Report a number for each client, [C]: the round's metrics have its weighted mean."""
@@ -465,5 +434,5 @@ class Cohort:
 
     def _whole(self, at: Tensor) -> Tensor:
         """Return whole models, including personal layers, [C, P]."""
-        at = self.layers.whole(at) if self.layers else at
+        at = self.layout.whole(at, self.state)
         return at.expand(len(self), -1).contiguous() if at.dim() == 1 else at

@@ -1,50 +1,48 @@
-"""A host: the clients of one process, on one device. Each Ray actor has one; without Ray there is a single host."""
+"""A host: the clients of one process, on one device. Each Ray actor has one; without Ray there is a single host.
+
+It holds their data, network, kept rows and training memory. ``channel/answer.py`` runs exchanges on it.
+"""
 
 from __future__ import annotations
 
 import contextlib
-import functools
 import gc
-import itertools
 import time
-import traceback
 import warnings
-from collections.abc import Callable
-from dataclasses import replace
-from typing import Any, TypeVar
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
-from raysim.core.gpu_arithmetic import as_asked
+from raysim import old_names
+from raysim.core import streams
+from raysim.core.gpu_arithmetic import Arithmetic, with_gpu_arithmetic
+from raysim.core.interfaces import Dataset
+from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.engine import global_generators, gpu_memory
+from raysim.engine.agreement import can_stack
 from raysim.engine.alignment import aligned
-from raysim.engine.client_state import ClientState
-from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import (
-    Exchange,
-    LazyTable,
-    Partial,
-    Reduce,
-    Table,
-    Tree,
-    parts_of,
-    require_rows,
-    sums_itself,
-)
+from raysim.engine.batches import Batches
+from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.file_array import FileArray
-from raysim.engine.local_training import LocalStep, LocalTraining, weighted_sum
+from raysim.engine.forms import FORMS
+from raysim.engine.local_training import LocalStep, LocalTraining
 from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
 from raysim.engine.mixing import Mixing, mix
-from raysim.engine.round_plan import RoundPlan
-from raysim.engine.stack_sizes import StackSizes
-from raysim.engine.stacks import kind_of, out_of_memory
-from raysim.engine.workspace import Setup, Workspace
+from raysim.engine.personal_layers import layout_of
+from raysim.engine.round_plan import RoundPlan, Shards, Tasks
+from raysim.engine.row_store import RowStore
+from raysim.engine.sent_updates import SentUpdates
+from raysim.engine.stacks import Stacks, out_of_memory
+from raysim.network.function import FEW, NetworkFacts, NetworkFunction
+from raysim.network.tensors import as_tensor
 
 T = TypeVar("T")
-NOBODY = np.empty(0, np.int64)
+DRAW = 1 << 20  # examples drawn at once: few calls, and a few megabytes
 TOO_MUCH_DATA = (
     "The data would leave too little memory on the GPU, so every batch is sent from the host, which is slower. Each "
     "actor on a GPU has its own copy of the data: fewer actors per GPU (a larger gpus_per_actor) have more room."
@@ -55,8 +53,63 @@ class ClientError(RuntimeError):
     """Code that ran for a client failed. The message names the client and the round, and has the original traceback."""
 
 
+@dataclass
+class Setup:
+    """An experiment ready to run on a host, with its data loaded and every choice made.
+
+    Args:
+        dataset: arrays, the training ones stored client after client.
+        shards: which of them belong to which client.
+        module: the network, as initialised.
+        local: local training.
+        seed: the experiment's seed.
+        form: execution form (see ``engine/forms``).
+        facts: results of the checks of the network.
+        precision: see ``Execution``.
+        keep: see ``Simulation``.
+        visitors: number of clients that each host will have trained when the run ends; 0 if unknown.
+        arithmetic: how GPUs compute.
+    """
+
+    dataset: Dataset
+    shards: Shards
+    module: nn.Module
+    local: Local
+    seed: int
+    form: str
+    facts: NetworkFacts = field(default_factory=NetworkFacts)
+    precision: str = "float32"
+    keep: tuple[str, ...] = ()
+    visitors: int = 0
+    arithmetic: Arithmetic = field(default_factory=Arithmetic)
+
+    def __post_init__(self) -> None:
+        """Refuse an objective, which changes inputs along a gradient, for inputs without one."""
+        kind, objective = self.dataset.x_train.dtype, self.local.objective
+        tokens = [given.name for given in self.dataset.inputs if given.dtype != "float32"]
+        if objective is not None and tokens:
+            raise ConfigError(
+                f"Local.objective {type(objective).__name__} changes inputs by small amounts, but the input "
+                f"{tokens[0]} of these data has integers or booleans. Leave the objective out."
+            )
+        if objective is not None and not np.issubdtype(kind, np.floating):
+            raise ConfigError(
+                f"Local.objective {type(objective).__name__} changes inputs by small amounts, but the inputs of these "
+                f"data are tokens ({kind}). Use data with floating-point inputs, or leave the objective out."
+            )
+
+
+class Drawn(NamedTuple):
+    """Batches of clients first..end-1 of a plan with the clients ``ids_C``."""
+
+    ids_C: np.ndarray
+    first: int
+    end: int
+    batches: Batches
+
+
 class Host:
-    """Runs the coordinator's requests on the clients of one process.
+    """Data, network and memory of the clients in one process, on one device.
 
     Args:
         setup: the experiment, ready to run.
@@ -65,177 +118,108 @@ class Host:
     """
 
     def __init__(self, setup: Setup, device: torch.device | str = "cpu", folds_columns: bool = False) -> None:
-        self.arithmetic = setup.arithmetic
-        self.workspace = Workspace(setup, device, folds_columns)
-        self.device, self.rows = self.workspace.device, self.workspace.rows
-        self.stacks = self.workspace.stacks
+        self.device, self.arithmetic, self.seed, self._setup = (
+            torch.device(device),
+            setup.arithmetic,
+            setup.seed,
+            setup,
+        )
+        data = setup.dataset
+        self.network = NetworkFunction(
+            setup.module, data.loss, self.device, setup.facts, as_tensor(data.x_train[:FEW])
+        )
+        self.network.autocast = setup.precision != "float32"
+        self.streamed = not _fits(data, self.device)
+        """True if the data stay in the host's memory, and batches are sent to the GPU."""
+        self._load()
+        self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
+        self.layout = layout_of(self.network, setup.keep)
+        self.local = self.layout.local(setup.local)
+        self.stacks = Stacks(self.device, self.release, self.leave_device)
+        self.costs: dict[Hashable, Any] = {}
+        """The memory that each kind of work takes on a GPU, as ``stack_sizes.py`` has measured it."""
+        self._folds_columns = folds_columns
+        self._buffer = torch.empty(0)
+        self.set_form(setup.form)
+        tested = self.device.type == "cpu" and not self.network.autocast  # before the run
+        if self.form.stacks and not (tested or can_stack(self.network, self.examples, self.form)):
+            self.set_form("loop")
         if self.device.type != "cpu":
             gc.collect()  # sizes of stacks must not depend on when garbage is collected
-        self.workspace.on_device = gpu_memory.allocated(self.device)
-        self.sizes = StackSizes(self.workspace)
-        self._own_code = global_generators.has_own_code(
-            (setup.local, setup.dataset.loss, setup.dataset.augment)
-        )
-        # Data in a file are always streamed, so they need no warning.
-        in_file = isinstance(setup.dataset.x_train, FileArray)
-        self._sends = self.workspace.streamed and not in_file  # the warning is still pending
+        self.on_device = gpu_memory.allocated(self.device)
+        """Bytes of data and network on a GPU, before anything is computed."""
+        self._own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
+        self._must_warn = self.streamed and not isinstance(
+            data.x_train, FileArray
+        )  # files are always streamed
 
     @property
-    def measured(self) -> MeasuredSets:
-        """The sets that models are evaluated on."""
-        return self.workspace.measured
+    def workspace(self) -> Host:
+        """The host itself."""
+        old_names.warn("Host.workspace", "the host itself")
+        return self
 
-    # ---- exchanges -------------------------------------------------------------------------------------------
+    def expect(self, ids_C: np.ndarray) -> None:
+        """Prepare for an exchange with these clients."""
+        self.rows.expected = ids_C
+        if self._must_warn:
+            self._must_warn = False
+            warnings.warn(TOO_MUCH_DATA, ResourceWarning, stacklevel=3)
 
-    @as_asked
-    def exchange(self, exchange: Exchange) -> Partial:
-        """Run a client function on this host's blocks of the cohort, which ``exchange.plan`` lists.
+    def seeded(self, own: bool, *parts: int | str) -> contextlib.AbstractContextManager[None]:
+        """Return a context in which the user's code draws the same numbers on any host.
 
-        Raises:
-            ClientError: the function failed for a client.
+        Args:
+            own: the work has code of the user's, apart from that in local training, loss and augmentation.
+            parts: name the work.
         """
-        plan = exchange.plan
-        if self._sends:
-            self._sends = False
-            warnings.warn(TOO_MUCH_DATA, ResourceWarning, stacklevel=2)
-        self.rows.expected = plan.ids_C
-        shared = self.stacks.alone(lambda: tuple(on_device(value, self.device) for value in exchange.shared))
-        begun_S = on_device(exchange.statistics_S, self.device)
-        weight = float(plan.weight_C.sum()) if exchange.reduce == "mean" else len(plan.ids_C)
-        partial, tree, reports = Partial(weight=weight), Tree(plan.blocks), ClientReports()
-        own = self._own_code or global_generators.has_own_code((exchange.function, exchange.shared))
+        return (
+            global_generators.seeded(self.seed, *parts) if own or self._own_code else contextlib.nullcontext()
+        )
 
-        def compute(begin: int, end: int) -> tuple[Tensor, ...]:
-            cohort = Cohort(self.workspace, plan, begin, end, exchange.measure, begun_S)
-            round = plan.round if plan.tasks.round_C is None else int(plan.tasks.round_C[begin])
-            with self._seeded(own, round, "block", *cohort.ids_C[:1].tolist(), exchange.number):
-                parts = self._parts(exchange, cohort, shared)
-            reports.add(cohort.reports, cohort.bits_C)
-            partial.width = sum(p[0].numel() if exchange.reduce == "rows" else p.numel() for p in parts)
-            partial.moved = cohort.statistics_part
-            partial.work = partial.work if begin else cohort.work  # the first clients take the most steps
-            return parts
+    # ---- rows that clients keep ------------------------------------------------------------------------------
 
-        def trial(few: RoundPlan) -> ClientState:
-            cohort = Cohort(self.workspace, few, 0, len(few.ids_C), measure=True, begun_S=begun_S)
-            self._parts(exchange, cohort, shared)
-            return cohort.state
+    def pick(self, name: str, ids: np.ndarray) -> np.ndarray:
+        """Return copies of some clients' rows, for another process."""
+        return self.rows.pick(name, ids).cpu().numpy()
 
-        kind = kind_of(exchange.function)
-        most = self.sizes.of(kind, plan, trial)
-        for b, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist())):
-            stacks = self.stacks.over(kind, begin, end, compute, most)
-            if exchange.reduce == "rows":
-                partial.rows += stacks
-            else:
-                total = functools.reduce(_add, stacks)
-                if exchange.reduce != "none":
-                    tree.add((0, plan.first + b), total)
-        partial.nodes, partial.keeps = tree.nodes, bool(self.rows.tensors)
-        partial.reports, partial.bits_C = reports.arrays()
-        return partial
-
-    def _seeded(self, own: bool, *parts: int | str) -> contextlib.AbstractContextManager[None]:
-        """Return a context in which the user's own code, if there is any, draws the same numbers on any host."""
-        return global_generators.seeded(self.workspace.seed, *parts) if own else contextlib.nullcontext()
-
-    @as_asked
-    def mix(
-        self, name: str, mixing: Mixing, halo_ids: np.ndarray = NOBODY, halo_HP: Tensor | None = None
-    ) -> int:
+    @with_gpu_arithmetic
+    def mix(self, name: str, mixing: Mixing, halo_ids: Sequence[np.ndarray] = (), *halo: np.ndarray) -> int:
         """Replace rows ``name`` of the mixing's clients by weighted sums of their neighbours'; return their width.
 
         Args:
             name: name of the rows.
             mixing: rows of the matrix for clients of this host.
-            halo_ids: neighbours on other hosts.
-            halo_HP: their rows.
+            halo_ids: neighbours on other hosts, by host.
+            halo: their rows.
         """
+        ids_H = np.concatenate([np.empty(0, np.int64), *halo_ids])
+        halo_HP = torch.from_numpy(np.concatenate(halo)).to(self.device) if halo else None
         # Safe to retry: mix replaces the rows only at its end.
-        self.stacks.alone(lambda: mix(self.rows, name, mixing, halo_ids, halo_HP))
+        self.stacks.alone(lambda: mix(self.rows, name, mixing, ids_H, halo_HP))
         return self.rows.widths[name]
 
-    def _parts(self, exchange: Exchange, cohort: Cohort, shared: tuple[Any, ...]) -> tuple[Tensor, ...]:
-        """The parts that a stack of clients returns, once the rows that they keep are written.
+    # ---- evaluation ------------------------------------------------------------------------------------------
 
-        Raises:
-            ConfigError: memory ran out after some of these were written, so the clients cannot begin again.
-        """
-        try:
-            parts = self._returned(exchange, cohort, shared)
-            cohort.state.commit()
-        except Exception as error:
-            if out_of_memory(error) and cohort.state.changed:
-                raise ConfigError(_half_trained(len(cohort), error)) from None
-            raise
-        return parts
-
-    def _returned(self, exchange: Exchange, cohort: Cohort, shared: tuple[Any, ...]) -> tuple[Tensor, ...]:
-        """Rows, their weighted sums, or nothing for "none"."""
-        function, reduce = exchange.function, exchange.reduce
-        weight_C = _weights(cohort.weight_C, reduce, self.device)
-        if weight_C is not None and cohort.sums and sums_itself(function):
-            return (self._call(function, cohort, shared, weight_C=weight_C),)
-        result = self._call(function, cohort, shared)
-        if reduce != "none":
-            require_rows(function, result, len(cohort), reduce)
-        cohort.delivered(result)
-        if reduce == "none":
-            return ()
-        parts = cohort.with_statistics(parts_of(result))
-        if weight_C is None:  # the next stack overwrites them
-            return tuple(part.clone() if self.device.type == "cpu" else part.cpu() for part in parts)
-        return tuple(weighted_sum(part.to(self.device), weight_C) for part in parts)
-
-    def _call(
-        self, function: Callable[..., Any], cohort: Cohort, shared: tuple[Any, ...], **options: Any
-    ) -> Any:
-        try:
-            return function(cohort, *shared, **options)
-        except ConfigError:
-            raise
-        except Exception as error:
-            if out_of_memory(error):
-                raise
-            raise ClientError(self._blame(function, cohort, shared, error)) from None
-
-    def _blame(
-        self, function: Callable[..., Any], cohort: Cohort, shared: tuple[Any, ...], error: Exception
-    ) -> str:
-        """Identify the client that failed by running each alone; name all of them if only the stack fails."""
-        who = f"clients {cohort.ids_C[0]}..{cohort.ids_C[-1]} (as one stack; none of them alone)"
-        for c, i in enumerate(cohort.ids_C):
-            at = cohort.begin + c
-            alone = Cohort(self.workspace, cohort.plan, at, at + 1, measure=True)
-            try:
-                function(alone, *(_row(v, c, len(cohort)) for v in shared))
-            except Exception as own:
-                who, error = f"client {i}", own
-                break
-        trace = "".join(traceback.format_exception(error, chain=False)).rstrip()
-        return f"{type(error).__name__} for {who} in round {cohort.round}: {error}\n\n{trace}"
-
-    # ---- evaluation and timing -------------------------------------------------------------------------------
-
-    @as_asked
+    @with_gpu_arithmetic
     def evaluate(
-        self, x_P: Tensor, chunks: list[int], part: str = TEST
+        self, x: Tensor | np.ndarray, chunks: list[int], part: str = TEST
     ) -> list[tuple[float, float | None, int]]:
         """Loss sum, hit sum and number of examples of each chunk of a set (see ``engine/measured_sets.py``)."""
-        x_P, network = self._model(x_P), self.workspace.network
+        x_P, network = self._model(x), self.network
         return self.by_examples(chunks, part, lambda x_n, y_n: network.evaluate(x_P, x_n, y_n))
 
-    @as_asked
-    def scores(self, x_P: Tensor, chunks: list[int], part: str, outputs: bool) -> list[Scores]:
+    @with_gpu_arithmetic
+    def scores(self, x: Tensor | np.ndarray, chunks: list[int], part: str, outputs: bool) -> list[Scores]:
         """Score the model on each example of some chunks.
 
         Args:
-            x_P: the model.
+            x: the model.
             chunks: numbers of the chunks.
             part: name of the set.
             outputs: return the model's outputs too.
         """
-        x_P, network = self._model(x_P), self.workspace.network
+        x_P, network = self._model(x), self.network
 
         def score(x_n: Tensor, y_n: Tensor) -> Scores:
             out_n = network.predicted(x_P, x_n)
@@ -243,7 +227,8 @@ class Host:
 
         return self.by_examples(chunks, part, score)
 
-    def _model(self, x_P: Tensor) -> Tensor:
+    def _model(self, x: Tensor | np.ndarray) -> Tensor:
+        x_P = x if isinstance(x, Tensor) else as_tensor(x)
         return self.stacks.alone(lambda: aligned(x_P.to(self.device)))
 
     def by_examples(self, chunks: list[int], part: str, measure: Callable[[Tensor, Tensor], T]) -> list[T]:
@@ -251,93 +236,148 @@ class Host:
         results = []
         for c in chunks:
             attempt = lambda a, b, c=c: measure(*(t[a:b] for t in self.measured.chunk(part, c)))
-            with self._seeded(self._own_code, "evaluation", part, c):
+            with self.seeded(False, "evaluation", part, c):
                 results += self.stacks.over(
                     "evaluation", 0, self.measured.size(part, c), attempt, unit="example"
                 )
         return results
 
-    def set_form(self, form: str) -> None:
-        """Switch to another execution form."""
-        self.workspace.set_form(form)
-        self.sizes.clear()
+    # ---- forms -----------------------------------------------------------------------------------------------
 
-    @as_asked
-    def time_form(self, form: str, plan: RoundPlan, x_P: Tensor) -> float:
-        """Seconds that a form takes to train the first block, after a warm-up; infinity if it fails."""
+    def set_form(self, form: str) -> None:
+        """Switch to another execution form, which may take more or less memory."""
+        self.stacks.most.clear()
+        self.costs.clear()
+        self.form_name = form
+        self.form = FORMS[form](self.network, self.local.objective, self._folds_columns)
+        self.width = self._widest() if self.form.fixed_width else None
+        self._drawn: Drawn | None = None
+
+    @with_gpu_arithmetic
+    def time_form(self, form: str, plan: RoundPlan) -> float:
+        """Switch to a form; return its seconds for the first block after a warm-up, or infinity if it fails."""
         self.set_form(form)
         try:
-            self._train_once(plan, x_P.to(self.device))
+            x_P = self.network.initial().to(self.device)
+            self._train_once(plan, x_P)
             begin = time.perf_counter()
-            self._train_once(plan, x_P.to(self.device))
+            self._train_once(plan, x_P)
             return time.perf_counter() - begin
         except (RuntimeError, NotImplementedError, AssertionError, ValueError):
             return float("inf")
 
     def _train_once(self, plan: RoundPlan, x_P: Tensor) -> None:
-        workspace, step = self.workspace, LocalStep(self.workspace.local.optimizer, 0.0)
+        step = LocalStep(self.local.optimizer, 0.0)
 
         def attempt(a: int, b: int) -> None:
-            x_CP, batches = workspace.buffer(b - a), workspace.batches(plan, a, b)
-            workspace.form.train(LocalTraining(x_CP=x_CP, start=x_P, batches=batches, step=step))
+            x_CP, batches = self.buffer(b - a), self.batches(plan, a, b)
+            self.form.train(LocalTraining(x_CP=x_CP, start=x_P, batches=batches, step=step))
 
         list(self.stacks.over("timing", 0, int(plan.bounds[1]), attempt))
         if self.device.type == "cuda":
             torch.cuda.synchronize()
 
+    # ---- data ------------------------------------------------------------------------------------------------
 
-class ClientReports:
-    """Collects the numbers that clients report and the bits that they send, block by block."""
+    def _widest(self) -> int:
+        """Number of examples in the largest batch."""
+        largest = int(self.examples.shards.sizes_N.max())
+        return largest if self.local.batch_size is None else min(self.local.batch_size, largest)
 
-    def __init__(self) -> None:
-        self._reports: dict[str, list[Tensor]] = {}
-        self._bits: list[Tensor] = []
+    def batches(self, plan: RoundPlan, begin: int, end: int) -> Batches:
+        """This round's batches of clients begin..end-1 of the plan, drawn for many blocks at once."""
+        if (
+            self._drawn is None
+            or self._drawn.ids_C is not plan.ids_C
+            or not self._drawn.first <= begin < end <= self._drawn.end
+        ):
+            steps = plan.steps_C(self.local, self.examples.shards.sizes_N[plan.ids_C])
+            last = end
+            if end < len(plan.ids_C):
+                last = max(end, begin + self._drawn_at_once(plan, begin, steps))
+            ids, tasks = plan.ids_C[begin:last], plan.tasks.of(slice(begin, last))
+            draws = self.network.draws or self.local.objective is not None
+            if draws or self.local.shuffle or self.examples.augment:
+                key_C = self.keys(plan.round, ids, tasks)
+            else:  # nothing reads them
+                key_C = torch.zeros(len(ids), dtype=torch.int64, device=self.device)
+            keys = self.network.keyed or draws
+            drawn = Batches(self.local, self.examples, ids, key_C, self.width, keys, draws, steps[begin:last])
+            self._drawn = Drawn(plan.ids_C, begin, last, drawn)
+        return self._part(self._drawn, plan, begin, end)
 
-    def add(self, reports: dict[str, Tensor], bits_C: Tensor | None) -> None:
-        """Add the reports and bits of the next block."""
-        for name, value_C in reports.items():
-            self._reports.setdefault(name, []).append(value_C)
-        if bits_C is not None:
-            self._bits.append(bits_C)
+    def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
+        """Return how many clients, from ``begin`` on, see ``DRAW`` examples together."""
+        sizes = self.examples.shards.sizes_N[plan.ids_C[begin:]]
+        numbers = steps_C[begin:] * np.minimum(sizes, self.local.batch_size or sizes)
+        return int(np.searchsorted(np.cumsum(numbers), DRAW))
 
-    def arrays(self) -> tuple[dict[str, np.ndarray], np.ndarray | None]:
-        """Reports by name, [C], and bits, [C]; None for bits that were not counted."""
-        joined = lambda parts: (torch.cat(parts) if len(parts) > 1 else parts[0]).cpu().numpy().copy()
-        reports = {name: joined(parts) for name, parts in self._reports.items()}
-        return reports, joined(self._bits) if self._bits else None
+    def _part(self, drawn: Drawn, plan: RoundPlan, begin: int, end: int) -> Batches:
+        """Some clients' batches, linked to those of the next block if these have been drawn."""
+        part = drawn.batches.part(begin - drawn.first, end - drawn.first, self.width)
+        bound = int(plan.bounds.searchsorted(end, side="right"))
+        if bound < len(plan.bounds) and plan.bounds[bound] <= drawn.end:
+            part.next = lambda: self._part(drawn, plan, end, int(plan.bounds[bound]))
+        return part
+
+    def keys(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
+        """A random key for each client in its round, [C]; with a purpose, for that purpose alone."""
+        of = lambda array: torch.from_numpy(array).to(self.device)
+        round_C = round if tasks.round_C is None else of(tasks.round_C)
+        return streams.key(self.seed, round_C, "client", of(ids_C), *purpose)
+
+    def _load(self) -> None:
+        """Bring the data to the device, or to where their batches are read from."""
+        dataset, shards = self._setup.dataset, self._setup.shards
+        try:
+            self.examples = examples_of(dataset, shards, self.device, self.streamed)
+            self.measured = MeasuredSets(dataset, self.examples, self.streamed)
+        except Exception as error:
+            if self.streamed or self.device.type == "cpu" or not out_of_memory(error):
+                raise
+        else:
+            return
+        self.streamed = True  # other programs use the GPU's memory
+        self._load()
+
+    # ---- memory ----------------------------------------------------------------------------------------------
+
+    def buffer(self, rows: int) -> Tensor:
+        """Memory to train in, [rows, P]; every call returns the same memory."""
+        if len(self._buffer) < rows:
+            self._buffer = torch.empty(0)  # before the larger one is allocated
+            self._buffer = torch.empty(rows, self.network.P, device=self.device)
+        return self._buffer[:rows]
+
+    @contextlib.contextmanager
+    def uncompiled(self) -> Iterator[None]:
+        """Train without ``torch.compile`` in this context, for work of other shapes than the run's."""
+        form, self.form = self.form, self.form.uncompiled()
+        try:
+            yield
+        finally:
+            self.form = form
+
+    def release(self) -> None:
+        """Free memory that is kept from one block to the next."""
+        self._buffer, self._drawn = torch.empty(0), None
+        self.form.release()
+        self.examples.release()
+
+    def leave_device(self) -> bool:
+        """Move the clients' rows to the host's memory, then the data; return False if both have been moved already."""
+        if self.rows.leave_device():
+            return True
+        if self.device.type == "cpu" or not self.examples.in_memory:
+            return False
+        del self.examples, self.measured  # first, to have room for the others
+        self.streamed = True
+        self._load()
+        return True
 
 
-def on_device(value: Any, device: torch.device) -> Any:
-    """A shared value as client functions receive it: with aligned tensors on their device."""
-    if isinstance(value, LazyTable) and device.type == "cpu" and value.rows[0].is_cpu:
-        return value  # its copy will be aligned
-    if isinstance(value, Table):
-        return replace(value, rows_GP=on_device(value.rows_GP, device))
-    return aligned(value.to(device)) if isinstance(value, Tensor) else value
-
-
-def _weights(weight_C: np.ndarray, reduce: Reduce, device: torch.device) -> Tensor | None:
-    """Each client's weight in a sum of rows, [C]; None if rows are not summed."""
-    if reduce == "sum":
-        return torch.ones(len(weight_C), device=device)
-    return torch.from_numpy(weight_C.astype(np.float32)).to(device) if reduce == "mean" else None
-
-
-def _add(total: tuple[Tensor, ...], parts: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
-    return tuple(t.add_(part) for t, part in zip(total, parts, strict=True))
-
-
-def _half_trained(clients: int, error: Exception) -> str:
-    """The message when memory runs out on a CPU after clients have written to rows that they keep."""
-    return (
-        f"Memory ran out while {clients} clients changed the rows that they keep, so they cannot begin again with "
-        f"fewer at once ({' '.join(str(error).split())[:120]}). Use a smaller Execution.block, or fewer actors on a "
-        "machine."
-    )
-
-
-def _row(value: Any, c: int, number: int) -> Any:
-    """Client c's row of a tensor with a row for each client; any other value unchanged."""
-    return (
-        value[c : c + 1] if isinstance(value, Tensor) and value.dim() > 1 and len(value) == number else value
-    )
+def _fits(dataset: Dataset, device: torch.device) -> bool:
+    """Return whether the data leave at least half of the device's memory free."""
+    most = gpu_memory.usable(device)
+    arrays = (dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test)
+    return most is None or sum(array.nbytes for array in arrays) <= most // 2

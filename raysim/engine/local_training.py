@@ -12,8 +12,8 @@ from torch import Tensor
 
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
-from raysim.engine.exchange import Table
 from raysim.engine.per_row import cut, cycle_of
+from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
 
 

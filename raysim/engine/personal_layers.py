@@ -22,6 +22,7 @@ from raysim.core.plugin import ConfigError, Count, Opaque, Rate
 from raysim.core.server import Server
 from raysim.engine.client_state import ClientState
 from raysim.engine.formulas import needs_loss
+from raysim.engine.layout import Layout, Training
 from raysim.engine.terms import Pull, Shift, Term
 from raysim.network.function import NetworkFunction
 
@@ -69,8 +70,13 @@ def fit_layers(keep: Sequence[str], rule: Rule, local: Local) -> None:
         )
 
 
-class PersonalLayers:
-    """Divides a network's parameters into shared ones and personal ones, which stay with each client.
+def layout_of(network: NetworkFunction, keep: Sequence[str]) -> Layout:
+    """Return the layout of rows when clients keep the layers that match ``Simulation.keep``."""
+    return PersonalLayers(network, keep) if keep else Layout(network)
+
+
+class PersonalLayers(Layout):
+    """The layout of rows that have the shared parameters alone, while the others stay with each client.
 
     Args:
         network: the network.
@@ -80,7 +86,10 @@ class PersonalLayers:
         ConfigError: a pattern matches no parameter, or the patterns match all of them.
     """
 
+    personal = True
+
     def __init__(self, network: NetworkFunction, patterns: Sequence[str]) -> None:
+        super().__init__(network)
         names, shapes = network.names, network.shapes
         known = f"It has {', '.join(names[:12])}{' ...' if len(names) > 12 else ''}."
         for pattern in patterns:
@@ -94,24 +103,36 @@ class PersonalLayers:
                 f"Simulation.keep matches all parameters of the network, so nothing would be sent. {known} Keep fewer "
                 "of them, or use the rule LocalOnly to train without communication."
             )
-        self.names = {name for name, mine in zip(names, own, strict=True) if not mine}
-        """Names of the shared parameters."""
-        sizes = [math.prod(shape) for shape in shapes]
-        own_P = torch.repeat_interleave(torch.tensor(own), torch.tensor(sizes))
+        self.names = [name for name, mine in zip(names, own, strict=True) if not mine]
         self.shapes = [shape for shape, mine in zip(shapes, own, strict=True) if not mine]
-        """Shapes of the shared parameters."""
-        own_P = own_P.to(network.device)
+        sizes = [math.prod(shape) for shape in shapes]
+        own_P = torch.repeat_interleave(torch.tensor(own), torch.tensor(sizes)).to(network.device)
         self.own_K, self.shared_S = own_P.nonzero().squeeze(1), (~own_P).nonzero().squeeze(1)
-        statistics = network.P - network.statistics <= self.shared_S
-        self.statistics = int(statistics.sum())
-        """Number of running statistics, which are the last of the shared parameters."""
+        self.P = len(self.shared_S)
+        self.statistics = int((network.P - network.statistics <= self.shared_S).sum())
         self.initial_K = network.initial()[self.own_K]
         """Initial values of the clients' own parameters."""
 
-    @classmethod
-    def of(cls, network: NetworkFunction, patterns: Sequence[str]) -> PersonalLayers | None:
-        """Divide a network's parameters by these patterns; return None if there are no patterns."""
-        return cls(network, patterns) if patterns else None
+    def own(self, state: ClientState) -> Tensor:
+        """Return the own parameters of some clients, [C, K], which may be written in place."""
+        return state.rows(ROWS, self.initial_K)
+
+    def shared(self, whole: Tensor) -> Tensor:
+        """See ``Layout``."""
+        return whole[..., self.shared_S]
+
+    def whole(self, rows: Tensor, state: ClientState) -> Tensor:
+        """See ``Layout``."""
+        return self.joined(rows, self.own(state))
+
+    def store(self, whole_CP: Tensor, state: ClientState) -> Tensor:
+        """See ``Layout``."""
+        self.own(state).copy_(whole_CP[:, self.own_K])
+        return self.shared(whole_CP)
+
+    def change(self, train: Training, start: Tensor, state: ClientState) -> Tensor:
+        """See ``Layout``."""
+        return self.store(train(self.whole(start, state), change=False), state).sub_(start)
 
     def joined(self, shared: Tensor, own: Tensor) -> Tensor:
         """Whole rows, in new memory.
@@ -128,8 +149,10 @@ class PersonalLayers:
         x[..., self.shared_S], x[..., self.own_K] = shared, own
         return x
 
-    def head_first(self, local: Local) -> Local:
-        """Local training whose first steps change only the clients' own parameters."""
+    def local(self, local: Local) -> Local:
+        """Return local training whose first ``head_steps`` steps change only the clients' own parameters."""
+        if not local.head_steps:
+            return local
         own_P = torch.zeros(len(self.own_K) + len(self.shared_S), dtype=torch.bool, device=self.own_K.device)
         own_P[self.own_K] = True
         optimizer = HeadFirst(local.optimizer.lr, local.optimizer, local.head_steps, own_P)
@@ -157,7 +180,7 @@ class PersonalLayers:
             centres = tuple((self._numbers(s), self._widened(z)) for s, z in term.centres)
             linear = None if term.linear is None else self._widened(term.linear)
             term = Term(self._numbers(term.scale), linear, centres)
-        return term, pull
+        return super().spread(optimizer, term, pull)
 
     def _numbers(self, value: float | Tensor) -> Tensor:
         """A number or a column [C, 1], repeated for every shared parameter; zero for the others."""
@@ -210,38 +233,6 @@ class HeadFirst(Optimizer):
         self.optimizer.update(x_CP, grad_CP, mine, lr)
         torch.where(self.own_P == head, x_CP, before_CP, out=x_CP)
         state[STEP] += 1
-
-
-@dataclass(frozen=True)
-class ClientLayers:
-    """The personal layers of a block's clients.
-
-    Args:
-        layers: divides the parameters.
-        state: the rows that the clients keep.
-    """
-
-    layers: PersonalLayers
-    state: ClientState
-
-    @property
-    def own_CK(self) -> Tensor:
-        """The clients' own parameters, which may be written in place."""
-        return self.state.rows(ROWS, self.layers.initial_K)
-
-    def whole(self, shared: Tensor) -> Tensor:
-        """Whole models [C, P] with these shared parameters, [S] or [C, S]."""
-        return self.layers.joined(shared, self.own_CK)
-
-    def taken_out(self, x_CP: Tensor) -> Tensor:
-        """Store the clients' own parameters of trained models, and return the shared ones, [C, S]."""
-        self.own_CK.copy_(x_CP[:, self.layers.own_K])
-        return x_CP[:, self.layers.shared_S]
-
-
-def own_layers(cohort: Any) -> Tensor:
-    """Client function that returns the clients' own parameters, [C, K]."""
-    return cohort.layers.own_CK
 
 
 def whole_model(server: Server) -> Tensor:

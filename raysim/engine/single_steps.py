@@ -70,14 +70,14 @@ class SingleStep:
 
 def single_steps(cohort: Cohort) -> Iterator[SingleStep]:
     """The round's local steps, one after the other, on the same batches as ``Cohort.train``."""
-    batches, workspace = cohort.batches(0, len(cohort)), cohort.workspace
+    batches, host = cohort.batches(0, len(cohort)), cohort.host
     total_C, most = torch.zeros(len(cohort), device=cohort.device), 0
     for k in range(batches.steps):
-        step = SingleStep(k, workspace.form, batches.at(k), cohort.step.rows(0, batches.active(k)))
+        step = SingleStep(k, host.form, batches.at(k), cohort.step.rows(0, batches.active(k)))
         yield step
         total_C[: step.clients] += step.loss_C
         most = max(most, step.gradients)
     if batches.steps:
-        objective = workspace.local.objective
+        objective = host.local.objective
         cohort.work.rounds += most * (1 + (objective.gradients if objective else 0))
         cohort.report("train_loss", total_C / torch.from_numpy(batches.steps_C).to(total_C))

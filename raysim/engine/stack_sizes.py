@@ -12,9 +12,9 @@ import numpy as np
 
 from raysim.engine import gpu_memory
 from raysim.engine.client_state import ClientState
+from raysim.engine.host import DRAW, Host
 from raysim.engine.round_plan import RoundPlan, Tasks
 from raysim.engine.stacks import out_of_memory
-from raysim.engine.workspace import DRAW, Workspace
 
 FEW = 4  # clients that are measured
 ROOM = 0.8  # share of the usable memory to plan with; the rest is for gaps between tensors
@@ -44,75 +44,63 @@ class Cost(NamedTuple):
         return power * 3 // 2 if 2 * clients >= 3 * power else power
 
 
-class StackSizes:
-    """The number of clients in a stack, for each kind of work on a GPU.
+def stack_size(
+    host: Host, kind: Hashable, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]
+) -> Callable[[int, int], int] | None:
+    """Return the largest number of clients in a stack that begins at a and ends before b; None for any number.
 
-    They depend neither on the round nor on the memory that happens to be free, so a resumed run has the same.
+    It depends neither on the round nor on the memory that happens to be free, so a resumed run has the same.
 
     Args:
-        workspace: the clients' data, network and memory.
+        host: the clients' data, network and memory.
+        kind: the work.
+        plan: the round.
+        work: computes the clients of another plan, whose result is dropped, and returns copies of what they keep.
     """
+    if gpu_memory.usable(host.device) is None or np.diff(plan.bounds).max() <= FEW:
+        return None
+    if kind not in host.costs:
+        host.costs[kind] = _cost(host, plan, work)
+    cost, size_C = host.costs[kind], host.examples.shards.sizes_N[plan.ids_C]
+    return lambda a, b: cost.most(int(size_C[a:b].max()))
 
-    def __init__(self, workspace: Workspace) -> None:
-        self.workspace = workspace
-        self.clear()
 
-    def clear(self) -> None:
-        """Measure again, after a change of the execution form."""
-        self._costs: dict[Hashable, Cost] = {}
+def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]) -> Cost:
+    """Measure typical and large clients in two local steps."""
+    usable = gpu_memory.usable(host.device) or 0
+    host.release()
+    baseline = host.on_device
+    by_size = np.argsort(-host.examples.shards.sizes_N, kind="stable")
+    sizes, bytes_each, kept = [], [], 0
+    for first in (len(by_size) // 2, 0):
+        few = _few(host, plan, by_size[first : first + FEW])
+        gc.collect()  # memory freed during the work would reduce the measurement
+        with host.uncompiled(), warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            try:
+                state, bytes_taken = gpu_memory.taken(host.device, functools.partial(work, few))
+                kept, each = max(kept, state.numbers // len(few.ids_C)), bytes_taken / len(few.ids_C)
+                del state
+            except Exception as error:  # any other error will recur with the clients that cause it
+                each = usable / 2 if out_of_memory(error) else 0.0
+        host.release()
+        sizes.append(int(few.weight_C.max()))
+        bytes_each.append(each + ORDER * int(_seen(host, few.ids_C).max()))
+    drawn = ORDER * min(DRAW, int(_seen(host, by_size).sum()))  # at once, for clients of later stacks too
+    free = int(ROOM * usable) - baseline - drawn - host.rows.bytes_on_device(kept)
+    return Cost(max(free, usable // 10), (sizes[0], sizes[1]), (bytes_each[0], bytes_each[1]))
 
-    def of(
-        self, kind: Hashable, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]
-    ) -> Callable[[int, int], int] | None:
-        """Return the largest number of clients in a stack that begins at a and ends before b; None for any number.
 
-        Args:
-            kind: the work.
-            plan: the round.
-            work: computes the clients of another plan, whose result is dropped, and returns copies of what they keep.
-        """
-        if gpu_memory.usable(self.workspace.device) is None or np.diff(plan.bounds).max() <= FEW:
-            return None
-        if kind not in self._costs:
-            self._costs[kind] = self._cost(plan, work)
-        cost, size_C = self._costs[kind], self.workspace.examples.shards.sizes_N[plan.ids_C]
-        return lambda a, b: cost.most(int(size_C[a:b].max()))
+def _few(host: Host, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:
+    """The plan of some clients that take two steps at most."""
+    size_C = host.examples.shards.sizes_N[ids_C]
+    start_C = None if plan.tasks.start_C is None else np.zeros_like(ids_C)
+    tasks = Tasks(np.minimum(host.local.steps_of(size_C), 2), start_C=start_C)
+    bounds = np.array([0, len(ids_C)])
+    return RoundPlan(plan.round, ids_C, size_C.astype(np.float64), bounds, 0, 1, plan.lr, tasks)
 
-    def _cost(self, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]) -> Cost:
-        """Measure typical and large clients in two local steps."""
-        workspace = self.workspace
-        usable = gpu_memory.usable(workspace.device) or 0
-        workspace.release()
-        baseline = workspace.on_device
-        by_size = np.argsort(-workspace.examples.shards.sizes_N, kind="stable")
-        sizes, bytes_each, kept = [], [], 0
-        for first in (len(by_size) // 2, 0):
-            few = self._few(plan, by_size[first : first + FEW])
-            gc.collect()  # memory freed during the work would reduce the measurement
-            with workspace.uncompiled(), warnings.catch_warnings():
-                warnings.simplefilter("ignore")
-                try:
-                    state, bytes_taken = gpu_memory.taken(workspace.device, functools.partial(work, few))
-                    kept, each = max(kept, state.numbers // len(few.ids_C)), bytes_taken / len(few.ids_C)
-                    del state
-                except Exception as error:  # any other error will recur with the clients that cause it
-                    each = usable / 2 if out_of_memory(error) else 0.0
-            workspace.release()
-            sizes.append(int(few.weight_C.max()))
-            bytes_each.append(each + ORDER * int(self._seen(few.ids_C).max()))
-        drawn = ORDER * min(DRAW, int(self._seen(by_size).sum()))  # at once, for clients of later stacks too
-        free = int(ROOM * usable) - baseline - drawn - workspace.rows.bytes_on_device(kept)
-        return Cost(max(free, usable // 10), (sizes[0], sizes[1]), (bytes_each[0], bytes_each[1]))
 
-    def _few(self, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:
-        """The plan of some clients that take two steps at most."""
-        size_C = self.workspace.examples.shards.sizes_N[ids_C]
-        start_C = None if plan.tasks.start_C is None else np.zeros_like(ids_C)
-        tasks = Tasks(np.minimum(self.workspace.local.steps_of(size_C), 2), start_C=start_C)
-        bounds = np.array([0, len(ids_C)])
-        return RoundPlan(plan.round, ids_C, size_C.astype(np.float64), bounds, 0, 1, plan.lr, tasks)
-
-    def _seen(self, ids_C: np.ndarray) -> np.ndarray:
-        """The number of examples that each client sees in a round, [C]."""
-        local, size_C = self.workspace.local, self.workspace.examples.shards.sizes_N[ids_C]
-        return local.steps_of(size_C) * np.minimum(size_C, local.batch_size or size_C)
+def _seen(host: Host, ids_C: np.ndarray) -> np.ndarray:
+    """The number of examples that each client sees in a round, [C]."""
+    local, size_C = host.local, host.examples.shards.sizes_N[ids_C]
+    return local.steps_of(size_C) * np.minimum(size_C, local.batch_size or size_C)

@@ -6,7 +6,7 @@ import gc
 import re
 import warnings
 from collections.abc import Callable, Hashable, Iterator
-from typing import Any, Literal, TypeVar
+from typing import Literal, TypeVar
 
 import torch
 
@@ -155,12 +155,3 @@ def too_large(unit: Unit, device: torch.device, reason: str) -> str:
 
 def _first_sentence(reason: str) -> str:
     return " ".join(reason.split()).partition(". ")[0].rstrip(".")
-
-
-def kind_of(function: Any) -> tuple[str, ...]:
-    """Return the names of a client function and its wrappers, which identify a kind of work."""
-    names = []
-    while function is not None:
-        names.append(getattr(function, "__qualname__", type(function).__qualname__))
-        function = getattr(function, "function", getattr(function, "func", None))
-    return tuple(names)

@@ -38,11 +38,11 @@ def moments(cohort: Cohort, x_P: Tensor, layer: str) -> Tensor:
         x_P: the whole model.
         layer: the layer whose inputs are measured.
     """
-    network, batch = cohort.workspace.network, cohort.data()
+    network, batch = cohort.host.network, cohort.data()
     there_CB = torch.ones(batch.x_CB.shape[:2], dtype=torch.bool, device=batch.x_CB.device)
     if batch.weight_CB is not None:
         there_CB = batch.weight_CB > 0
-    seen, stacks = [], cohort.workspace.stacks
+    seen, stacks = [], cohort.host.stacks
     for x_n in batch.x_CB[there_CB].split(CHUNK):
 
         def watched(a: int, b: int, x_n: Tensor = x_n) -> Tensor:

@@ -11,6 +11,7 @@ from raysim.core.interfaces import Rule
 from raysim.core.server import Server
 from raysim.engine.batches import whole
 from raysim.engine.cohort import Cohort
+from raysim.engine.personal_layers import PersonalLayers
 from raysim.evaluation.metric import Metric
 from raysim.network.batch import Batch
 
@@ -39,7 +40,7 @@ def measured(
     after = Server.of(*server)
     for model in sorted(models):  # measure "own" first, because training changes what clients keep
         x = rule.personal_models(cohort, after) if model == "own" else cohort.train(after.x_P)
-        x = cohort.layers.whole(x) if cohort.layers else x
+        x = cohort.layout.whole(x, cohort.state)
         for part in parts:
             for name, value_C in scores(cohort, x, part, metrics).items():
                 cohort.report(key(model, part, name), value_C)
@@ -47,8 +48,13 @@ def measured(
 
 def training_loss(cohort: Cohort, x_P: Tensor) -> None:
     """Report the "loss" of a model on each client's training examples. This is a client function."""
-    x = cohort.layers.whole(x_P) if cohort.layers else x_P
-    cohort.report("loss", scores(cohort, x, None, ())["loss"])
+    cohort.report("loss", scores(cohort, cohort.layout.whole(x_P, cohort.state), None, ())["loss"])
+
+
+def own_layers(cohort: Cohort) -> Tensor:
+    """Return the parameters of the clients' personal layers, [C, K]. This is a client function."""
+    assert isinstance(cohort.layout, PersonalLayers)
+    return cohort.layout.own(cohort.state)
 
 
 def key(model: str, part: str, metric: str) -> str:
@@ -67,13 +73,13 @@ def scores(cohort: Cohort, x: Tensor, part: str | None, metrics: tuple[Metric, .
         metrics: metrics to measure besides loss and accuracy.
     """
     x_CP = x.expand(len(cohort), -1) if x.dim() == 1 else x
-    shards = cohort.workspace.examples.shards if part is None else cohort.held_out(part)
+    shards = cohort.host.examples.shards if part is None else cohort.held_out(part)
     size_C = torch.from_numpy(shards.sizes_N[cohort.ids_C])
     pieces: dict[str, list[Tensor]] = {}
     a = 0
     while a < len(cohort):
         b = a + max(1, AT_ONCE // max(1, int(size_C[a:].max())))
-        batch = whole(cohort.workspace.examples, cohort.ids_C[a:b], shards)
+        batch = whole(cohort.host.examples, cohort.ids_C[a:b], shards)
         for name, value_C in _judged(cohort, x_CP[a:b].contiguous(), batch, size_C[a:b], metrics).items():
             pieces.setdefault(name, []).append(value_C)
         a = b
@@ -83,11 +89,11 @@ def scores(cohort: Cohort, x: Tensor, part: str | None, metrics: tuple[Metric, .
 def _judged(
     cohort: Cohort, x_CP: Tensor, batch: Batch, size_C: Tensor, metrics: tuple[Metric, ...]
 ) -> dict[str, Tensor]:
-    network, (C, B) = cohort.workspace.network, batch.y_CB.shape[:2]
+    network, (C, B) = cohort.host.network, batch.y_CB.shape[:2]
 
     def judge(a: int, b: int) -> tuple[Tensor, Tensor | None, Tensor | None]:
         """Losses, hits and, for metrics, outputs on each client's examples a..b-1."""
-        out_CB = cohort.workspace.form.outputs(x_CP, batch.x_CB[:, a:b])
+        out_CB = cohort.host.form.outputs(x_CP, batch.x_CB[:, a:b])
         loss_n, hits_n = network.judged(out_CB.flatten(0, 1), batch.y_CB[:, a:b].flatten(0, 1))
         of_clients = lambda value_n: value_n.view(C, b - a).cpu()
         hits_CB = None if hits_n is None else of_clients(hits_n)
@@ -95,9 +101,7 @@ def _judged(
 
     # With several clients, reduce the number of clients before that of examples:
     alone = len(cohort) == 1 and B > 0
-    parts = (
-        cohort.workspace.stacks.over("own models", 0, B, judge, unit="example") if alone else [judge(0, B)]
-    )
+    parts = cohort.host.stacks.over("own models", 0, B, judge, unit="example") if alone else [judge(0, B)]
     loss_CB, hits_CB, out_CB = (_joined(column) for column in zip(*parts, strict=True))
     assert loss_CB is not None
     there_CB = torch.arange(B) < size_C[:, None]

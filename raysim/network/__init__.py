@@ -2,7 +2,7 @@
 
 ``prepare`` in runtime/prepare.py has the order: ``Simulation.initial_model`` builds and copies the network,
 ``prove_network`` checks it, and ``choose_execution`` picks a form, and ``agreeing_forms`` holds that to PyTorch.
-engine/workspace.py makes the copy that trains.
+engine/host.py makes the copy that trains.
 
 Checks before a run:
     copying.py               copies the network, or refuses one that cannot train as a row

@@ -30,12 +30,12 @@ import torch
 from pydantic import TypeAdapter
 from torch import Tensor
 
+from raysim.channel.exchange import ROWS_LIMIT, Exchange, Partial
 from raysim.core.interfaces import Aggregator, Topology
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine import kernels
 from raysim.engine.blocks import GPU_BLOCK, choose_block, shares_of, without_work
-from raysim.engine.exchange import ROWS_LIMIT, Exchange, Partial
 from raysim.engine.gpu_choice import operations
 from raysim.engine.measured_sets import TEST, chunks
 from raysim.engine.memory import clients_at_once
@@ -350,7 +350,7 @@ class _Meter(LocalFleet):
         begin, partials = self.clock(), super().exchange(exchange)
         (found,), number = partials, len(exchange.plan.ids_C)
         back = _nbytes((found.rows, found.reports, found.bits_C)) / number
-        sent, sums = _nbytes((exchange.function, exchange.shared)), _nbytes(found.nodes)
+        sent, sums = _nbytes((exchange.function, exchange.values)), _nbytes(found.nodes)
         counted = self._counted(exchange, found)
         self._add(begin, sent_bytes=sent, sum_bytes=sums, client_bytes=back, trained=number, **counted)
         return partials
@@ -439,7 +439,7 @@ def _facts(
 ) -> Calibration:
     ready, host, sizes_N = run.ready, fleet.host, run.ready.shards.sizes_N
     data, test, work_N = (
-        host.workspace.examples,
+        host.examples,
         host.measured.of(TEST),
         ready.simulation.local.work_of(sizes_N),
     )

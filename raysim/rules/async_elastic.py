@@ -13,7 +13,7 @@ from raysim.channel.arrivals import Arrivals
 from raysim.core.plugin import BelowOne
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Table
+from raysim.engine.table import Table
 from raysim.engine.terms import Shift
 from raysim.rules.asynchronous import Asynchronous
 

@@ -13,7 +13,7 @@ from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Table
+from raysim.engine.table import Table
 from raysim.rules.averaging import local_update
 
 __getattr__ = old_names.names(__name__)

@@ -14,7 +14,7 @@ from raysim.channel.clients import Clients
 from raysim.core.interfaces import Optimizer, Rule
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Table
+from raysim.engine.table import Table
 
 Weighting = Literal["examples", "uniform"]
 

@@ -13,7 +13,7 @@ from raysim.channel.arrivals import Arrivals
 from raysim.core.plugin import NonNegative, Positive
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Table
+from raysim.engine.table import Table
 from raysim.engine.terms import proximal
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.averaging import local_update

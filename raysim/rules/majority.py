@@ -113,7 +113,7 @@ class MajorityVote(Rule):
         zeros = self.zeros or innermost(self.vote).on_zero
         vote = abstaining(self.vote) if zeros == "abstain" else self.vote
         sum_P = clients.sum(first_gradient, x_P, compressor=vote)
-        clients.withstand()
+        clients.ignore_diverged_clients()
         clients.note("vote_margin", sum_P.abs().mean().item() / clients.number)
         lr, coin = at_round(self.lr, server.round), clients.key("ties") if self.ties == "random" else None
         if not self.feedback:

@@ -57,7 +57,7 @@ class Robust(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and send their update, and the server sees all of them."""
         rows_CP = clients.rows(local_update, server.x_P)
-        clients.withstand()
+        clients.ignore_diverged_clients()
         before_P, key = server.state.get("aggregate", torch.zeros_like(server.x_P)), clients.key("aggregate")
         delta_P = self.aggregator.combine(rows_CP, key, before_P)
         beside = clients.statistics

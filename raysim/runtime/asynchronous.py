@@ -10,45 +10,40 @@ from torch import Tensor
 
 from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
+from raysim.channel.exchange import Exchange, Fleet
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.flight import AGAIN, ClientTasks, Flight
 from raysim.clock.kinds import require_time
 from raysim.core.plugin import Schedule, at_round
 from raysim.core.server import FlightState, Server
-from raysim.engine.exchange import Exchange, Fleet, Table
 from raysim.engine.round_plan import Tasks, plan_tasks
+from raysim.engine.table import Table
 from raysim.engine.work import Work
 from raysim.rules.asynchronous import Asynchronous
 from raysim.runtime.first_message import FirstMessage
 from raysim.runtime.prepare import Prepared
+from raysim.runtime.rounds import Rounds
 from raysim.runtime.timed_round import reachable
 
 VARIES = -1.0  # in place of a message's bits: they depend on the client's training
 
 
-class AsynchronousRounds:
-    """Finds the clients that finish next in each round.
+class AsynchronousRounds(Rounds):
+    """Finds the clients that finish next in each round. Arguments as for ``Rounds``."""
 
-    Args:
-        ready: the prepared experiment.
-    """
-
-    def __init__(self, ready: Prepared) -> None:
+    def __init__(self, ready: Prepared, fleet: Fleet) -> None:
+        super().__init__(ready, fleet)
         assert ready.times is not None
         assert isinstance(ready.simulation.rule, Asynchronous)
-        self.ready, self.rule = ready, ready.simulation.rule
+        self.rule = ready.simulation.rule
         self.times: ClientTimes = ready.times
         self.steps_N = self.rule.local_steps(ready.simulation.local, self.times.speed_N)
         self._flight: Flight | None = None
         self._received = 0
 
-    def arrivals(self, server: Server, fleet: Fleet) -> Arrivals:
-        """Return the clients that update the server's model next.
-
-        Raises:
-            NoMoreRounds: no client can be reached, now or later.
-        """
-        self.fleet, self._server, state = fleet, server, server.state
+    def next(self, server: Server) -> Arrivals:
+        """Return the clients that update the server's model next."""
+        self._server, state = server, server.state
         if state.flight is None:
             state = replace(state, flight=FlightState(self._first_message(server)))
             server = self._server = replace(server, state=state)
@@ -64,14 +59,16 @@ class AsynchronousRounds:
         # that evaluations continue from.
         sim = self.ready.simulation
         tunes = sim.local.keep_state and sim.evaluation.test and "tuned" in sim.evaluation.models
-        keeps = tunes or self.ready.personal or self.rule.personal or self.rule.own_models
+        keeps = tunes or self.ready.layout.personal or self.rule.personal or self.rule.own_models
         ahead = self.rule.arrivals == 1 and not self.rule.grace_time and not keeps
-        arrivals = Arrivals(done, self._flight, server, self.rule.work, self.clients, ahead, self._received)
+        arrivals = Arrivals(
+            done, self._flight, server, self.rule.work, self._of_tasks, ahead, self._received, self.recording
+        )
         if self.times.devices.loses:
             arrivals.note("lost", done.lost)
         return arrivals
 
-    def clients(self, tasks: ClientTasks, server: Server) -> Clients:
+    def _of_tasks(self, tasks: ClientTasks, server: Server, recording: bool = False) -> Clients:
         """Return a handle on the clients of these tasks. They receive a ``Table`` with one row per model version."""
         ready, local, ids_C = self.ready, self.ready.simulation.local, tasks.ids_C
         start_C = np.array(tasks.versions).searchsorted(tasks.version_C)
@@ -81,7 +78,7 @@ class AsynchronousRounds:
         steps_C = None if self.steps_N is None else self.steps_N[ids_C]
         each = Tasks(steps_C, tasks.round_C, start_C, lr_C)
         plan = plan_tasks(local, ready.shards, ids_C, server.round, ready.block, each, ready.shares)
-        return Clients(self.fleet, plan, ready.P, ready.shards.number, ready.channel, server.state)
+        return self.clients(plan, server, recording=recording)
 
     # ---- how long tasks take ---------------------------------------------------------------------------------
 
@@ -102,7 +99,7 @@ class AsynchronousRounds:
     def _message(self, client: int, round: int, x_P: Tensor) -> tuple[int, FirstMessage]:
         """Return the bits that a client receives, and its message, if it starts from this model in this round."""
         tasks = ClientTasks(np.array([client]), np.array([round % (1 << AGAIN)]), np.array([round]))
-        clients = self.clients(tasks, self._server)
+        clients = self._of_tasks(tasks, self._server)
         message = FirstMessage.of(
             clients, Exchange(self.rule.work, (Table(x_P.unsqueeze(0)),), clients.plan, "rows")
         )

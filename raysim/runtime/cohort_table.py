@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from raysim.channel.arrivals import Arrivals
+from raysim.channel.exchange import Exchange, Fleet, ask
 from raysim.channel.sender import hostile_ids
 from raysim.clock.kinds import SECOND
-from raysim.engine.exchange import Exchange, Fleet
 from raysim.evaluation.own_models import training_loss
 
 if TYPE_CHECKING:
@@ -26,8 +26,8 @@ def losses(ready: Prepared, fleet: Fleet, ids_C: np.ndarray, server: Server) -> 
         return np.empty(0)
     ids, place_C = np.unique(ids_C, return_inverse=True)
     plan = ready.planned(ids, server.round)
-    partials = fleet.exchange(Exchange(training_loss, (server.x_P,), plan, "none", measure=True))
-    return np.concatenate([p.reports["loss"] for p in partials])[np.argsort(plan.ids_C)][place_C]
+    reports = ask(fleet, Exchange(training_loss, (server.x_P,), plan, "none", measure=True)).reports
+    return reports["loss"][np.argsort(plan.ids_C)][place_C]
 
 
 def cohort_table(

@@ -136,11 +136,9 @@ def _ready(ready: Prepared, fleet: Any, resumed: bool) -> Ready:
 
 def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:
     """Return the experiment in the execution form that trains its first block fastest."""
-    seconds = fleet.time_forms(list(ready.forms), ready.plan(0), ready.network.initial())
-    best = min(seconds, key=lambda form: seconds[form])
-    fleet.set_form(best)
-    log.on_event(Timed(seconds, best))
-    return ready.running_as(best)
+    seconds = fleet.choose_form(ready.forms, ready.plan(0))
+    log.on_event(Timed(seconds, fleet.form))
+    return ready.running_as(fleet.form)
 
 
 def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:

@@ -13,7 +13,7 @@ import tempfile
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from torch import Tensor
 
@@ -26,7 +26,6 @@ from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
 from raysim.engine import global_generators
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.server_statistics import ServerStatistics
 from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
 from raysim.runtime.actors.local_fleet import HostLost, RunFleet
@@ -38,13 +37,27 @@ from raysim.runtime.folder.run_folder import RunRecord
 from raysim.runtime.outcome import Outcome, Tally
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.probing import measure
-from raysim.runtime.timed_round import timed_clients
+from raysim.runtime.rounds import Rounds
+from raysim.runtime.timed_round import TimedRounds
 from raysim.stopping import Ending, stops_of
 
 if TYPE_CHECKING:
     from pandas import DataFrame
 
 RETRIES = 3  # losing more hosts in a row points to a persistent fault
+
+Verdict = Literal["counted", "over budget", "diverged"]
+"""What becomes of a round. After the last two, the run ends with the server from before it."""
+
+
+class _Trained(NamedTuple):
+    """A round that has been run, and not yet counted."""
+
+    clients: Clients | Arrivals
+    after: Server
+    seconds: float
+    probed: dict[str, float]  # before the round
+    recorded: list[DataFrame]  # its table for Simulation.record, if there is one
 
 
 class Coordinator:
@@ -84,7 +97,8 @@ class Coordinator:
         self.keeps_rows = False  # whether clients keep rows, which are lost with their hosts
         self._lost = self._gone_back = 0
         self._own_code = global_generators.has_own_code(ready.simulation)
-        self._rounds = None if ready.simulation.rule.waits else AsynchronousRounds(ready)
+        waiting = Rounds if ready.times is None else TimedRounds
+        self.rounds = (waiting if ready.simulation.rule.waits else AsynchronousRounds)(ready, fleet)
 
     def tell(self, event: Event) -> None:
         """Pass an event to all listeners."""
@@ -157,35 +171,15 @@ class Coordinator:
         """
         if not self.ending.near:
             return self._round(None)
-        with tempfile.TemporaryDirectory(prefix="raysim-") as rows:
-            return self._round(Path(rows))
+        with tempfile.TemporaryDirectory(prefix="raysim-") as backup:
+            return self._round(Path(backup))
 
-    def _round(self, rows: Path | None) -> Outcome | None:
+    def _round(self, backup: Path | None) -> Outcome | None:
         try:
             with self.log.warnings_added():
-                if rows:
-                    self.fleet.save_rows(rows)
-                begin = time.perf_counter()
-                with self._seeded(self.server.round, "cohort"):
-                    clients = self.clients()
-                clients.recording = self.simulation.record is not None
-                loss_C = (
-                    losses(self.ready, self.fleet, clients.ids, self.server) if clients.recording else None
-                )
-                seen = self.probe(clients, after=False)
-                with self._seeded(self.server.round, "round"):
-                    after = self.step(clients=clients)
-                seconds = time.perf_counter() - begin
-                if (
-                    not clients.round
-                    and isinstance(clients, Clients)
-                    and clients.passed
-                    and not clients.stepped
-                ):
-                    warn_of_no_steps(self.simulation, self.ready.network.draws)
-                cohort = []
-                if loss_C is not None:
-                    cohort = [cohort_table(self.ready, self.fleet, clients, self.server, after, loss_C)]
+                if backup:
+                    self.fleet.save_rows(backup)
+                done = self._train()
         except NoMoreRounds as error:
             self.tell(Warned(str(error)))
             self.ending.reason = str(error)
@@ -194,35 +188,48 @@ class Coordinator:
             self._repeat(error)
             return None
         self._lost, self.keeps_rows = 0, self.keeps_rows or self.fleet.keeps_rows
-        if not self.accept(after, clients, seconds):
-            self.cohorts += cohort
-            return self.diverge(clients)
+        verdict = self.accept(done.after, done.clients, done.seconds)
+        if verdict != "over budget":
+            self.cohorts += done.recorded
+        if verdict == "diverged":
+            return self.diverge(done.clients)
         try:
             with self.log.warnings_added():
-                if self.server is not after:
-                    self._undo_rows(rows)
-                    return None
-                self.cohorts += cohort
-                clients.notes |= seen | self.probe(clients, after=True)
-                self.finish_round(clients)
+                if verdict == "over budget":
+                    self._undo_rows(backup)
+                else:
+                    done.clients.notes |= done.probed | self.probe(done.clients, after=True)
+                    self.finish_round(done.clients)
         except HostLost as error:
             self._go_back(error)
         return None
+
+    def _train(self) -> _Trained:
+        """Choose the next round's clients and run the rule, with the measurements that need the server before it."""
+        begin, server = time.perf_counter(), self.server
+        with self._seeded(server.round, "cohort"):
+            clients = self.clients()
+        loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
+        probed = self.probe(clients, after=False)
+        with self._seeded(server.round, "round"):
+            after = self.step(server, clients)
+        seconds = time.perf_counter() - begin
+        if not server.round and clients.passed and not clients.stepped:
+            warn_of_no_steps(self.simulation, self.ready.network.draws)
+        recorded = (
+            [] if loss_C is None else [cohort_table(self.ready, self.fleet, clients, server, after, loss_C)]
+        )
+        return _Trained(clients, after, seconds, probed, recorded)
 
     def clients(self, server: Server | None = None, plan: RoundPlan | None = None) -> Clients | Arrivals:
         """Return the next round's cohort, through which the rule trains it and exchanges messages.
 
         Args:
             server: the server before the round; None for the coordinator's own.
-            plan: the cohort and its blocks, if they are known.
+            plan: the cohort and its blocks, if they are known; such a round takes no simulated time.
         """
-        server, ready = server or self.server, self.ready
-        if self._rounds is not None:
-            return self._rounds.arrivals(server, self.fleet)
-        if ready.times is not None and plan is None:
-            return timed_clients(ready, ready.times, self.fleet, server)
-        plan = plan or ready.plan(server.round)
-        return Clients(self.fleet, plan, ready.P, ready.shards.number, ready.channel, server.state)
+        server = server or self.server
+        return self.rounds.next(server) if plan is None else self.rounds.clients(plan, server)
 
     def step(self, server: Server | None = None, clients: Clients | Arrivals | None = None) -> Server:
         """Return the server after one more round, without counting, evaluating or writing anything."""
@@ -245,23 +252,20 @@ class Coordinator:
         with self._seeded(clients.round, f"probes {after}"):
             return measure(probes, clients, self.simulation.rule, self.server)
 
-    def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> bool:
-        """Count a round and continue from the server after it; return False if the model diverged.
-
-        A round that exceeds a budget does not count: the run ends with the server before it.
-        """
+    def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> Verdict:
+        """Decide whether a round counts, and if so continue from the server after it."""
         tally, measured = dataclasses.replace(self.tally), clients.measured()
         tally.add(clients, seconds)
         if not self.ending.allows(measured | self._totals(after, tally)):
-            return True
+            return "over budget"
         self.tally = tally
         if not after.finite or not all(math.isfinite(value) for value in measured.values()):
-            return False
+            return "diverged"
         self.server, self.measured = after, measured
         if stops_of(self.simulation):
             self.ending.see(measured | self._totals())
             self.ending.foresee(self.tally.seconds + seconds, after.round)
-        return True
+        return "counted"
 
     def finish_round(self, clients: Clients | Arrivals) -> None:
         """Evaluate the model and write a checkpoint if they are due."""
@@ -376,14 +380,14 @@ class Coordinator:
         self.tell(Warned(f"{error} Returning to the last checkpoint."))
         self.restore()
 
-    def _undo_rows(self, rows: Path | None) -> None:
+    def _undo_rows(self, backup: Path | None) -> None:
         """Restore the clients' rows from before the last round.
 
         Args:
-            rows: a folder with a copy; None if the round cost far more than any before, so that none was made.
+            backup: a folder with a copy; None if the round cost far more than any before, so that none was made.
         """
-        if rows:
-            self.fleet.load_rows(sorted(rows.iterdir()))
+        if backup:
+            self.fleet.load_rows(sorted(backup.iterdir()))
             return
         with tempfile.TemporaryDirectory(prefix="raysim-") as now:
             keeps = self.fleet.save_rows(Path(now))
@@ -397,8 +401,6 @@ def server_after(rule: Rule, clients: Any, server: Server) -> Server:
     Raises:
         ConfigError: it returned something else, or parameters of another shape.
     """
-    beside = ServerStatistics(server) if server.statistics and rule.waits and not clients.protects else None
-    clients.statistics = beside
     after, name = rule.round(clients, server), f"{type(rule).__name__}.round"
     if not isinstance(after, Server):
         raise ConfigError(
@@ -416,4 +418,4 @@ def server_after(rule: Rule, clients: Any, server: Server) -> Server:
             f"{name} must return a server with parameters float32 [{len(server.x_P)}], got {kind}. Pass one vector of "
             "the model's length to server.at()."
         )
-    return after if beside is None else beside.settled(after)
+    return after

@@ -12,12 +12,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.channel.exchange import Exchange, Partial, ask
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
 from raysim.core.server import PersonalState, Server
-from raysim.engine.exchange import Exchange, Partial, summed
 from raysim.engine.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VALIDATION
-from raysim.engine.personal_layers import own_layers, whole_model
+from raysim.engine.personal_layers import PersonalLayers, whole_model
 from raysim.engine.round_plan import Shards
 from raysim.evaluation import own_models
 from raysim.evaluation.batch_statistics import layers_in_order, moments, set_statistics
@@ -61,10 +61,10 @@ class Evaluator:
 
     def with_layers(self, server: Server) -> Server:
         """The server with the mean of the clients' personal layers, which complete its model for evaluation."""
-        layers = self.ready.personal
-        if layers is None:
+        layers = self.ready.layout
+        if not isinstance(layers, PersonalLayers):
             return server
-        personal = PersonalState(self._mean(own_layers, uniform=True), layers.own_K.cpu())
+        personal = PersonalState(self._mean(own_models.own_layers, uniform=True), layers.own_K.cpu())
         return dataclasses.replace(server, state=dataclasses.replace(server.state, personal=personal))
 
     def with_statistics(self, server: Server) -> Server:
@@ -73,19 +73,18 @@ class Evaluator:
         if self.asked.statistics == "averaged" or not ready.statistics:
             return server
         x_P = whole_model(server).clone()
-        shared = set(network.names) if ready.personal is None else ready.personal.names
         few = as_tensor(ready.setup.dataset.x_train[:FEW])
         for layer in layers_in_order(network, x_P, few):
-            if f"{layer}.{VARIANCE}".lstrip(".") in shared:
+            if f"{layer}.{VARIANCE}".lstrip(".") in ready.layout.names:
                 set_statistics(network, x_P, layer, self._mean(moments, x_P, layer))
-        return server.at(x_P if ready.personal is None else x_P[ready.personal.shared_S.cpu()])
+        return server.at(ready.layout.shared(x_P))
 
     def _mean(self, function: Callable[..., Tensor], *shared: Any, uniform: bool = False) -> Tensor:
         """Mean of a client function over all clients, uniform or weighted by examples; not counted as traffic."""
         plan = self.ready.planned(np.arange(self.ready.shards.number), 0)
         weight_C = np.ones(len(plan.ids_C)) if uniform else plan.weight_C
         plan = dataclasses.replace(plan, weight_C=weight_C / weight_C.sum())
-        return summed(self._exchanged(Exchange(function, shared, plan, "mean", measure=True)), plan.blocks)[0]
+        return self._exchanged(Exchange(function, shared, plan, "mean", measure=True)).parts[0]
 
     def measure(
         self, server: Server, ends: Callable[[Mapping[str, float]], bool]
@@ -171,23 +170,19 @@ class Evaluator:
         ready, parts = self.ready, tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
         plan = ready.planned(self.ids, server.round)
         shared = models, parts, self.asked.metrics, ready.simulation.rule, *server.parts()
-        partials = self._exchanged(Exchange(own_models.measured, shared, plan, "none", measure=True))
+        reports = self._exchanged(Exchange(own_models.measured, shared, plan, "none", measure=True)).reports
         place, numbers = np.argsort(plan.ids_C), []
         for model, part in itertools.product(models, parts):
             keys = {name: own_models.key(model, part, name) for name in self.directions}
-            columns = {
-                name: np.concatenate([p.reports[key] for p in partials])[place]
-                for name, key in keys.items()
-                if key in partials[0].reports
-            }
+            columns = {name: reports[key][place] for name, key in keys.items() if key in reports}
             numbers += of_model(model, part, columns, self.held[part].sizes_N[self.ids])
         return numbers
 
-    def _exchanged(self, exchange: Exchange) -> list[Partial]:
-        """The hosts' answers. If an actor without kept rows dies, the exchange is repeated."""
+    def _exchanged(self, exchange: Exchange) -> Partial:
+        """The clients' answer. If an actor without kept rows dies, the exchange is repeated."""
         for attempt in range(RETRIES):
             try:
-                return self.fleet.exchange(exchange)
+                return ask(self.fleet, exchange)
             except HostLost:
                 if self.fleet.keeps_rows or attempt == RETRIES - 1:
                     raise

@@ -15,11 +15,9 @@ from typing import Any
 import numpy as np
 
 from raysim.channel.clients import Clients
+from raysim.channel.exchange import Exchange, Partial, ask
 from raysim.channel.ledger import sent_bits
 from raysim.channel.transforms import Compressor
-from raysim.channel.uplink import Uplink
-from raysim.clock.round_clock import RoundClock
-from raysim.engine.exchange import Exchange, Partial
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.work import Work
 
@@ -42,12 +40,11 @@ class FirstMessage:
     def of(cls, clients: Clients, exchange: Exchange, compressor: Compressor | None = None) -> FirstMessage:
         """Measure the message of an exchange. Its clients train, but send nothing and keep nothing."""
         request = clients.asked(exchange, compressor, sends=True)
-        partials = clients.fleet.exchange(replace(request, measure=True))
-        if isinstance(request.function, Uplink):
-            varies = any(transform.lengths_vary for transform in request.function.transforms)
-        else:
-            varies = partials[0].bits_C is not None  # a client function that counts its own bits
-        return cls(np.atleast_1d(sent_bits(partials)), partials[0].work, varies)
+        answer = ask(clients.fleet, replace(request, measure=True))
+        varies = answer.bits_C is not None  # without transforms: a client function that counts its own bits
+        if request.uplink:
+            varies = any(stage.transform.lengths_vary for stage in request.uplink)
+        return cls(np.atleast_1d(sent_bits(answer)), answer.work, varies)
 
 
 class _Sending(BaseException):
@@ -58,16 +55,17 @@ class BeginningClients(Clients):
     """A cohort that follows its rule up to the first message and keeps nothing of it.
 
     Args:
-        senders: plan of the clients that train for this message.
         given: arguments of ``Clients``, with the plan of the whole cohort.
+        senders: plan of the clients that train for this message.
+        options: more arguments of ``Clients``.
     """
 
     message: FirstMessage | None = None
 
-    def __init__(self, senders: RoundPlan, *given: Any) -> None:
-        super().__init__(*given)
+    def __init__(self, *given: Any, senders: RoundPlan, **options: Any) -> None:
+        super().__init__(*given, **options)
         self._senders = senders
-        self._channel.ids_C = senders.ids_C  # attacks that watch other clients would train the whole cohort
+        self._uplink.ids_C = senders.ids_C  # attacks that watch other clients would train the whole cohort
 
     def exchange(
         self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
@@ -80,28 +78,28 @@ class BeginningClients(Clients):
             if self.clock:
                 self.clock.exchange(self.received - before, self.message.work, self.message.bits_C)
             raise _Sending
-        partials = self.fleet.exchange(replace(self.asked(exchange, compressor, sends=False), measure=True))
+        answer = ask(self.fleet, replace(self.asked(exchange, compressor, sends=False), measure=True))
+        if self.statistics:
+            self.statistics.take_out(answer)
         if not exchange.measure:
-            self.count(partials, sends=False)
+            self.count([answer], sends=False)
             if self.clock:
-                self.clock.exchange(self.received - before, partials[0].work, None)
-        return partials
+                self.clock.exchange(self.received - before, answer.work, None)
+        return [answer]
 
 
 def up_to_first_message(
-    round: Callable[[BeginningClients], object], clock: Callable[[], RoundClock], plan: RoundPlan, *given: Any
+    round: Callable[[Clients], object], beginning: Callable[[RoundPlan], BeginningClients], plan: RoundPlan
 ) -> BeginningClients:
     """Return the cohort at its first message, or at the end of the round if it sends none.
 
     Args:
         round: runs the rule's round.
-        clock: makes a clock for the cohort.
+        beginning: returns the cohort, of which these clients are to train for the message.
         plan: the round's cohort and its blocks.
-        given: the fleet, and arguments of ``Clients`` between plan and clock.
     """
-    fleet, *others = given
     for senders in (plan.only(np.arange(len(plan.ids_C)) == 0), plan):
-        clients = BeginningClients(senders, fleet, plan, *others, clock())
+        clients = beginning(senders)
         with contextlib.suppress(_Sending):
             round(clients)
         if clients.message is None or not clients.message.varies:

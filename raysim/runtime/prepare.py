@@ -19,9 +19,11 @@ from raysim.core.interfaces import Dataset, Rule
 from raysim.core.plugin import ConfigError, Plugin, Schedule, at_round, field_types, shown
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
+from raysim.engine.host import Setup
 from raysim.engine.kernels import require_portable
+from raysim.engine.layout import Layout
 from raysim.engine.memory import visitors
-from raysim.engine.personal_layers import PersonalLayers
+from raysim.engine.personal_layers import layout_of
 from raysim.engine.round_plan import (
     ALIKE,
     RoundPlan,
@@ -31,7 +33,6 @@ from raysim.engine.round_plan import (
     number_of_blocks,
     plan_round,
 )
-from raysim.engine.workspace import Setup
 from raysim.evaluation.client_names import client_names
 from raysim.evaluation.held_out import who_trains
 from raysim.network.copying import copy_network
@@ -85,22 +86,21 @@ class Prepared:
     @property
     def P(self) -> int:
         """Number of parameters that server and clients share."""
-        return self.network.P if self.personal is None else len(self.personal.shared_S)
+        return self.layout.P
 
     @property
     def statistics(self) -> int:
         """Number of running statistics at the end of the shared parameters."""
-        return self.network.statistics if self.personal is None else self.personal.statistics
+        return self.layout.statistics
 
     @functools.cached_property
-    def personal(self) -> PersonalLayers | None:
-        """The layers that clients keep; None if all are shared."""
-        return PersonalLayers.of(self.network, self.simulation.keep)
+    def layout(self) -> Layout:
+        """Which columns of a row are what."""
+        return layout_of(self.network, self.simulation.keep)
 
     def initial(self) -> Tensor:
         """Return the initial shared parameters, [P]."""
-        x_P = self.network.initial()
-        return x_P if self.personal is None else x_P[self.personal.shared_S]
+        return self.layout.shared(self.network.initial())
 
     @property
     def row(self) -> int:
@@ -163,11 +163,15 @@ def prepare(
     given = sim.given_model(dataset)
     module = copy_network(given)
     network = prove_network(module, dataset, known.get("network"), sim.model.output)
-    personal = PersonalLayers.of(network, sim.keep)
-    shared = network.statistics if personal is None else personal.statistics
-    fit_statistics(sim, network, dataset, shards, shared)
-    shapes = network.shapes if personal is None else personal.shapes
-    channel = Channel(sim.seed, planned.with_noise(sim, shards.number), sim.downlink, tuple(shapes), shared)
+    layout = layout_of(network, sim.keep)
+    fit_statistics(sim, network, dataset, shards, layout.statistics)
+    channel = Channel(
+        sim.seed,
+        planned.with_noise(sim, shards.number),
+        sim.downlink,
+        tuple(layout.shapes),
+        layout.statistics,
+    )
     for caution in (
         *channel.cautions(),
         *(_still(sim, sim.rounds) if known else ()),

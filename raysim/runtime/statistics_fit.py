@@ -39,15 +39,15 @@ def fit_statistics(
     rule, names = type(sim.rule).__name__, network.running.names
     if shared and not sim.rule.averages:
         raise ConfigError(
-            f"The model's layer '{names[0]}' normalises by running statistics in tests, which are means over clients, "
-            f"but {rule} does not average its clients' models, so these statistics would be wrong. Use Averaging or a "
-            "similar rule, nn.GroupNorm instead of batch normalisation, or .eval() on such layers."
+            f"The model's layer '{names[0]}' normalises by running statistics during evaluation, which are means over "
+            f"clients, but {rule} does not average its clients' models, so these statistics would be wrong. Use "
+            "Averaging or a similar rule, nn.GroupNorm instead of batch normalisation, or .eval() on such layers."
         )
     if shared and (private := [type(t).__name__ for t in sim.uplink if t.covers]):
         warnings.warn(
             f"{private[0]} also clips and adds noise to the running statistics of the model's layer '{names[0]}', "
-            "which tests use. Use nn.GroupNorm instead of batch normalisation, or Simulation.keep=['*.running_*'], so "
-            "that each client keeps its own.",
+            "which evaluation uses. Use nn.GroupNorm instead of batch normalisation, or "
+            "Simulation.keep=['*.running_*'], so that each client keeps its own.",
             stacklevel=3,
         )
     size = sim.local.batch_size

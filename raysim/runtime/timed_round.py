@@ -12,6 +12,7 @@ from dataclasses import replace
 import numpy as np
 
 from raysim.channel.clients import Clients
+from raysim.channel.exchange import Fleet
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.equal_time import equal_time_steps
 from raysim.clock.kinds import NEVER, SECOND, NoMoreRounds, require_time
@@ -20,10 +21,10 @@ from raysim.core import streams
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.devices.waiting import Barrier
-from raysim.engine.exchange import Fleet
 from raysim.engine.round_plan import RoundPlan, Tasks, cohort_ids
-from raysim.runtime.first_message import up_to_first_message
+from raysim.runtime.first_message import BeginningClients, up_to_first_message
 from raysim.runtime.prepare import Prepared
+from raysim.runtime.rounds import Rounds
 
 TRIES = 8  # candidates drawn per client needed, before falling back to all clients
 SKIPPED = (
@@ -32,33 +33,96 @@ SKIPPED = (
 )
 
 
-def timed_clients(ready: Prepared, times: ClientTimes, fleet: Fleet, server: Server) -> Clients:
-    """Return the next round's cohort with its clock; the cohort is empty if the round is skipped.
+class TimedRounds(Rounds):
+    """Rounds of rules that wait for clients whose devices take time. Arguments as for ``Rounds``."""
 
-    Args:
-        ready: the prepared experiment.
-        times: the timings of the clients' devices.
-        fleet: the hosts of the clients.
-        server: the server before the round.
+    def __init__(self, ready: Prepared, fleet: Fleet) -> None:
+        super().__init__(ready, fleet)
+        assert ready.times is not None
+        self.times: ClientTimes = ready.times
 
-    Raises:
-        NoMoreRounds: no client is available, now or later.
-    """
-    sim, local, round = ready.simulation, ready.simulation.local, server.round
-    begin = server.state.now
-    require_time(begin)
-    ids = reachable(times, ready.cohort, round, begin)
-    tasks = ready.tasks(len(ids), round)
-    if local.work == "equal time":
-        assert local.steps is not None
-        tasks = Tasks(steps_C=equal_time_steps(times.step(ids, round), local.steps))
-    plan = ready.planned(ids, round, tasks)
-    if sim.waiting or times.devices.availability:
-        plan = replace(plan, uniform=False)  # fast clients and those with long sessions take part more often
-    if not sim.waiting and not times.devices.loses:
-        clock = RoundClock(times, plan, server.state, stay=sim.rule.everyone)
-        return Clients(fleet, plan, ready.P, ready.shards.number, ready.channel, server.state, clock)
-    return _counted(ready, times, fleet, server, plan)
+    def next(self, server: Server) -> Clients:
+        """Return the next round's cohort with its clock; the cohort is empty if the round is skipped."""
+        ready, times = self.ready, self.times
+        sim, local, round = ready.simulation, ready.simulation.local, server.round
+        begin = server.state.now
+        require_time(begin)
+        ids = reachable(times, ready.cohort, round, begin)
+        tasks = ready.tasks(len(ids), round)
+        if local.work == "equal time":
+            assert local.steps is not None
+            tasks = Tasks(steps_C=equal_time_steps(times.step(ids, round), local.steps))
+        plan = ready.planned(ids, round, tasks)
+        if sim.waiting or times.devices.availability:
+            plan = replace(
+                plan, uniform=False
+            )  # fast clients and those with long sessions take part more often
+        if not sim.waiting and not times.devices.loses:
+            clock = RoundClock(times, plan, server.state, stay=sim.rule.everyone)
+            return self.clients(plan, server, clock)
+        return self._counted(plan, server)
+
+    def _counted(self, plan: RoundPlan, server: Server) -> Clients:
+        """Return the clients that are counted in a round that may end before all finish; see ``first_message.py``.
+
+        The other clients discard their work in this round. If it is skipped, so do those whose messages arrived in
+        time: these are not late, and their bits count. A client that is offline until the round ends receives nothing.
+        """
+        ready, times, sim, ids_C, begin = (
+            self.ready,
+            self.times,
+            self.ready.simulation,
+            plan.ids_C,
+            server.state.now,
+        )
+
+        def beginning(senders: RoundPlan) -> BeginningClients:
+            clock = RoundClock(times, plan, server.state, leave=True)
+            return self.clients(plan, server, clock, BeginningClients, senders=senders, recording=False)
+
+        begun = up_to_first_message(lambda clients: sim.rule.round(clients, server), beginning, plan)
+        assert begun.clock is not None
+        begin_C = times.next(ids_C, begin)
+        arrival_C = begin_C if begun.message is None else begun.clock.arrival_C
+        end_C, lost_C = times.ended(ids_C, begin_C, arrival_C, plan.round)
+        counted_C, end = (sim.waiting or Barrier()).counted(end_C, lost_C, ids_C, begin)
+        arrived_C = counted_C
+        if not self._enough(counted_C):
+            warnings.warn(SKIPPED, stacklevel=2)
+            arrived_C, counted_C = ~lost_C & (end_C <= end), np.zeros(len(ids_C), bool)
+        late_C, unused_C = ~arrived_C, arrived_C & ~counted_C
+        began_C = arrived_C | (times.moment(begin_C) < times.moment(end))
+        last_C = (end_C == end) & (end_C == arrival_C)
+        if begun.message is not None and last_C.any():  # by the clock that adds up the parts of a message
+            end = int(begun.clock.ready_C[last_C].max())
+        counted = plan.only(counted_C, plan.steps_C(sim.local, ready.shards.sizes_N[ids_C]))
+        clock = RoundClock(times, counted, server.state, end)
+        if begun.message is not None:
+            clock.follow(begun.clock)
+        clock.spans.append(("late", ids_C[late_C], begin_C[late_C], np.minimum(end_C, end)[late_C]))
+        clients = self.clients(counted, server, clock, late=(ids_C[~counted_C], (end_C - begin)[~counted_C]))
+        bits_C = unused_C * (0.0 if begun.message is None else begun.message.bits_C)
+        clock.uncounted = late_C[~counted_C], bits_C[~counted_C]
+        clients.throw_away(int((began_C & ~counted_C).sum()), begun.received_alone)
+        if not counted_C.any():  # count what was sent, since no exchange follows
+            clients.bits_unused += (begun.received - begun.received_alone) * clients.total
+            clients.bits_up = int(bits_C.sum())
+            clock.skipped_bits += clients.bits_up
+            clock.spans += [(what, *(array[unused_C] for array in span)) for what, *span in begun.clock.spans]  # type: ignore[misc]
+            clients.follow(begun)
+        clients.note("late", late_C.sum())
+        return clients
+
+    def _enough(self, counted_C: np.ndarray) -> bool:
+        """Return whether the counted clients are enough for the rule."""
+        if not counted_C.any():
+            return False
+        ready = self.ready
+        try:
+            ready.simulation.rule.fit(ready.shards.number, int(counted_C.sum()), ready.simulation.local)
+        except ConfigError:
+            return False
+        return True
 
 
 def reachable(times: ClientTimes, size: int, round: int, now: int) -> np.ndarray:
@@ -86,63 +150,3 @@ def reachable(times: ClientTimes, size: int, round: int, now: int) -> np.ndarray
             f"{round}. See Devices.availability."
         )
     return np.sort(first)
-
-
-def _counted(ready: Prepared, times: ClientTimes, fleet: Fleet, server: Server, plan: RoundPlan) -> Clients:
-    """Return the clients that are counted in a round that may end before all finish; see ``first_message.py``.
-
-    The other clients discard their work in this round. If it is skipped, so do those whose messages arrived in time:
-    these are not late, and their bits count. A client that is offline until the round ends receives nothing.
-    """
-    sim, ids_C, begin = ready.simulation, plan.ids_C, server.state.now
-    given = (ready.P, ready.shards.number, ready.channel, server.state)
-    begun = up_to_first_message(
-        lambda clients: sim.rule.round(clients, server),
-        lambda: RoundClock(times, plan, server.state, leave=True),
-        plan,
-        fleet,
-        *given,
-    )
-    assert begun.clock is not None
-    begin_C = times.next(ids_C, begin)
-    arrival_C = begin_C if begun.message is None else begun.clock.arrival_C
-    end_C, lost_C = times.ended(ids_C, begin_C, arrival_C, plan.round)
-    counted_C, end = (sim.waiting or Barrier()).counted(end_C, lost_C, ids_C, begin)
-    arrived_C = counted_C
-    if not _enough(ready, counted_C):
-        warnings.warn(SKIPPED, stacklevel=2)
-        arrived_C, counted_C = ~lost_C & (end_C <= end), np.zeros(len(ids_C), bool)
-    late_C, unused_C = ~arrived_C, arrived_C & ~counted_C
-    began_C = arrived_C | (times.moment(begin_C) < times.moment(end))
-    last_C = (end_C == end) & (end_C == arrival_C)
-    if begun.message is not None and last_C.any():  # by the clock that adds up the parts of a message
-        end = int(begun.clock.ready_C[last_C].max())
-    counted = plan.only(counted_C, plan.steps_C(sim.local, ready.shards.sizes_N[ids_C]))
-    clock = RoundClock(times, counted, server.state, end)
-    if begun.message is not None:
-        clock.follow(begun.clock)
-    clock.spans.append(("late", ids_C[late_C], begin_C[late_C], np.minimum(end_C, end)[late_C]))
-    clients = Clients(fleet, counted, *given, clock)
-    bits_C = unused_C * (0.0 if begun.message is None else begun.message.bits_C)
-    clients.late = ids_C[~counted_C], (end_C - begin)[~counted_C]
-    clock.uncounted = late_C[~counted_C], bits_C[~counted_C]
-    clients.throw_away(int((began_C & ~counted_C).sum()), begun.received_alone)
-    if not counted_C.any():  # count what was sent, since no exchange follows
-        clients.bits_unused += (begun.received - begun.received_alone) * clients.total
-        clients.bits_up = int(bits_C.sum())
-        clock.skipped_bits += clients.bits_up
-        clock.spans += [(what, *(array[unused_C] for array in span)) for what, *span in begun.clock.spans]  # type: ignore[misc]
-        clients.follow(begun)
-    clients.note("late", late_C.sum())
-    return clients
-
-
-def _enough(ready: Prepared, counted_C: np.ndarray) -> bool:
-    """Return whether the counted clients are enough for the rule."""
-    if not counted_C.any():
-        return False
-    try:
-        ready.simulation.rule.fit(ready.shards.number, int(counted_C.sum()), ready.simulation.local)
-    except ConfigError:
-        return False
-    return True

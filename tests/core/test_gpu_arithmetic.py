@@ -78,8 +78,8 @@ def by_actor(sim):
     data = ready.setup.dataset
     actor = ClientActor()
     actor.set_up(ready.setup, None, 0, data.x_train, data.y_train, data.x_test, data.y_test)
-    actor.time_form(ready.form, ready.plan(0), ready.network.initial().numpy())
-    actor.evaluate(ready.network.initial().numpy(), [0], "test")
+    actor.call("time_form", ready.form, ready.plan(0))
+    actor.call("evaluate", ready.network.initial().numpy(), [0], "test")
 
 
 def by_trial(sim):

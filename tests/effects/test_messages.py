@@ -10,7 +10,7 @@ import torch
 
 import raysim as rs
 from raysim.core.interfaces import Rule
-from raysim.engine.exchange import Table
+from raysim.engine.table import Table
 from tests.effects.places import experiment
 from tests.experiments import same
 

@@ -9,13 +9,13 @@ import torch
 from torch import nn
 
 import raysim as rs
+from raysim.channel.answer import answer
+from raysim.channel.exchange import Exchange
 from raysim.engine import execution
 from raysim.engine.blocks import choose_block
-from raysim.engine.exchange import Exchange
 from raysim.engine.forms import Form
-from raysim.engine.host import Host
+from raysim.engine.host import Host, Setup
 from raysim.engine.round_plan import plan_round
-from raysim.engine.workspace import Setup
 from raysim.runtime.conduct import coordinator_of
 from tests.experiments import arrays, digits, same
 
@@ -80,7 +80,7 @@ def test_auto_trains_clients_in_a_loop_if_one_fills_the_cache(width, batch, form
 
 def test_fastest_is_one_of_the_forms(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        Host, "time_form", lambda self, form, plan, x_P: {"loop": 2.0, "stacked": 1.0}.get(form, 3.0)
+        Host, "time_form", lambda self, form, plan: {"loop": 2.0, "stacked": 1.0}.get(form, 3.0)
     )
     digits(rounds=1, execution=rs.Execution(form="fastest")).run(tmp_path / "run")
     assert form_of(tmp_path / "run") == "stacked"
@@ -92,9 +92,9 @@ def test_timing_a_form_does_not_change_the_run():
         warnings.simplefilter("ignore")
         coordinator = coordinator_of(sim)
     for form in ("loop", "stacked", "inplace"):
-        seconds = coordinator.fleet.host.time_form(form, coordinator.ready.plan(0), coordinator.server.x_P)
+        seconds = coordinator.fleet.host.time_form(form, coordinator.ready.plan(0))
         assert 0 < seconds < 60
-    coordinator.fleet.set_form("inplace")
+    coordinator.fleet.host.set_form("inplace")
     outcome = coordinator.run()
     assert torch.equal(outcome.server.x_P, sim.run(None).x_P)
 
@@ -179,7 +179,7 @@ def test_an_update_is_what_training_changed(form, optimizer, steps):
     dataset, shards = sim.load()
     module = sim.initial_model(dataset)
     host = Host(Setup(dataset, shards, module, sim.local, sim.seed, form))
-    start_P = host.workspace.network.initial()
+    start_P = host.network.initial()
 
     def both(cohort, x_P):
         trained = cohort.train(x_P).clone()
@@ -190,7 +190,7 @@ def test_an_update_is_what_training_changed(form, optimizer, steps):
         return trained - x_P, changed
 
     plan = plan_round(sim.local, shards, np.arange(30), 0, 5)
-    rows = host.exchange(Exchange(both, (start_P,), plan, "rows")).rows
+    rows = answer(host, Exchange(both, (start_P,), plan, "rows")).rows
     assert len(rows) == 6
     for expected, got in rows:
         torch.testing.assert_close(got, expected, atol=1e-6, rtol=1e-5)

@@ -12,9 +12,9 @@ from torch import nn
 
 import raysim as rs
 from raysim.engine.examples_on_disk import examples_of
-from raysim.engine.exchange import LazyTable
 from raysim.engine.execution import choose_form
 from raysim.engine.forms.inplace import InPlace
+from raysim.engine.table import LazyTable
 from raysim.report.events import Waiting
 from raysim.runtime.conduct import conduct
 from raysim.runtime.events import EventLog
@@ -180,7 +180,7 @@ def test_other_optimisers_train_in_place():
     assert same(*runs)
 
 
-def test_unsupported_experiments_are_refused(monkeypatch):
+def test_unsupported_experiments_are_refused():
     with refused(r"'fused' .*network.*'auto'"):
         fused(model=rs.models.CNN(norm="group")).run(None)
     frozen = nn.Sequential(nn.Flatten(), nn.Linear(64, 10), nn.Linear(10, 10))
@@ -196,10 +196,6 @@ def test_unsupported_experiments_are_refused(monkeypatch):
             rs.Local(SGD(lr=0.1), steps=1),
             1,
         )
-    monkeypatch.setitem(sys.modules, "numba", None)
-    monkeypatch.setattr("raysim.engine.forms.fused.find_spec", lambda name: None)
-    with refused("pip install numba"):
-        fused().run(None)
 
 
 def test_auto_chooses_it_for_long_rounds():

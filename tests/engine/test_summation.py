@@ -6,7 +6,7 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
-from raysim.engine.exchange import Tree
+from raysim.channel.exchange import Tree
 
 
 @settings(max_examples=80, deadline=None)

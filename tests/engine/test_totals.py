@@ -19,7 +19,7 @@ RAGGED = rs.partitions.Dirichlet(clients=9, alpha=0.3)
 def cohort(**changes):
     """All clients of an experiment as one block."""
     ready = prepare(digits(partition=RAGGED, cohort=None, execution=rs.Execution(block=9), **changes))
-    return Cohort(Host(ready.setup).workspace, ready.plan(0), 0, 9), ready.network.initial()
+    return Cohort(Host(ready.setup), ready.plan(0), 0, 9), ready.network.initial()
 
 
 @pytest.mark.parametrize("batch", [None, 4])

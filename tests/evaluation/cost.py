@@ -44,12 +44,12 @@ def of_clients():
         )
     )
     host, x_P, plan = run.fleet.host, run.server.x_P, run.ready.planned(np.arange(1000), 0)
-    network, (x, y) = host.workspace.network, host.measured.of(CLIENTS_TEST)
+    network, (x, y) = host.network, host.measured.of(CLIENTS_TEST)
     own_CP = x_P.repeat(int(np.diff(plan.bounds).max()), 1)
 
     def own():
         for begin, end in zip(plan.bounds[:-1], plan.bounds[1:], strict=True):
-            cohort = Cohort(host.workspace, plan, int(begin), int(end), measure=True)
+            cohort = Cohort(host, plan, int(begin), int(end), measure=True)
             own_models.scores(cohort, own_CP[: len(cohort)], CLIENTS_TEST, ())
 
     forward, server, theirs = shortest(

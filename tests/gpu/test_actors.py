@@ -12,7 +12,7 @@ from ray import tune
 
 import raysim as rs
 from raysim import doctor
-from raysim.engine.exchange import Exchange
+from raysim.channel.exchange import Exchange
 from raysim.rules.averaging import local_update
 from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.prepare import prepare

@@ -66,7 +66,7 @@ def run(ready, room=math.inf, known=False):
         server=coordinator.server,
         rows=coordinator.rows,
         sizes=[cost.most(6) for cost in host.sizes._costs.values()],
-        data_on_gpu=host.workspace.examples.in_memory,
+        data_on_gpu=host.examples.in_memory,
         rows_on_gpu=host.rows.home.type == "cuda",
     )
     return found, Used(begun, GPU.peak - before, counts.failures), [text for text in texts if "emory" in text]
@@ -182,7 +182,7 @@ def test_data_stay_on_the_host_where_others_use_the_memory():
     with pytest.warns(UserWarning, match="out of memory.*in a loop"):  # two clients do not fit either
         fleet = LocalFleet(ready.setup, "cuda")
     assert counts.failures
-    assert not fleet.host.workspace.examples.in_memory
+    assert not fleet.host.examples.in_memory
 
 
 def test_advice_when_a_single_client_does_not_fit():

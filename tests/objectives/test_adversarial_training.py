@@ -9,14 +9,14 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
+from raysim.channel.answer import answer
+from raysim.channel.exchange import Exchange
 from raysim.core import streams
 from raysim.core.interfaces import Objective, Optimizer
 from raysim.engine import execution
-from raysim.engine.exchange import Exchange
 from raysim.engine.forms import Loop, Stacked
-from raysim.engine.host import Host
+from raysim.engine.host import Host, Setup
 from raysim.engine.round_plan import plan_round
-from raysim.engine.workspace import Setup
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 from raysim.objectives import Adversarial
@@ -164,22 +164,22 @@ def test_full_gradients_use_the_original_inputs(form, keep):
     sim = digits(local=local, model=rs.models.MLP(hidden=(8,), activation="tanh"))
     dataset, shards = sim.load()
     host = Host(Setup(dataset, shards, sim.initial_model(dataset), local, 0, form))
-    start_P = host.workspace.network.initial()
+    start_P = host.network.initial()
 
     def both(cohort, x_P):
         data = cohort.data()
         shifted = Batch(data.x_CB + 1, data.y_CB, data.weight_CB)
         x_CP = x_P.expand(len(cohort), -1).contiguous()
-        of = lambda batch: Stacked(host.workspace.network).gradient(x_CP, batch)[1]
+        of = lambda batch: Stacked(host.network).gradient(x_CP, batch)[1]
         pairs = [(cohort.gradient(x_P), of(data)), (cohort.gradient(x_P, step=0), of(shifted))]
-        pairs += [(cohort.loss(x_P), Loop(host.workspace.network).value(x_CP, data))]
+        pairs += [(cohort.loss(x_P), Loop(host.network).value(x_CP, data))]
         pairs += [((x_P - cohort.train(x_P)) / 0.1, of(shifted)), (-cohort.update(x_P) / 0.1, of(shifted))]
         for got, expected in pairs:
             torch.testing.assert_close(got, expected, rtol=1e-4, atol=1e-5)
         return x_CP
 
     plan = plan_round(local, shards, np.arange(30), 0, 5)
-    host.exchange(Exchange(both, (start_P,), plan, "none"))
+    answer(host, Exchange(both, (start_P,), plan, "none"))
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,8 @@ import torch
 from torch import Tensor
 
 from raysim.core.plugin import Plugin, fields_of
-from raysim.engine.exchange import Table
 from raysim.engine.per_row import varied, with_cycle
+from raysim.engine.table import Table
 
 
 class NotStackable(Exception):

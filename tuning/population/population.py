@@ -16,13 +16,13 @@ import numpy as np
 import pandas as pd
 import torch
 
+from raysim.channel.exchange import Exchange
 from raysim.channel.transforms import Transform
 from raysim.core.interfaces import Rule
 from raysim.core.plugin import Plugin, Schedule, fields_of, shown
 from raysim.core.server import Server
 from raysim.engine import global_generators
 from raysim.engine.blocks import largest_block
-from raysim.engine.exchange import Exchange
 from raysim.engine.forms import FORMS
 from raysim.engine.measured_sets import TEST, VALIDATION
 from raysim.engine.round_plan import RoundPlan
@@ -215,7 +215,7 @@ def _no_number(path: str, a: object, b: object) -> str | None:
         ("local.optimizer.", "rule.")
     ):
         return None
-    return f"{path} differs ({shown(a)} and {shown(b)}), and is no number that a row could have for itself"
+    return f"{path} differs ({shown(a)} and {shown(b)}), and cannot differ within a stack"
 
 
 def _begin_alike(a: Simulation, b: Simulation) -> bool:
@@ -309,7 +309,7 @@ class Population:
     def _run(self, simulations: list[Simulation], tell: Callable[[float], object]) -> list[Result]:
         ready, optimizers = self.ready, [s.local.optimizer for s in simulations]
         host = StackedHost(ready.setup, ready.device, optimizers, self._block())
-        if not host.host.workspace.form.stacks:
+        if not host.host.form.stacks:
             raise NotStackable("its network trains one client after the other on this device")
         ready, start = replace(ready, block=host.block), Server(ready.initial())
         trials = [
@@ -378,9 +378,9 @@ def _alike(asked: list[tuple[Trial, Request]]) -> list[list[tuple[Trial, Request
 def _stack(a: Request, b: Request) -> bool:
     """Return whether two requests form a stack, if their shared values can be merged."""
     if isinstance(a, Exchange) and isinstance(b, Exchange):
-        kind = lambda e: (e.reduce, e.measure, len(e.shared), e.plan.round)
+        kind = lambda e: (e.function, e.reduce, e.measure, len(e.shared), e.plan.round, e.name, e.uplink)
         same_cohort = same(a.plan.ids_C, b.plan.ids_C) and np.array_equal(a.plan.weight_C, b.plan.weight_C)
-        return kind(a) == kind(b) and same(a.function, b.function) and same_cohort
+        return same_cohort and same(kind(a), kind(b))
     if isinstance(a, Exchange) or isinstance(b, Exchange):
         return False
     return type(a) is type(b) and a.name == b.name

@@ -9,28 +9,29 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core.gpu_arithmetic import as_asked
+from raysim.channel.answer import BlockResult, Parts, kind_of, on_device, run_block
+from raysim.channel.exchange import Exchange, Partial, Reduce, name_of
+from raysim.core.gpu_arithmetic import with_gpu_arithmetic
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.engine.batches import Batches
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
-from raysim.engine.exchange import Exchange, Partial, parts_of
-from raysim.engine.host import Host, on_device
+from raysim.engine.host import Host, Setup
 from raysim.engine.local_training import LocalStep
 from raysim.engine.measured_sets import chunks
 from raysim.engine.mixing import Mixing
 from raysim.engine.per_row import varied
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.stacks import kind_of, out_of_memory
-from raysim.engine.workspace import Setup, Workspace
+from raysim.engine.stack_sizes import stack_size
+from raysim.engine.stacks import out_of_memory
 from raysim.network.chain import loss_and_gradient
 from raysim.network.function import NetworkFunction
 
@@ -90,27 +91,23 @@ class StackedCohort(Cohort):
     """Some rows of a stack, which a client function treats as clients.
 
     Args:
-        workspace: data and memory of this process.
+        host: data and memory of this process.
         stack: the stack's plan.
         begin: first of the rows.
         end: one past the last.
-        measure: if True, do not modify the rows that clients keep.
+        request: the exchange, with merged values.
         numbers: the merged local optimiser, and its step size in this round.
     """
 
     def __init__(
-        self,
-        workspace: Workspace,
-        stack: StackPlan,
-        begin: int,
-        end: int,
-        measure: bool,
-        numbers: tuple[Any, Any],
+        self, host: Host, stack: StackPlan, begin: int, end: int, request: Exchange, numbers: tuple[Any, Any]
     ) -> None:
-        super().__init__(workspace, stack.rows, begin, end, measure)
-        self.state = ClientState(workspace.rows, stack.kept_ids[begin:end], measure)
         a, b, first, last = stack.rectangle(begin, end)
         self.stack, self.clients, self.trials = stack, b - a, (first, last)
+        self.request = request.with_values(map(self.value, request.values))
+        """The exchange with the values for these rows."""
+        state = ClientState(host.rows, stack.kept_ids[begin:end], request.measure)
+        super().__init__(host, stack.rows, begin, end, request.measure, self.request.statistics_S, state)
         optimizer, lr = numbers
         self._others = ", ".join(optimizer.fields) if isinstance(optimizer, Varied) else ""
         stepping, lr = self.value(optimizer), self.value(lr)
@@ -131,13 +128,13 @@ class StackedCohort(Cohort):
         """
         if self._others:
             raise NotStackable(f"the rule reads the local optimiser, whose {self._others} differs")
-        return varied(self.workspace.local, optimizer=self.step.optimizer)
+        return varied(self.host.local, optimizer=self.step.optimizer)
 
     def batches(self, a: int, b: int) -> Batches:
         """Return this round's batches of rows a to b, which are the same in every trial."""
         T, begin, end = len(self.stack.trials), self.begin + a, self.begin + b
         first, last = begin // T, -(-end // T)
-        clients = self.workspace.batches(self.stack.base, first, last)
+        clients = self.host.batches(self.stack.base, first, last)
         return clients.repeated(T).part(begin - first * T, end - first * T)
 
 
@@ -157,26 +154,28 @@ class Sums:
         self.reports: dict[str, list[Tensor]] = {}
         self.bits: list[Tensor] = []
         self.shapes: list[torch.Size] = []
+        self.moved: int | None = None
 
-    def add(self, result: Any, cohort: StackedCohort) -> None:
-        """Add the rows and reports of some rows: all of them, or none if memory runs out."""
-        a, b, first, last = self.plan.rectangle(cohort.begin, cohort.begin + len(cohort))
-        rows = (b - a) * (last - first)
-        for name, value_C in cohort.reports.items():
+    def add(self, parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
+        """Add some rows to the sums of their trials: all of them, or none if memory runs out."""
+        if any(p.dim() != 2 for p in parts):
+            raise NotStackable(f"clients return {[tuple(p.shape) for p in parts]} for {len(cohort)} rows")
+        if reduce == "rows":
+            self.rows.append(tuple(p.clone() for p in parts))
+        else:
+            self._add_weighted(parts, *self.plan.rectangle(cohort.begin, cohort.begin + len(cohort)))
+        self.shapes = [p.shape[1:] for p in parts]
+        return ()
+
+    def note(self, result: BlockResult, rows: int) -> None:
+        """Keep the reports and bits of so many rows."""
+        for name, value_C in result.reports.items():
             if value_C.shape != (rows,):
                 raise NotStackable(f"metric {name!r} has shape {tuple(value_C.shape)} for {rows} rows")
-        parts = () if self.reduce == "none" else parts_of(result)
-        if any(p.dim() != 2 or len(p) != rows for p in parts):
-            raise NotStackable(f"clients return {[tuple(p.shape) for p in parts]} for {rows} rows")
-        if self.reduce == "rows":
-            self.rows.append(tuple(p.clone() for p in parts))
-        elif parts:
-            self._add_weighted(parts, a, b, first, last)
-        self.shapes = [p.shape[1:] for p in parts]
-        for name, value_C in cohort.reports.items():
             self.reports.setdefault(name, []).append(value_C)
-        if cohort.bits_C is not None:
-            self.bits.append(cohort.bits_C)
+        if result.bits_C is not None:
+            self.bits.append(result.bits_C)
+        self.moved = result.moved
 
     def _add_weighted(self, parts: tuple[Tensor, ...], a: int, b: int, first: int, last: int) -> None:
         if not self.sums:
@@ -192,6 +191,7 @@ class Sums:
     def partials(self, keeps: bool) -> list[Partial]:
         """Return the results of each trial; ``keeps`` is true if clients keep rows from round to round."""
         T, width = len(self.plan.trials), sum(s.numel() for s in self.shapes)
+        weight_C = self.plan.base.weight_C
         by_trial = lambda parts: torch.cat(parts).cpu().numpy().reshape(-1, T)
         reports = {name: by_trial(parts) for name, parts in self.reports.items()}
         bits = by_trial(self.bits) if self.bits else None
@@ -201,6 +201,8 @@ class Sums:
                 bits_C=None if bits is None else bits[:, t].copy(),
                 width=width,
                 keeps=keeps,
+                weight=float(weight_C.sum()) if self.reduce == "mean" else len(weight_C),
+                moved=self.moved,
             )
             for t in range(T)
         ]
@@ -239,7 +241,7 @@ class StackedHost:
 
     # ---- calls -----------------------------------------------------------------------------------------------
 
-    @as_asked
+    @with_gpu_arithmetic
     def answers(self, calls: Sequence[Any], trials: Sequence[int]) -> list[Any]:
         """Return the answers to requests of one kind, in order.
 
@@ -271,37 +273,31 @@ class StackedHost:
 
     def _together(self, calls: Sequence[Exchange], trials: Sequence[int]) -> list[Partial]:
         """Run the same exchange of several trials as one stack."""
-        first = calls[0]
+        first, name = calls[0], name_of(calls[0].function)
         try:
-            shared = [
-                merged(values, self.device, f"the input of {_inner_name(first.function)}")
-                for values in zip(*[c.shared for c in calls], strict=True)
+            each = zip(*[c.values for c in calls], strict=True)
+            values = [
+                on_device(merged(of_all, self.device, f"the input of {name}"), self.device) for of_all in each
             ]
             numbers = self._optimizer(tuple(trials)), merged([c.plan.lr for c in calls], self.device)
-            shared = [on_device(v, self.device) for v in shared]
-            return self._stacked(first, self._stacking(first.plan, np.array(trials)), shared, numbers)
+            request = first.with_values(values, sums=False)  # a function's own sum would mix the trials
+            return self._stacked(request, self._stacking(first.plan, np.array(trials)), numbers)
         except (MemoryError, torch.OutOfMemoryError, NotStackable):
             raise
         except Exception as error:
             text = str(error).splitlines()[0] if str(error) else ""
             raise NotStackable(
-                f"{_inner_name(first.function)} fails on a stack of trials: {type(error).__name__}: {text}"
+                f"{name} fails on a stack of trials: {type(error).__name__}: {text}"
             ) from error
 
-    def _stacked(
-        self, call: Exchange, plan: StackPlan, shared: list[Any], numbers: tuple[Any, Any]
-    ) -> list[Partial]:
+    def _stacked(self, request: Exchange, plan: StackPlan, numbers: tuple[Any, Any]) -> list[Partial]:
         self.rows.admit(plan.kept_ids)
-        sums = Sums(plan, call.reduce, self.device)
-        workspace, T = self.host.workspace, len(plan.trials)
+        host, sums, T = self.host, Sums(plan, request.reduce, self.device), len(plan.trials)
 
         def compute(begin: int, end: int) -> None:
-            cohort = StackedCohort(workspace, plan, begin, end, call.measure, numbers)
+            cohort = StackedCohort(host, plan, begin, end, request, numbers)
             try:
-                result = call.function(cohort, *(cohort.value(v) for v in shared))
-                cohort.delivered(result)
-                sums.add(result, cohort)
-                cohort.state.commit()
+                sums.note(run_block(cohort, cohort.request, sums.add), end - begin)
             except Exception as error:
                 if out_of_memory(error) and cohort.state.changed:
                     raise NotStackable("memory ran out while clients changed their state") from None
@@ -309,15 +305,17 @@ class StackedHost:
 
         def trial(few: RoundPlan) -> ClientState:
             small = StackPlan.of(few, plan.trials, T * len(few.ids_C), plan.every)
-            cohort = StackedCohort(workspace, small, 0, len(small.rows.ids_C), True, numbers)
-            call.function(cohort, *(cohort.value(v) for v in shared))
+            cohort = StackedCohort(
+                host, small, 0, len(small.rows.ids_C), replace(request, measure=True), numbers
+            )
+            run_block(cohort, cohort.request, lambda *_: ())
             return cohort.state
 
-        kind = kind_of(call.function)
-        clients = self.host.sizes.of(kind, plan.base, trial)
+        kind = kind_of(request)
+        clients = stack_size(host, kind, plan.base, trial)
         most = clients and (lambda a, b: T * clients(a // T, -(-b // T)))
         for begin, end in itertools.pairwise(plan.rows.bounds.tolist()):
-            for _ in self.host.stacks.over(kind, begin, end, compute, most, together=T):
+            for _ in host.stacks.over(kind, begin, end, compute, most, together=T):
                 pass
         return sums.partials(bool(self.rows.tensors))
 
@@ -348,12 +346,12 @@ class StackedHost:
 
     # ---- evaluation ------------------------------------------------------------------------------------------
 
-    @as_asked
+    @with_gpu_arithmetic
     @torch.no_grad()
     def evaluate_all(self, x_TP: Tensor, part: str) -> list[list[tuple[float, float | None, int]]]:
         """Return for each model the sum of losses, the sum of hits and the number of examples of each chunk."""
         x_TP, numbers = x_TP.to(self.device), chunks(self.setup.dataset, self.setup.shards, part)
-        network = self.host.workspace.network
+        network = self.host.network
         if network.chain is None:  # activations of many networks at once may be gigabytes
             return [self.host.evaluate(x_P, numbers, part) for x_P in x_TP]
         results: list[list[tuple[float, float | None, int]]] = []
@@ -377,8 +375,3 @@ def _sums(
     hits = network.loss.hits(out_TOn.mT.flatten(0, 1), y_n.repeat(T, *[1] * (y_n.dim() - 1)))
     sums = lambda value: value.view(T, -1).sum(1, dtype=torch.float64).tolist()
     return list(zip(sums(loss_Tn), [None] * T if hits is None else sums(hits), [n] * T, strict=True))
-
-
-def _inner_name(function: Any) -> str:
-    inner = getattr(function, "function", function)
-    return getattr(inner, "__name__", type(inner).__name__)

@@ -17,9 +17,9 @@ import numpy as np
 from torch import Tensor
 
 from raysim.channel.clients import Clients
+from raysim.channel.exchange import Exchange, Partial
 from raysim.core.plugin import at_round
 from raysim.core.server import Server
-from raysim.engine.exchange import Exchange, Partial
 from raysim.engine.measured_sets import TEST, Scores
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
@@ -150,8 +150,7 @@ class Trial:
         """Start the next round; returns its first request to the clients, or None if the round has ended."""
         plan = self._common_plan(self.server.round)
         lr = at_round(self.coordinator.simulation.local.optimizer.lr, plan.round)
-        clients = self.coordinator.clients(plan=replace(plan, lr=lr))
-        assert isinstance(clients, Clients)  # asynchronous rules cannot be stacked
+        clients = self.coordinator.rounds.clients(replace(plan, lr=lr), self.server, recording=False)
         self._clients, self._after = clients, threads.submit(self._step, clients)
         return self.fleet.requests.get()
 
@@ -171,10 +170,11 @@ class Trial:
         assert self._clients is not None
         assert self._after is not None
         after = self._after.result()
-        if not self.coordinator.accept(after, self._clients, seconds):
+        verdict = self.coordinator.accept(after, self._clients, seconds)
+        if verdict == "diverged":
             self.outcome = self.coordinator.diverge(self._clients)
             return False
-        if self.server is not after:  # it would exceed a budget: the round before was the last one
+        if verdict == "over budget":  # the round before was the last one
             self._clients = None
             return self.coordinator.rows[-1]["round"] < self.server.round
         return self.coordinator.is_evaluated(after.round)

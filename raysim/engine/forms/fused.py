@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache, cached_property
-from importlib.util import find_spec
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -51,8 +50,6 @@ SQUARES = ("", "", "mean", "bounded", "sum")
 
 def lacks(network: NetworkFunction) -> str:
     """Return the reason why this form cannot train a network, for an error message; "" if it can."""
-    if find_spec("numba") is None:
-        return "needs Numba: pip install numba"
     chain = network.chain or (network.compound and network.compound.linear)
     if chain is None or type(chain.loss) not in (CrossEntropy, SquaredError):
         return (

@@ -20,13 +20,13 @@ from ray.exceptions import (
     RayTaskError,
 )
 
+from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
-from raysim.engine.exchange import Exchange, Partial
 from raysim.engine.file_array import FileArray
+from raysim.engine.host import Setup
 from raysim.engine.kernels import unlike
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.workspace import Setup
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.client_actor import ClientActor
 from raysim.runtime.actors.local_fleet import HostLost
@@ -184,7 +184,7 @@ class ActorPool:
         self._set_form(list(range(len(self.actors))))
 
     def _set_form(self, indices: list[int]) -> None:
-        self.get([self.actors[i].set_form.remote(self.form) for i in indices])
+        self.get([self.actors[i].call.remote("set_form", self.form) for i in indices])
 
     def close(self) -> None:
         """End the actors, or let them wait for the next run if ``Reserved.again`` is set."""
@@ -218,11 +218,11 @@ class ActorPool:
             One of ``LOST``: actors have died.
         """
         memories = {i: line.memory if (line := self.lines[i]) else None for i, _ in parts}
-        shared = transport.packed(exchange.shared, memories)
+        shared = transport.packed(exchange.values, memories)
         calls = []
         for i, part in parts:
             values, beside = shared[i]
-            call = transport.pickled(replace(exchange, shared=values, plan=part))
+            call = transport.pickled(exchange.with_values(values, plan=part))
             calls.append(self._call(i, call, beside))
         answers = self._answers(calls)
         return [

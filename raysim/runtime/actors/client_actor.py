@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import gc
+import operator
 import os
 import threading
 import warnings
@@ -17,21 +18,16 @@ import ray
 import ray.cloudpickle
 import torch
 
+from raysim.channel.answer import answer
+from raysim.channel.exchange import Partial
 from raysim.core.plugin import ConfigError
 from raysim.engine import gpu_memory
 from raysim.engine.allocator import reuse_memory
-from raysim.engine.exchange import Partial
 from raysim.engine.file_array import AnyArray, FileArray
-from raysim.engine.host import Host
+from raysim.engine.host import Host, Setup
 from raysim.engine.kernels import kernels
-from raysim.engine.measured_sets import Scores
-from raysim.engine.mixing import Mixing
-from raysim.engine.round_plan import RoundPlan
-from raysim.engine.row_store import Kept
 from raysim.engine.threads import put_back, use
 from raysim.engine.torch_defaults import torch_defaults
-from raysim.engine.workspace import Setup
-from raysim.network.tensors import as_tensor
 from raysim.runtime import telemetry
 from raysim.runtime.actors import transport
 from raysim.runtime.folder import checkpoint
@@ -116,7 +112,7 @@ class ClientActor:
         names = ("x_train", "y_train", "x_test", "y_test")
         dataset = replace(setup.dataset, **dict(zip(names, arrays, strict=True)))
         self.host = Host(replace(setup, dataset=dataset), "cuda" if fraction > 0 else "cpu")
-        return self.host.workspace.form_name
+        return self.host.form_name
 
     def pid(self) -> int:
         """Return the process id, which also shows that the actor is alive."""
@@ -138,7 +134,7 @@ class ClientActor:
     @with_warnings
     @one_at_a_time
     def exchange(self, call: bytes, *beside: np.ndarray) -> Partial:
-        """Run ``Host.exchange``.
+        """Answer an exchange.
 
         Args:
             call: the ``Exchange``, pickled (as separate arguments its fields would cost a tenth of a millisecond each),
@@ -147,55 +143,15 @@ class ClientActor:
         """
         exchange = ray.cloudpickle.loads(call)
         memory = self.line.memory if self.line else None
-        shared = tuple(transport.unpacked(value, memory, beside) for value in exchange.shared)
-        return transport.answered(self.host.exchange(replace(exchange, shared=shared)), memory)
+        values = [transport.unpacked(value, memory, beside) for value in exchange.values]
+        return transport.answered(answer(self.host, exchange.with_values(values)), memory)
 
     @one_at_a_time
-    def pick(self, name: str, ids: np.ndarray) -> np.ndarray:
-        """Return copies of clients' rows."""
-        return self.host.rows.pick(name, ids).cpu().numpy()
+    def call(self, method: str, *arguments: Any) -> Any:
+        """Call a method of the host, such as "mix" or "rows.give". Its warnings wait for the next call that tells."""
+        return operator.attrgetter(method)(self.host)(*arguments)
 
-    @one_at_a_time
-    def mix(self, name: str, mixing: Mixing, halo_ids: list[np.ndarray], *halo: np.ndarray) -> int:
-        """Run ``Host.mix`` with rows of clients on other actors, the halo, in one part per actor."""
-        if halo:
-            rows_HP = torch.from_numpy(np.concatenate(halo)).to(self.host.device)
-            return self.host.mix(name, mixing, np.concatenate(halo_ids), rows_HP)
-        return self.host.mix(name, mixing)
-
-    @with_warnings
-    @one_at_a_time
-    def evaluate(
-        self, x_P: np.ndarray, chunks: list[int], part: str
-    ) -> list[tuple[float, float | None, int]]:
-        """Run ``Host.evaluate``."""
-        return self.host.evaluate(as_tensor(x_P), chunks, part)
-
-    @with_warnings
-    @one_at_a_time
-    def scores(self, x_P: np.ndarray, chunks: list[int], part: str, outputs: bool) -> list[Scores]:
-        """Run ``Host.scores``."""
-        return self.host.scores(as_tensor(x_P), chunks, part, outputs)
-
-    @one_at_a_time
-    def time_form(self, form: str, plan: RoundPlan, x_P: np.ndarray) -> float:
-        """Run ``Host.time_form``."""
-        return self.host.time_form(form, plan, as_tensor(x_P))
-
-    @one_at_a_time
-    def set_form(self, form: str) -> None:
-        """Run ``Host.set_form``."""
-        self.host.set_form(form)
-
-    @one_at_a_time
-    def give(self, ids: np.ndarray) -> Kept:
-        """Remove clients' rows from this host, and return them."""
-        return self.host.rows.give(ids)
-
-    @one_at_a_time
-    def take(self, ids: np.ndarray, given: Kept) -> None:
-        """Add clients' rows from another actor."""
-        self.host.rows.take(ids, given)
+    call_and_tell = with_warnings(call)
 
     @one_at_a_time
     def save_rows(self, file: Path) -> int:
@@ -211,7 +167,7 @@ class ClientActor:
     def load_rows(self, files: list[Path], *contents: np.ndarray) -> np.ndarray:
         """Replace this host's rows by those in files, or in the bytes of files. Return the ids of their clients."""
         contained = [*files, *(c.tobytes() for c in contents)]
-        return checkpoint.load_rows(self.host.rows, contained, self.host.workspace.examples.shards.number)
+        return checkpoint.load_rows(self.host.rows, contained, self.host.examples.shards.number)
 
 
 def touch(array: np.ndarray) -> None:

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
 import numpy as np
 from torch import Tensor
 
-from raysim.engine.exchange import Exchange, Fleet, Partial
-from raysim.engine.host import Host
+from raysim.channel.answer import answer
+from raysim.channel.exchange import Exchange, Fleet, Partial
+from raysim.engine.host import Host, Setup
 from raysim.engine.kernels import kernels
 from raysim.engine.measured_sets import TEST, Scores, chunks
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.workspace import Setup
 from raysim.runtime.folder import checkpoint
 
 
@@ -68,11 +69,11 @@ class LocalFleet:
     @property
     def form(self) -> str:
         """The execution form in use: "loop" if the device cannot stack the network, whatever was planned."""
-        return self.host.workspace.form_name
+        return self.host.form_name
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """See ``Fleet``."""
-        return [self.host.exchange(exchange)]
+        return [answer(self.host, exchange)]
 
     def mix(self, name: str, mixing: Mixing) -> int:
         """See ``Fleet``."""
@@ -92,13 +93,11 @@ class LocalFleet:
             self.host.scores(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, outputs)
         )
 
-    def time_forms(self, forms: list[str], plan: RoundPlan, x_P: Tensor) -> dict[str, float]:
-        """Return the seconds that each execution form needs for the first block."""
-        return {form: self.host.time_form(form, plan, x_P) for form in forms}
-
-    def set_form(self, form: str) -> None:
-        """Change the execution form."""
-        self.host.set_form(form)
+    def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
+        """Switch to the form that trains the plan's first block fastest; return the seconds of each."""
+        seconds = {form: self.host.time_form(form, plan) for form in forms}
+        self.host.set_form(min(seconds, key=seconds.__getitem__))
+        return seconds
 
     def save_rows(self, folder: Path) -> int:
         """See ``RunFleet``."""

@@ -7,7 +7,7 @@ them last; the few that a new cohort needs elsewhere move from actor to actor.
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +16,12 @@ import ray
 import torch
 from torch import Tensor
 
+from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
-from raysim.engine.exchange import Exchange, Partial
+from raysim.engine.host import Setup
 from raysim.engine.measured_sets import TEST, Scores, chunks
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan, blocks_by_actor
-from raysim.engine.workspace import Setup
 from raysim.runtime.actors.actor_pool import LOST, ActorPool, warn_of
 from raysim.runtime.actors.local_fleet import HostLost, pooled
 from raysim.runtime.actors.transport import sent
@@ -68,10 +68,6 @@ class RayFleet:
         """See ``RunFleet``."""
         self.pool.close()
 
-    def set_form(self, form: str) -> None:
-        """Change the execution form."""
-        self.pool.set_form(form)
-
     def _lost(self, error: BaseException) -> HostLost:
         """Replace dead actors. Return the error to raise: rows that clients kept are lost."""
         text = self.pool.replace_dead(error)
@@ -111,8 +107,8 @@ class RayFleet:
             owners = self.owner_N[part.ids_C]
             for other in np.unique(owners[(owners >= 0) & (owners != i)]):
                 ids = part.ids_C[owners == other]
-                given = self.actors[other].give.remote(ids)
-                moves.append(self.actors[i].take.remote(ids, given))
+                given = self.actors[other].call.remote("rows.give", ids)
+                moves.append(self.actors[i].call.remote("rows.take", ids, given))
                 self.owner_N[ids] = i
         self.pool.get(moves)
 
@@ -129,11 +125,12 @@ class RayFleet:
             halos[i] = {j: far[self.owner_N[far] == j] for j in np.unique(self.owner_N[far])}
         try:
             given = {
-                i: [self.actors[j].pick.remote(name, ids) for j, ids in halo.items()]
+                i: [self.actors[j].call.remote("pick", name, ids) for j, ids in halo.items()]
                 for i, halo in halos.items()
             }
             calls = [
-                self.actors[i].mix.remote(name, parts[i], list(halos[i].values()), *given[i]) for i in parts
+                self.actors[i].call.remote("mix", name, parts[i], list(halos[i].values()), *given[i])
+                for i in parts
             ]
             return self.pool.get(calls)[0]
         except LOST as error:
@@ -144,7 +141,9 @@ class RayFleet:
         owner_K = self.owner_N[ids]
         owners = np.unique(owner_K)
         try:
-            parts = self.pool.get([self.actors[i].pick.remote(name, ids[owner_K == i]) for i in owners])
+            parts = self.pool.get(
+                [self.actors[i].call.remote("pick", name, ids[owner_K == i]) for i in owners]
+            )
         except LOST as error:
             raise self._lost(error) from None
         rows_KP = torch.empty(len(ids), parts[0].shape[1])
@@ -171,7 +170,9 @@ class RayFleet:
         for attempt in range(3):
             busy = [(a, s.tolist()) for a, s in zip(self.actors, shares, strict=True) if len(s)]
             try:
-                per_actor = self.pool.get([getattr(a, method).remote(x, s, part, *more) for a, s in busy])
+                per_actor = self.pool.get(
+                    [a.call_and_tell.remote(method, x, s, part, *more) for a, s in busy]
+                )
                 warn_of(text for _, texts in per_actor for text in texts)
                 return [chunk for of_actor, _ in per_actor for chunk in of_actor]
             except LOST as error:
@@ -181,13 +182,15 @@ class RayFleet:
                 warnings.warn(str(lost), stacklevel=2)
         raise AssertionError
 
-    def time_forms(self, forms: list[str], plan: RoundPlan, x_P: Tensor) -> dict[str, float]:
-        """Return the seconds that each execution form needs for the first block, on the first actor."""
-        x, first = sent(x_P), plan.part(0, 1)
+    def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
+        """See ``LocalFleet``. The first actor times them."""
         try:
-            return {form: self.pool.get(self.actors[0].time_form.remote(form, first, x)) for form in forms}
+            timed = lambda form: self.pool.get(self.actors[0].call.remote("time_form", form, plan.part(0, 1)))
+            seconds = {form: timed(form) for form in forms}
+            self.pool.set_form(min(seconds, key=seconds.__getitem__))
         except LOST as error:
             raise self._lost(error) from None
+        return seconds
 
     # ---- checkpoints ---
 

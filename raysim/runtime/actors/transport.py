@@ -29,8 +29,9 @@ import ray.cloudpickle
 import torch
 from torch import Tensor
 
+from raysim.channel.exchange import Partial
 from raysim.core.plugin import ConfigError
-from raysim.engine.exchange import LazyTable, Partial, Table
+from raysim.engine.table import LazyTable, Table
 from raysim.network import gradient_hooks
 from raysim.network.tensors import as_tensor
 from raysim.runtime.cluster import placement_groups

@@ -14,7 +14,7 @@ import ray.cloudpickle
 import torch
 
 import raysim as rs
-from raysim.engine.exchange import LazyTable, Table
+from raysim.engine.table import LazyTable, Table
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.actors.transport import Address, Line, LineListener, carried, pickled

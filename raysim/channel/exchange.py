@@ -1,24 +1,24 @@
-"""An exchange between coordinator and hosts: a client function with its values, and the sum of the hosts' results."""
+"""The messages of an exchange: the server's request, the hosts' answers, and their sum.
+
+``Clients.exchange`` is the server's half of an exchange, and ``answer.run_block`` the clients' half.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
-from functools import cached_property
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Protocol
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from raysim import old_names
+from raysim.channel.transforms import Transform
 from raysim.core.plugin import ConfigError
 from raysim.engine.measured_sets import TEST, Scores
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.work import Work
-
-__getattr__ = old_names.names(__name__)
 
 Reduce = Literal["mean", "sum", "rows", "none"]
 """The reduction of clients' rows: weighted sum, plain sum, all rows, or none."""
@@ -30,8 +30,21 @@ ROWS_LIMIT = 4 << 30  # bytes of client rows that one process may gather
 
 
 @dataclass(frozen=True)
+class Stage:
+    """A transform of the uplink in one exchange.
+
+    Args:
+        transform: an attack, a privacy mechanism or a compressor.
+        known: the values that the server announces for it, which become ``Sender.known``.
+    """
+
+    transform: Transform
+    known: dict[str, Tensor]
+
+
+@dataclass(frozen=True)
 class Exchange:
-    """A request to all clients of a round.
+    """A request to all clients of a round. A rule gives the first five fields, and ``Clients.asked`` adds the others.
 
     Args:
         function: the client function, called with each block's ``Cohort`` and the shared values; returns rows [C, P],
@@ -40,9 +53,13 @@ class Exchange:
         plan: the cohort, or a host's part of it; its weights need not sum to 1.
         reduce: how the rows are reduced.
         measure: do not change the rows that clients keep.
-        statistics_S: running statistics of the server's model, if clients send theirs separately from the rows that
-            rules receive (see ``engine/server_statistics.py``).
+        statistics_S: running statistics of the server's model, if clients send their changes apart from the rows that
+            rules receive (see ``server_statistics.py``).
         number: exchanges that the rule has made in this round before, without measurements.
+        name: under which transforms keep memories and draw random numbers (see ``message_names.py``).
+        uplink: the transforms of the rows, in their order.
+        record: what hosts keep of the rows for ``Simulation.record`` (see ``recorded.py``).
+        sums: the function may be given the clients' weights, and then returns the sum of its rows.
     """
 
     function: Callable[..., Any]
@@ -52,11 +69,28 @@ class Exchange:
     measure: bool = False
     statistics_S: Tensor | None = None
     number: int = 0
+    name: str = ""
+    uplink: tuple[Stage, ...] = ()
+    record: Literal["norms", "rows"] | None = None
+    sums: bool = False
+
+    @property
+    def values(self) -> tuple[Any, ...]:
+        """Everything that may be a tensor, and so has to be moved to another process or device."""
+        announced = (value for stage in self.uplink for value in stage.known.values())
+        return (*self.shared, self.statistics_S, *announced)
+
+    def with_values(self, values: Iterable[Any], **changes: Any) -> Exchange:
+        """Return the same request with other ``values``, and with changes of other fields."""
+        left = iter(values)
+        shared, statistics_S = tuple(next(left) for _ in self.shared), next(left)
+        uplink = tuple(Stage(s.transform, {name: next(left) for name in s.known}) for s in self.uplink)
+        return replace(self, shared=shared, statistics_S=statistics_S, uplink=uplink, **changes)
 
 
 @dataclass
 class Partial:
-    """One host's part of an exchange's result.
+    """One host's answer to an exchange.
 
     Args:
         nodes: sums over its blocks, as nodes of the tree.
@@ -79,6 +113,11 @@ class Partial:
     work: Work = field(default_factory=Work)
     weight: float = 0.0
     moved: int | None = None
+
+    @property
+    def parts(self) -> tuple[Tensor, ...]:
+        """The sums or rows of a result that covers the whole cohort (see ``joined``)."""
+        return self.rows[0] if self.rows else next(iter(self.nodes.values()), ())
 
 
 class Tree:
@@ -111,13 +150,34 @@ class Tree:
         return value
 
 
-def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:
-    """The sum over all hosts, in the order of the tree over ``blocks`` blocks."""
-    tree = Tree(blocks)
+def ask(fleet: Fleet, exchange: Exchange) -> Partial:
+    """Return the answer of the whole cohort to a request. Nothing is counted."""
+    return joined(fleet.exchange(exchange), exchange.plan.blocks)
+
+
+def joined(partials: list[Partial], blocks: int) -> Partial:
+    """Join the hosts' answers for a cohort of so many blocks into one, on the CPU."""
+    first, tree = partials[0], Tree(blocks)
     for partial in partials:
         for node, value in partial.nodes.items():
             tree.add(node, tuple(torch.as_tensor(v).cpu() for v in value))
-    return tree.total()
+    bits = [p.bits_C for p in partials if p.bits_C is not None]
+    return Partial(
+        nodes=tree.nodes,
+        rows=[gathered(partials)] if first.rows else [],
+        reports={name: np.concatenate([p.reports[name] for p in partials]) for name in first.reports},
+        bits_C=np.concatenate(bits) if bits else None,
+        width=first.width,
+        keeps=any(p.keeps for p in partials),
+        work=first.work,  # the first clients take the most steps
+        weight=sum(p.weight for p in partials),
+        moved=first.moved,
+    )
+
+
+def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:
+    """The sum over all hosts, in the order of the tree over ``blocks`` blocks."""
+    return joined(partials, blocks).parts
 
 
 def gathered(partials: list[Partial]) -> tuple[Tensor, ...]:
@@ -134,41 +194,6 @@ def require_gatherable(clients: int, width: int) -> None:
             f"Gathering the rows of {clients} clients needs {need / 1e9:.1f} GB in one place, above the limit "
             f"of {ROWS_LIMIT / 1e9:.1f} GB. Use a smaller cohort or model, or a rule that works on sums."
         )
-
-
-@dataclass(frozen=True)
-class Table:
-    """Rows of which each client receives one, such as its group's leader.
-
-    Args:
-        rows_GP: the rows.
-        group_N: index of each client's row, by client id; empty if ``RoundPlan.tasks`` has the indices.
-    """
-
-    rows_GP: Tensor
-    group_N: np.ndarray = field(default_factory=lambda: np.empty(0, np.int64))
-
-    @property
-    def rows(self) -> Tensor | Sequence[Tensor]:
-        """The rows where they are in memory, which need not be one tensor."""
-        return self.rows_GP
-
-
-class LazyTable(Table):
-    """A ``Table`` whose rows are separate tensors. They are copied into ``rows_GP`` only if that is read."""
-
-    def __init__(self, rows_GP: Tensor | Sequence[Tensor], group_N: np.ndarray | None = None) -> None:
-        vars(self).update(_rows=rows_GP, group_N=np.empty(0, np.int64) if group_N is None else group_N)
-
-    @cached_property
-    def rows_GP(self) -> Tensor:  # type: ignore[override]
-        """The rows as one tensor."""
-        return self.rows if isinstance(self.rows, Tensor) else torch.stack(tuple(self.rows))
-
-    @property
-    def rows(self) -> Tensor | Sequence[Tensor]:
-        """See ``Table``."""
-        return vars(self).get("rows_GP", vars(self)["_rows"])
 
 
 class Fleet(Protocol):
@@ -211,23 +236,3 @@ def name_of(function: Callable[..., Any]) -> str:
 def parts_of(result: Any) -> tuple[Any, ...]:
     """A client function's result as a tuple of parts."""
     return result if isinstance(result, tuple) else (result,)
-
-
-def require_rows(function: Callable[..., Any], result: Any, clients: int, reduce: Reduce = "mean") -> None:
-    """Check that a client function returned a row for each client, or a tuple of such.
-
-    Raises:
-        ConfigError: it returned something else.
-    """
-    for part in parts_of(result):
-        rows = isinstance(part, Tensor) and part.dim() > 1 and len(part) == clients
-        if rows and (part.dtype == torch.float32 or reduce == "rows"):
-            continue
-        got = type(part).__name__
-        if isinstance(part, Tensor):
-            got = f"{str(part.dtype).removeprefix('torch.')} {list(part.shape)}"
-        raise ConfigError(
-            f"The client function {name_of(getattr(function, 'function', function))} must return float32 rows "
-            f"[{clients}, ...], one for each of these {clients} clients (or a tuple of such), got {got}. End it with "
-            "'return rows'; for one number per client return value_C.unsqueeze(1)."
-        )

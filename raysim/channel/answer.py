@@ -1,0 +1,278 @@
+"""The clients' half of an exchange: a host runs the client function on each of its blocks.
+
+``run_block`` says what happens to a block. The rest cuts blocks into stacks that fit into memory, adds up their
+results, and names the client for which a function fails.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import traceback
+from collections.abc import Callable, Hashable, Iterator
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim.channel.exchange import Exchange, Partial, Reduce, Tree, name_of, parts_of
+from raysim.channel.recorded import record, recorded_sum
+from raysim.channel.sending import send
+from raysim.core.gpu_arithmetic import gpu_arithmetic
+from raysim.core.plugin import ConfigError
+from raysim.engine import global_generators
+from raysim.engine.alignment import aligned
+from raysim.engine.client_state import ClientState
+from raysim.engine.cohort import Cohort
+from raysim.engine.host import ClientError, Host
+from raysim.engine.local_training import weighted_sum
+from raysim.engine.round_plan import RoundPlan
+from raysim.engine.stack_sizes import stack_size
+from raysim.engine.stacks import out_of_memory
+from raysim.engine.table import LazyTable, Table
+from raysim.engine.work import Work
+
+Parts = tuple[Tensor, ...]
+
+
+class BlockResult(NamedTuple):
+    """What some clients send in an exchange.
+
+    Args:
+        parts: their weighted sums, their rows, or nothing.
+        moved: see ``Partial``.
+        bits_C: bits that each client sent; None for 32 a number.
+        reports: numbers for the metrics, [C] by name.
+        work: what each client computed.
+    """
+
+    parts: Parts
+    moved: int | None
+    bits_C: Tensor | None
+    reports: dict[str, Tensor]
+    work: Work
+
+
+def reduced(parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
+    """Return the weighted sums of a block's rows, or copies of them: the next block overwrites the rows."""
+    if reduce == "rows":
+        return tuple(part.clone() if cohort.device.type == "cpu" else part.cpu() for part in parts)
+    weight_C = _weights(cohort, reduce)
+    return tuple(weighted_sum(part.to(cohort.device), weight_C) for part in parts)
+
+
+def run_block(
+    cohort: Cohort, exchange: Exchange, reduce: Callable[[Parts, Cohort, Reduce], Parts] = reduced
+) -> BlockResult:
+    """Run an exchange for one block of clients: compute, transform, record, deliver, reduce, commit.
+
+    Args:
+        cohort: the clients, or as many of them as fit into memory.
+        exchange: the request, with its values on their device.
+        reduce: reduces their rows; a stack of trials has a sum for each trial.
+    """
+    parts, moved, bits_C = (), None, None
+    if exchange.sums and cohort.layout.plain:  # nothing changes single rows, so they need not exist
+        parts = (_summed_by_function(cohort, exchange),)
+    elif exchange.reduce == "none":
+        cohort.delivered(exchange.function(cohort, *exchange.shared))
+    else:
+        parts = _rows(exchange.function(cohort, *exchange.shared), cohort, exchange)
+        if exchange.uplink:
+            parts, bits_C = send(parts, cohort, exchange)  # attack, clip, add noise, compress
+        if exchange.record and not cohort.measure:
+            record(parts, cohort, exchange)
+        cohort.delivered(parts)  # clients learn what the server will receive
+        parts, moved = cohort.running.put_into(parts)  # statistics of batch normalisation
+        parts = reduce(parts, cohort, exchange.reduce)
+    cohort.state.commit()  # last, so that clients can begin again if memory runs out
+    return BlockResult(parts, moved, cohort.bits_C if bits_C is None else bits_C, cohort.reports, cohort.work)
+
+
+def _weights(cohort: Cohort, reduce: Reduce) -> Tensor:
+    """Return each client's weight in a sum of rows, [C]."""
+    if reduce == "sum":
+        return torch.ones(len(cohort), device=cohort.device)
+    return torch.from_numpy(cohort.weight_C.astype(np.float32)).to(cohort.device)
+
+
+def _summed_by_function(cohort: Cohort, exchange: Exchange) -> Tensor:
+    """Give the clients' weights to a function that takes them, and return its sum."""
+    weight_C = _weights(cohort, exchange.reduce)
+    if exchange.record and not cohort.measure:
+        total = recorded_sum(cohort, exchange, weight_C)
+    else:
+        total = exchange.function(cohort, *exchange.shared, weight_C=weight_C)
+    if not isinstance(total, Tensor) or total.shape == (len(cohort), cohort.P):
+        raise ConfigError(
+            f"The client function {name_of(exchange.function)} has the keyword weight_C, in which raysim passes the "
+            "clients' weights, but it does not return the weighted sum of its rows. Pass it on, as in "
+            "cohort.update(x_P, weight_C=weight_C), or give the keyword another name."
+        )
+    return total
+
+
+def _rows(result: Any, cohort: Cohort, exchange: Exchange) -> Parts:
+    """Return a client function's result as parts.
+
+    Raises:
+        ConfigError: it is not a row for each client, nor a tuple of such.
+    """
+    clients, any_type = len(cohort), exchange.reduce == "rows" and not exchange.uplink
+    for part in parts_of(result):
+        rows = isinstance(part, Tensor) and part.dim() > 1 and len(part) == clients
+        if rows and (part.dtype == torch.float32 or any_type):
+            continue
+        got = type(part).__name__
+        if isinstance(part, Tensor):
+            got = f"{str(part.dtype).removeprefix('torch.')} {list(part.shape)}"
+        raise ConfigError(
+            f"The client function {name_of(exchange.function)} must return float32 rows [{clients}, ...], one for "
+            f"each of these {clients} clients (or a tuple of such), got {got}. End it with 'return rows'; for one "
+            "number per client return value_C.unsqueeze(1)."
+        )
+    return parts_of(result)
+
+
+# ---- all blocks of a host --------------------------------------------------------------------------------------
+
+
+def answer(host: Host, exchange: Exchange) -> Partial:
+    """Run an exchange on a host's blocks of the cohort, which ``exchange.plan`` lists.
+
+    Raises:
+        ClientError: the function failed for a client.
+    """
+    plan, values = exchange.plan, exchange.values
+    code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
+    own, kind, sums = global_generators.has_own_code(code), kind_of(exchange), _Sums(exchange)
+
+    def compute(begin: int, end: int) -> BlockResult:
+        cohort = Cohort(host, plan, begin, end, request.measure, request.statistics_S)
+        round = plan.round if plan.tasks.round_C is None else int(plan.tasks.round_C[begin])
+        with host.seeded(own, round, "block", *cohort.ids_C[:1].tolist(), request.number):
+            return _explained(cohort, request)
+
+    def trial(few: RoundPlan) -> ClientState:
+        cohort = Cohort(host, few, 0, len(few.ids_C), True, request.statistics_S)
+        _explained(cohort, request)
+        return cohort.state
+
+    with gpu_arithmetic(host.device, host.arithmetic):
+        host.expect(plan.ids_C)
+        request = exchange.with_values(host.stacks.alone(lambda: [on_device(v, host.device) for v in values]))
+        most = stack_size(host, kind, plan, trial)
+        for block, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist()), plan.first):
+            sums.add(block, host.stacks.over(kind, begin, end, compute, most))
+        return sums.partial(keeps=bool(host.rows.tensors))
+
+
+def kind_of(exchange: Exchange) -> Hashable:
+    """Return what tells exchanges apart that may take different amounts of memory."""
+    functions = (getattr(f, "func", f) for f in (exchange.function, *exchange.shared) if callable(f))
+    names = (getattr(f, "__qualname__", type(f).__qualname__) for f in functions)
+    return (*names, bool(exchange.uplink), bool(exchange.record))
+
+
+def on_device(value: Any, device: torch.device) -> Any:
+    """A shared value as client functions receive it: with aligned tensors on their device."""
+    if isinstance(value, LazyTable) and device.type == "cpu" and value.rows[0].is_cpu:
+        return value  # its copy will be aligned
+    if isinstance(value, Table):
+        return replace(value, rows_GP=on_device(value.rows_GP, device))
+    return aligned(value.to(device)) if isinstance(value, Tensor) else value
+
+
+class _Sums:
+    """Collects the results of a host's blocks."""
+
+    def __init__(self, exchange: Exchange) -> None:
+        plan, self._reduce = exchange.plan, exchange.reduce
+        self._partial = Partial(
+            weight=float(plan.weight_C.sum()) if self._reduce == "mean" else len(plan.ids_C)
+        )
+        self._tree, self._begun = Tree(plan.blocks), False
+        self._reports: dict[str, list[Tensor]] = {}
+        self._bits: list[Tensor] = []
+
+    def add(self, block: int, stacks: Iterator[BlockResult]) -> None:
+        """Add a block, from the results of its stacks."""
+        parts = map(self._noted, stacks)
+        if self._reduce == "rows":
+            self._partial.rows += parts
+            return
+        total = functools.reduce(lambda a, b: tuple(map(Tensor.add_, a, b)), parts)
+        if self._reduce != "none":
+            self._tree.add((0, block), total)
+
+    def _noted(self, result: BlockResult) -> Parts:
+        """Keep everything of a result but its parts, and return these."""
+        for name, value_C in result.reports.items():
+            self._reports.setdefault(name, []).append(value_C)
+        if result.bits_C is not None:
+            self._bits.append(result.bits_C)
+        if not self._begun:  # the first clients take the most steps
+            self._partial.work, self._begun = result.work, True
+        self._partial.width = sum(p[0].numel() if self._reduce == "rows" else p.numel() for p in result.parts)
+        self._partial.moved = result.moved
+        return result.parts
+
+    def partial(self, keeps: bool) -> Partial:
+        """Return the host's answer; ``keeps`` if its clients keep rows."""
+        array = lambda parts: (torch.cat(parts) if len(parts) > 1 else parts[0]).cpu().numpy().copy()
+        partial = self._partial
+        partial.nodes, partial.keeps = self._tree.nodes, keeps
+        partial.reports = {name: array(parts) for name, parts in self._reports.items()}
+        partial.bits_C = array(self._bits) if self._bits else None
+        return partial
+
+
+# ---- failures --------------------------------------------------------------------------------------------------
+
+
+def _explained(cohort: Cohort, exchange: Exchange) -> BlockResult:
+    """Return the result of ``run_block``, or explain its error. If memory ran out, the caller tries fewer clients.
+
+    Raises:
+        ClientError: code failed for a client.
+        ConfigError: memory ran out after clients had written to rows that they keep.
+    """
+    try:
+        return run_block(cohort, exchange)
+    except ConfigError:
+        raise
+    except Exception as error:
+        if not out_of_memory(error):
+            raise ClientError(_blame(cohort, exchange, error)) from None
+        if not cohort.state.changed:
+            raise
+        raise ConfigError(
+            f"Memory ran out while {len(cohort)} clients changed the rows that they keep, so they cannot begin again "
+            f"with fewer at once ({' '.join(str(error).split())[:120]}). Use a smaller Execution.block, or fewer "
+            "actors on a machine."
+        ) from None
+
+
+def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
+    """Identify the client that failed by running each alone; name all of them if only the stack fails."""
+    who = f"clients {cohort.ids_C[0]}..{cohort.ids_C[-1]} (as one stack; none of them alone)"
+    for c, i in enumerate(cohort.ids_C):
+        alone = Cohort(cohort.host, cohort.plan, cohort.begin + c, cohort.begin + c + 1, measure=True)
+        try:
+            run_block(
+                alone, replace(exchange, shared=tuple(_row(v, c, len(cohort)) for v in exchange.shared))
+            )
+        except Exception as own:
+            who, error = f"client {i}", own
+            break
+    trace = "".join(traceback.format_exception(error, chain=False)).rstrip()
+    return f"{type(error).__name__} for {who} in round {cohort.round}: {error}\n\n{trace}"
+
+
+def _row(value: Any, c: int, number: int) -> Any:
+    """Client c's row of a tensor with a row for each client; any other value unchanged."""
+    return (
+        value[c : c + 1] if isinstance(value, Tensor) and value.dim() > 1 and len(value) == number else value
+    )

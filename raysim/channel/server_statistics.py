@@ -1,0 +1,54 @@
+"""Average the clients' running statistics (of batch normalisation) into the server's model, whatever the rule.
+
+Statistics have no gradient, so they must not affect lengths, angles, signs or steps: changes and gradients have zeros
+in their columns. ``run_block`` puts the clients' changes of the statistics into these columns after all transforms, so
+that one sum serves for both, and ``Clients.exchange`` takes them out before the rule receives the result. After the
+round, their mean is added to the server's model. ``engine/statistics.py`` follows them on the clients.
+"""
+
+from __future__ import annotations
+
+import torch
+from torch import Tensor
+
+from raysim.channel.exchange import Partial
+from raysim.core.server import Server
+
+
+class ServerStatistics:
+    """The running statistics of one round.
+
+    Args:
+        begun_S: those of the server's model before the round.
+    """
+
+    def __init__(self, begun_S: Tensor) -> None:
+        self.begun_S = begun_S.clone()
+        self.moved_S: Tensor | None = None
+        self.moved_CS: Tensor | None = None  # for each client, if the rule gathers their rows
+        self._share = 1.0  # factor that turns the sum into a mean
+
+    def take_out(self, answer: Partial) -> None:
+        """Remember the changes of statistics in the whole cohort's answer, and leave zeros in their place."""
+        if answer.moved is None:
+            return
+        moved = answer.parts[answer.moved][..., -len(self.begun_S) :]
+        whole = answer.rows or abs(answer.weight - 1) < 1e-6  # a mean, up to rounding
+        self._share = 1.0 if whole or not answer.weight else 1 / answer.weight
+        self.moved_CS = moved.clone() if answer.rows else None
+        self.moved_S = moved.clone() if self.moved_CS is None else _mean_of_finite(self.moved_CS)
+        moved.zero_()
+
+    def settled(self, server: Server) -> Server:
+        """The server after the round, with the mean of its clients' statistics if they changed any."""
+        if self.moved_S is None:
+            return server
+        x_P = server.x_P.clone()
+        torch.add(self.begun_S, self.moved_S, alpha=self._share, out=x_P[-len(self.begun_S) :])
+        return server.at(x_P)
+
+
+def _mean_of_finite(rows_CS: Tensor) -> Tensor:
+    """The mean over clients that have not diverged: rules that gather rows may leave out others."""
+    finite_C = rows_CS.isfinite().all(1)
+    return rows_CS[finite_C].mean(0) if finite_C.any() else rows_CS.mean(0)

@@ -1,0 +1,99 @@
+"""The running statistics (of batch normalisation) of a block's clients in one exchange.
+
+Models that clients keep have their own statistics, which are trained and mixed with them. For the server's model, the
+clients' changes are collected here, whatever the rule does with its rows (see ``channel/server_statistics.py``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import torch
+from torch import Tensor
+
+from raysim.engine.client_state import ClientState
+from raysim.engine.layout import Layout
+
+
+class BlockStatistics:
+    """Follows how clients change running statistics. It does nothing for networks that have none.
+
+    Args:
+        layout: the columns of a row.
+        state: the rows that the clients keep.
+        begun: the statistics of the server's model before the round, [S], or [C, S] in a stack of trials; None if they
+            travel in the rows like parameters.
+    """
+
+    def __init__(self, layout: Layout, state: ClientState, begun: Tensor | None) -> None:
+        self._layout, self._state, self._begun = layout, state, begun
+        self._last = slice(layout.P - layout.statistics, None)
+        self._moved_CS: Tensor | None = None
+        self._trained = False
+        self._counted: set[tuple[int | None, int | None]] = set()  # (model that clients keep, step)
+
+    def trained(self, start: Tensor, x_CP: Tensor) -> None:
+        """Note the changes in local training from ``start`` to ``x_CP``, which replace those of single gradients."""
+        if self._begun is not None and not self._state.holds(start):
+            self._moved_CS, self._trained = x_CP[:, self._last] - start[..., self._last], True
+
+    def update(self, start: Tensor, change: Callable[[Tensor], Tensor]) -> Tensor:
+        """Return ``change(start)``, [C, P], with zeros in place of the changes of the server's statistics."""
+        if self._begun is None or self._state.holds(start):
+            return change(start)
+        start = start.expand(len(self._begun), -1) if self._begun.dim() > start.dim() else start
+        start = start.clone(memory_format=torch.contiguous_format)
+        start[..., self._last] = self._begun  # the rule may have changed them
+        change_CP = change(start)
+        self._moved_CS, self._trained = change_CP[:, self._last].clone(), True
+        change_CP[:, self._last] = 0
+        return change_CP
+
+    def for_gradient(
+        self, at: Tensor, at_CP: Tensor, step: int | None, again: bool
+    ) -> tuple[Tensor, Callable[[Tensor], object] | None]:
+        """Return the models for a gradient, and a function that takes the statistics after it; None to drop them.
+
+        Each step's batch changes them once, however often a rule uses it. After local training nothing changes the
+        server's, and gradients change none if layers are personal.
+
+        Args:
+            at: the point that the rule gave.
+            at_CP: the whole models of the clients that take the step, which are the first of the block.
+            step: see ``Cohort.gradient``.
+            again: see ``Cohort.gradient``.
+        """
+        if not self._layout.statistics or self._layout.personal:
+            return at_CP, None
+        if self._state.holds(at):
+            return at_CP, at[: len(at_CP), self._last].copy_ if self._first(id(at), step) else None
+        if self._begun is None or self._trained or (again if step is None else not self._first(None, step)):
+            return at_CP, None
+        begun = self._begun[: len(at_CP)] if self._begun.dim() > 1 else self._begun
+        at_CP = at_CP.clone()
+        at_CP[:, self._last] = begun if self._moved_CS is None else begun + self._moved_CS[: len(at_CP)]
+        return at_CP, lambda after_CS: self._move(after_CS - begun)
+
+    def _first(self, model: int | None, step: int | None) -> bool:
+        new = (model, step) not in self._counted
+        self._counted.add((model, step))
+        return new
+
+    def _move(self, moved_CS: Tensor) -> None:
+        if self._moved_CS is None:
+            self._moved_CS = moved_CS
+        else:
+            self._moved_CS[: len(moved_CS)] = moved_CS
+
+    def put_into(self, parts: tuple[Tensor, ...]) -> tuple[tuple[Tensor, ...], int | None]:
+        """Put the changes into the last columns of the first part that is as long as the model, if there are any.
+
+        Returns:
+            The parts, and the position of that one.
+        """
+        if self._moved_CS is not None:
+            for place, part in enumerate(parts):
+                if part.shape[1:] == (self._layout.P,) and not self._state.holds(part):
+                    part = torch.cat([self._layout.trained(part), self._moved_CS], 1)
+                    return (*parts[:place], part, *parts[place + 1 :]), place
+        return parts, None
