@@ -114,10 +114,9 @@ class Host:
     Args:
         setup: the experiment, ready to run.
         device: where to compute.
-        folds_columns: see ``Form``.
     """
 
-    def __init__(self, setup: Setup, device: torch.device | str = "cpu", folds_columns: bool = False) -> None:
+    def __init__(self, setup: Setup, device: torch.device | str = "cpu") -> None:
         self.device, self.arithmetic, self.seed, self._setup = (
             torch.device(device),
             setup.arithmetic,
@@ -138,7 +137,6 @@ class Host:
         self.stacks = Stacks(self.device, self.release, self.leave_device)
         self.costs: dict[Hashable, Any] = {}
         """The memory that each kind of work takes on a GPU, as ``stack_sizes.py`` has measured it."""
-        self._folds_columns = folds_columns
         self._buffer = torch.empty(0)
         self.set_form(setup.form)
         tested = self.device.type == "cpu" and not self.network.autocast  # before the run
@@ -249,7 +247,7 @@ class Host:
         self.stacks.most.clear()
         self.costs.clear()
         self.form_name = form
-        self.form = FORMS[form](self.network, self.local.objective, self._folds_columns)
+        self.form = FORMS[form](self.network, self.local.objective)
         self.width = self._widest() if self.form.fixed_width else None
         self._drawn: Drawn | None = None
 

@@ -12,7 +12,7 @@ from torch import Tensor
 
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
-from raysim.engine.per_row import cut, cycle_of
+from raysim.engine.per_row import cut
 from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
 
@@ -111,12 +111,6 @@ class LocalTraining:
     def in_place(self) -> bool:
         """True if the rows that clients start from are those that are trained."""
         return isinstance(self.start, Tensor) and self.start.data_ptr() == self.x_CP.data_ptr()
-
-    @property
-    def common_start(self) -> Tensor | None:
-        """The row [P] that all clients start from, or the rows [T, P] that they start from in turn; None for others."""
-        begin = self.begin
-        return begin if begin.dim() == 1 else cycle_of(begin)
 
     def trained(self, reports: dict[str, Tensor]) -> Trained:
         """The result once ``x_CP`` holds the trained rows."""

@@ -14,7 +14,6 @@ from torch import Tensor
 from raysim.core.plugin import Plugin
 
 VARIED = "_varied"  # attribute of a plug-in: names of its fields that hold columns
-CYCLE = "_cycle"  # attribute of a tensor whose rows repeat: the rows that repeat
 
 
 def varied(plugin: Any, **fields: Any) -> Any:
@@ -37,14 +36,3 @@ def cut(value: Any, a: int, b: int) -> Any:
     if not names or not isinstance(value, Plugin):
         return value
     return varied(value, **{name: cut(getattr(value, name), a, b) for name in names})
-
-
-def with_cycle(rows_CP: Tensor, value_TP: Tensor) -> Tensor:
-    """Mark rows [C, P] as a repetition of these T rows. Parts of the rows lose the mark."""
-    setattr(rows_CP, CYCLE, value_TP)
-    return rows_CP
-
-
-def cycle_of(rows_CP: Tensor) -> Tensor | None:
-    """The T rows that these rows repeat; None if they are not marked."""
-    return getattr(rows_CP, CYCLE, None)

@@ -75,15 +75,6 @@ class Chain:
         """Return weights and biases of every layer."""
         return [layer.views(rows_CP) for layer in self.layers]
 
-    def cycled(self, rows_TP: Tensor, number: int) -> list[tuple[Tensor, Tensor | None]]:
-        """Return weights and biases for a stack of ``number`` rows that repeats T rows.
-
-        The first layer, which usually has most of the weights, is not repeated.
-        """
-        again = lambda t: None if t is None else t.repeat(number // len(rows_TP), *[1] * (t.dim() - 1))
-        first, *rest = self.views(rows_TP)
-        return [first, *((weight.repeat(number // len(rows_TP), 1, 1), again(bias)) for weight, bias in rest)]
-
     def accumulate(
         self,
         weights: list[tuple[Tensor, Tensor | None]],
@@ -160,8 +151,6 @@ class Chain:
             inputs.append(h)
             if weight.stride(0) == 0:  # one weight for all clients: one product
                 h = F.linear(h, weight[0], None if bias is None else bias[0])
-            elif len(weight) < len(h):
-                h = _repeated(h, weight, bias)
             elif bias is None:
                 h = torch.bmm(h, weight.mT)
             else:
@@ -169,20 +158,8 @@ class Chain:
             if layer.activation is not None:
                 ACTIVATIONS[layer.activation][0](h)
         weight, bias = weights[-1]
-        if len(weight) < len(h):
-            return [*inputs, h], _repeated(h, weight, bias).mT
         out_COB = torch.bmm(weight, h.mT) if bias is None else torch.baddbmm(bias.unsqueeze(2), weight, h.mT)
         return [*inputs, h], out_COB
-
-
-def _repeated(x_CBI: Tensor, weight_TOI: Tensor, bias_TO: Tensor | None) -> Tensor:
-    """Return outputs [C, B, O] of a layer whose C weights repeat these T, where each T rows have the same inputs."""
-    T, (C, B, I) = len(weight_TOI), x_CBI.shape
-    once = x_CBI.view(C // T, T, B, I)[:, 0].reshape(1, -1, I).expand(T, -1, -1)
-    out = torch.bmm(once, weight_TOI.mT)
-    if bias_TO is not None:
-        out.add_(bias_TO.unsqueeze(1))
-    return out.view(T, C // T, B, -1).transpose(0, 1).reshape(C, B, -1)
 
 
 def _mean(loss_CB: Tensor, batch: Batch) -> Tensor:

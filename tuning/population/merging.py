@@ -15,7 +15,7 @@ import torch
 from torch import Tensor
 
 from raysim.core.plugin import Plugin, fields_of
-from raysim.engine.per_row import varied, with_cycle
+from raysim.engine.per_row import varied
 from raysim.engine.table import Table
 
 
@@ -40,7 +40,7 @@ class PerTrial:
         need, key = clients * (last - first), (first, last)
         if key not in self._rows or len(self._rows[key]) < need:
             self._rows[key] = self.value_T[first:last].repeat(clients, 1)
-        return with_cycle(self._rows[key][:need], self.value_T[first:last])
+        return self._rows[key][:need]
 
 
 @dataclasses.dataclass

@@ -233,7 +233,7 @@ class StackedHost:
     def __init__(
         self, setup: Setup, device: torch.device | str, optimizers: Sequence[Optimizer], rows: int
     ) -> None:
-        self.setup, self.host = setup, Host(setup, device, folds_columns=True)
+        self.setup, self.host = setup, Host(setup, device)
         self.device, self.rows, self.arithmetic = self.host.device, self.host.rows, setup.arithmetic
         self.optimizers, self.block = list(optimizers), rows
         self._plan: StackPlan | None = None

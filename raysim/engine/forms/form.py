@@ -31,8 +31,6 @@ class Form:
     Args:
         network: the network and its loss.
         objective: changes the inputs of every batch; None for no change.
-        folds_columns: whether the in-place form folds a term's strength into its factor of the parameters even where
-            every row has a strength of its own.
     """
 
     stacks: ClassVar[bool] = True
@@ -42,10 +40,8 @@ class Form:
     block_scale: ClassVar[int] = 1
     """Factor for the block size on a CPU."""
 
-    def __init__(
-        self, network: NetworkFunction, objective: Objective | None = None, folds_columns: bool = False
-    ) -> None:
-        self.network, self.objective, self.folds_columns = network, objective, folds_columns
+    def __init__(self, network: NetworkFunction, objective: Objective | None = None) -> None:
+        self.network, self.objective = network, objective
         self._gradients = torch.empty(0)
         self.unused = [(slice(None), network.columns[name]) for name in network.facts.unused]
         """Rows and columns of the parameters that got no gradient in the last call of ``gradient``."""

@@ -59,8 +59,8 @@ class InPlace(Form):
         """As ``Form.train``, but sum single steps without rows, and compute updates without copying the start."""
         if trained := self.summed_steps(training):
             return trained
-        start = training.common_start if training.change else None
-        total_C = None if start is None else self.change_steps(training, start)
+        common = training.change and training.begin.dim() == 1
+        total_C = self.change_steps(training) if common else None
         if total_C is not None:
             return training.trained(mean_loss(total_C, training.batches))
         return super().train(training)
@@ -69,7 +69,7 @@ class InPlace(Form):
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
     ) -> Tensor:
         """Run steps in place if they begin by accumulating the gradient; otherwise use ``Form.train_steps``."""
-        folds = step.term is None or self.folds_columns or not isinstance(step.term.scale, Tensor)
+        folds = step.term is None or not isinstance(step.term.scale, Tensor)
         if not folds or _accumulation(step, x_CP, state) is None:
             return super().train_steps(x_CP, state, batches, step, start_P)
         chain, total_C = self.chain, x_CP.new_zeros(len(x_CP))
@@ -92,15 +92,11 @@ class InPlace(Form):
                     now.pull.apply(x)
         return total_C
 
-    def change_steps(self, training: LocalTraining, start: Tensor) -> Tensor | None:
+    def change_steps(self, training: LocalTraining) -> Tensor | None:
         """Run all local steps from a common start, and leave the updates in ``x_CP``.
 
         The first step of plain SGD is written to ``x_CP`` as -lr times the gradient, so that a client with a single
         step never has a row of parameters: this saves three of five passes over memory.
-
-        Args:
-            training: the clients.
-            start: [P], or [T, P] for clients that start from these T rows in turn.
 
         Returns:
             Each client's summed losses, [C]; None, with nothing done, if the steps are not of plain SGD.
@@ -109,17 +105,16 @@ class InPlace(Form):
         alpha = self._plain_step(step, x_CP)
         if alpha is None or int(batches.steps_C[-1]) == 0:
             return None
-        one = start.dim() == 1
-        at = chain.views(start.expand(len(x_CP), -1)) if one else chain.cycled(start, len(x_CP))
+        start_P = training.begin
+        at = chain.views(start_P.expand(len(x_CP), -1))
         total_C = chain.accumulate(at, chain.views(x_CP), 0, alpha, batches.at(0))
         if batches.steps > 1:
-            more = x_CP[: batches.active(1)]
-            more = (more if one else more.view(-1, *start.shape)).add_(start)
+            more = x_CP[: batches.active(1)].add_(start_P)
             for C, steps in batches.segments(1):
                 weights, scale = chain.views(x_CP[:C]), cut(alpha, 0, C)
                 for k in steps:
                     total_C[:C] += chain.accumulate(weights, weights, 1, scale, batches.at(k))
-            more.sub_(start)
+            more.sub_(start_P)
         return total_C
 
     def summed_steps(self, training: LocalTraining) -> Trained | None:
