@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         models,
         objectives,
         optimizers,
+        parts as parts,
         privacy,
         probes,
         rules,
@@ -108,6 +109,7 @@ __all__ = [
     "topologies",
 ]
 
+_UNLISTED = ("parts", "tuning")  # ``from raysim import *`` must not hide a user's own modules of these names
 _HOMES = {
     "ClientError": "raysim.engine.host",
     "ConfigError": "raysim.core.plugin",
@@ -137,7 +139,7 @@ def __getattr__(name: str) -> Any:
     """Import a name when it is first used (PEP 562)."""
     if name == "__version__":
         return version("raysim")
-    if name not in __all__ and name != "tuning":  # ``from raysim import *`` must not hide a user's own
+    if name not in __all__ and name not in _UNLISTED:
         raise AttributeError(f"module 'raysim' has no attribute {name!r}")
     if name in _HOMES:
         value = getattr(importlib.import_module(_HOMES[name]), name)
@@ -148,4 +150,4 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted({*__all__, "__version__", "tuning"})
+    return sorted({*__all__, *_UNLISTED, "__version__"})

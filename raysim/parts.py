@@ -1,0 +1,149 @@
+"""Everything that a part of your own needs: base classes, what their methods receive, and types for their fields.
+
+>>> from raysim.parts import Clients, Rule, Server, local_update
+>>> class HalfWay(Rule):
+...     def round(self, clients: Clients, server: Server) -> Server:
+...         delta_P = clients.mean(local_update, server.x_P)
+...         return server.at(server.x_P + 0.5 * delta_P)
+
+Suffixes name the axes of a tensor: C clients, P parameters, B examples of a batch, N all clients of the experiment.
+"""
+
+from raysim.channel.arrivals import Arrivals
+from raysim.channel.channel import Message
+from raysim.channel.clients import Clients
+from raysim.channel.encoding import Code, Field
+from raysim.channel.sender import Hostile, Sender
+from raysim.channel.server_context import ServerContext
+from raysim.channel.transforms import Attack, Compressor, Privacy, Transform
+from raysim.clock.kinds import NEVER, SECOND, Availability, Distribution, Seconds, Waiting
+from raysim.core import streams
+from raysim.core.interfaces import (
+    Aggregator,
+    Data,
+    Dataset,
+    Input,
+    Loss,
+    Model,
+    Partition,
+    Probe,
+    Rule,
+    Topology,
+)
+from raysim.core.local import Local
+from raysim.core.norms import directions, norms
+from raysim.core.optimizer import Accumulation, Coefficient, Objective, Optimizer, Rows
+from raysim.core.plugin import (
+    BelowOne,
+    ConfigError,
+    Count,
+    CountOrZero,
+    DataError,
+    NonNegative,
+    Plugin,
+    Positive,
+    Probability,
+    Rate,
+    Schedule,
+    at_round,
+)
+from raysim.core.server import Server, ServerState
+from raysim.data.augmentations.augmentation import Augmentation, Levels
+from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
+from raysim.engine.client_state import ClientState
+from raysim.engine.cohort import Cohort
+from raysim.engine.exchange import Table
+from raysim.engine.formulas import Scaled, Velocity
+from raysim.engine.round_plan import Shards
+from raysim.engine.terms import Pull, Term, correction, proximal
+from raysim.evaluation.metric import Metric
+from raysim.loggers.logger import Logger, LoggerRun, RunInfo
+from raysim.network.batch import Batch
+from raysim.rules.asynchronous import Asynchronous
+from raysim.rules.averaging import local_update
+
+__all__ = [  # noqa: RUF022 (grouped by purpose)
+    # the kinds of parts, and their common bases
+    "Aggregator",
+    "Asynchronous",
+    "Attack",
+    "Augmentation",
+    "Availability",
+    "Compressor",
+    "Data",
+    "Distribution",
+    "Logger",
+    "Loss",
+    "Metric",
+    "Model",
+    "Objective",
+    "Optimizer",
+    "Partition",
+    "Plugin",
+    "Privacy",
+    "Probe",
+    "Rule",
+    "Schedule",
+    "Tokenizer",
+    "Topology",
+    "Transform",
+    "Waiting",
+    # rules and probes
+    "Arrivals",
+    "Batch",
+    "ClientState",
+    "Clients",
+    "Cohort",
+    "Local",
+    "Message",
+    "Pull",
+    "Server",
+    "ServerState",
+    "Table",
+    "Term",
+    "correction",
+    "local_update",
+    "proximal",
+    # optimisers
+    "Accumulation",
+    "Coefficient",
+    "Rows",
+    "Scaled",
+    "Velocity",
+    # attacks, privacy and compressors
+    "Code",
+    "Field",
+    "Sender",
+    "ServerContext",
+    "Shards",
+    # data
+    "Dataset",
+    "Input",
+    "Levels",
+    "Vocabulary",
+    "plain",
+    # simulated time
+    "NEVER",
+    "SECOND",
+    # loggers
+    "LoggerRun",
+    "RunInfo",
+    # types of fields, which are checked when a part is built
+    "BelowOne",
+    "Count",
+    "CountOrZero",
+    "Hostile",
+    "NonNegative",
+    "Positive",
+    "Probability",
+    "Rate",
+    "Seconds",
+    # errors
+    "ConfigError",
+    "DataError",
+    # random numbers and arithmetic
+    "at_round",
+    "directions",
+    "norms",
+    "streams",
+]
