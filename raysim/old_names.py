@@ -100,39 +100,46 @@ raysim.rules.personal          require_two_memories=require_one_memory require_s
 raysim.rules.plain             raysim.engine.formulas raysim.rules.local_checks one_gradient=require_one_gradient
 raysim.runtime.actors.host_lost raysim.runtime.actors.local_fleet
 raysim.runtime.capacity        raysim.runtime.cluster.capacity
-raysim.runtime.checkpoint      raysim.runtime.folder.checkpoint
-raysim.runtime.claim           raysim.runtime.folder.owner Claim=FolderOwner
+raysim.runtime.checkpoint      raysim.stored.checkpoint
+raysim.runtime.claim           raysim.stored.owner Claim=FolderOwner
 raysim.runtime.client_actor    raysim.runtime.actors.client_actor
 raysim.runtime.drive           raysim.runtime.launch
 raysim.runtime.fleet           raysim.runtime.actors.local_fleet
-raysim.runtime.folder.clients_file raysim.runtime.folder.reading read=read_clients
-raysim.runtime.folder.data_notes raysim.runtime.folder.reading read=read_data_notes
-raysim.runtime.folder.digests  raysim.runtime.folder.origin of_file=raysim.runtime.folder.manifest.file_digest
-raysim.runtime.folder.experiment_file raysim.runtime.folder.origin written=experiment_text headed=with_versions
+raysim.runtime.folder.checkpoint raysim.stored.checkpoint
+raysim.runtime.folder.client_models raysim.stored.client_models
+raysim.runtime.folder.clients_file raysim.stored.reading read=read_clients
+raysim.runtime.folder.data_notes raysim.stored.reading read=read_data_notes
+raysim.runtime.folder.digests  raysim.stored.origin of_file=raysim.stored.manifest.file_digest
+raysim.runtime.folder.experiment_file raysim.stored.origin written=experiment_text headed=with_versions
 raysim.runtime.folder.experiment_file prints=comparable_yaml read=parse_experiment changed=changed_fields
 raysim.runtime.folder.experiment_file Another=raysim.core.plugin.ConfigError
-raysim.runtime.folder.foreign_files raysim.runtime.folder.owner harmless=is_system_file refused=not_empty
+raysim.runtime.folder.foreign_files raysim.stored.owner harmless=is_system_file refused=not_empty
 raysim.runtime.folder.foreign_files remove=remove_run
-raysim.runtime.folder.json_records raysim.runtime.folder.manifest parsed=parse_json status=parse_status
-raysim.runtime.folder.layer_names raysim.runtime.folder.reading read=read_layer_names
+raysim.runtime.folder.json_records raysim.stored.manifest parsed=parse_json status=parse_status
+raysim.runtime.folder.layer_names raysim.stored.reading read=read_layer_names
 raysim.runtime.folder.logger_ids raysim.runtime.logged_runs
-raysim.runtime.folder.metrics_file raysim.runtime.folder.manifest Digest=MetricsDigest read=parse_metrics
+raysim.runtime.folder.manifest raysim.stored.manifest
+raysim.runtime.folder.metrics_file raysim.stored.manifest Digest=MetricsDigest read=parse_metrics
 raysim.runtime.folder.new_folder raysim.runtime.folder.run_folder
-raysim.runtime.folder.owner_process raysim.runtime.folder.owner
-raysim.runtime.folder.read_files raysim.runtime.folder.reading begun=read_status_or_start
+raysim.runtime.folder.origin raysim.stored.origin
+raysim.runtime.folder.owner raysim.stored.owner
+raysim.runtime.folder.owner_process raysim.stored.owner
+raysim.runtime.folder.read_files raysim.stored.reading begun=read_status_or_start
+raysim.runtime.folder.reading raysim.stored.reading
 raysim.runtime.folder.recovery raysim.runtime.folder.resuming
 raysim.runtime.folder.resume_checks raysim.runtime.folder.resuming
-raysim.runtime.folder.row_files raysim.runtime.folder.checkpoint
+raysim.runtime.folder.row_files raysim.stored.checkpoint
 raysim.runtime.folder.run_record raysim.runtime.folder.run_folder
-raysim.runtime.folder.upload   raysim.runtime.folder.storage
+raysim.runtime.folder.storage raysim.stored.storage
+raysim.runtime.folder.upload   raysim.stored.storage
 raysim.runtime.mailbox         raysim.runtime.actors.transport
-raysim.runtime.mirror          raysim.runtime.folder.storage
+raysim.runtime.mirror          raysim.stored.storage
 raysim.runtime.node_facts      raysim.runtime.cluster.node_facts
 raysim.runtime.placing         raysim.runtime.cluster.placement_groups
 raysim.runtime.post            raysim.runtime.actors.transport
 raysim.runtime.ray_fleet       raysim.runtime.actors.ray_fleet
 raysim.runtime.rule_round      raysim.runtime.coordinator
-raysim.runtime.storage         raysim.files.file_systems raysim.runtime.folder.storage
+raysim.runtime.storage         raysim.files.file_systems raysim.stored.storage
 raysim.runtime.survey          raysim.runtime.cluster.survey
 raysim.runtime.telling         raysim.runtime.events
 raysim.runtime.turns           raysim.runtime.cluster.reserving
@@ -199,9 +206,16 @@ NAMES = {
     "raysim.models.norms.group_normalised": "raysim.old_names.group_normalised",
     "raysim.rules.fednova.sgd_momentum": "raysim.old_names.sgd_momentum",
     "raysim.rules.asynchronous.stale_update": "raysim.rules.averaging.local_update",
-    "raysim.runtime.folder.run_folder.read_experiment": "raysim.runtime.folder.reading.read_experiment",
-    "raysim.runtime.folder.run_folder.read_metrics": "raysim.runtime.folder.reading.read_metrics",
-    "raysim.runtime.folder.run_folder.read_status": "raysim.runtime.folder.reading.read_status",
+    "raysim.runtime.folder.resuming.experiment": "raysim.stored.same_experiment.experiment",
+    "raysim.runtime.folder.resuming.recorded_simulation": "raysim.stored.same_experiment.recorded_simulation",
+    "raysim.runtime.folder.resuming.require_unchanged": "raysim.stored.same_experiment.require_unchanged",
+    "raysim.runtime.folder.resuming.require_same_experiment": (
+        "raysim.stored.same_experiment.require_same_experiment"
+    ),
+    "raysim.runtime.folder.run_folder.read_experiment": "raysim.stored.reading.read_experiment",
+    "raysim.runtime.folder.run_folder.read_metrics": "raysim.stored.reading.read_metrics",
+    "raysim.runtime.folder.run_folder.read_status": "raysim.stored.reading.read_status",
+    "raysim.runtime.folder.run_folder.save_figure": "raysim.stored.storage.save_figure",
     "raysim.study.Panel": "raysim.study.variants.Panel",
     "raysim.study.is_study": "raysim.old_names.is_study",
 }
@@ -217,10 +231,17 @@ def warn(old: str, new: str) -> None:
     warnings.warn(f"{old} is now {new}. The old name still works.", OldName, stacklevel=3)
 
 
-def names(module: str) -> Callable[[str], Any]:
-    """Return a module's ``__getattr__`` that finds names which have moved."""
+def names(module: str, **silent: str) -> Callable[[str], Any]:
+    """Return a module's ``__getattr__`` that finds names which have moved.
+
+    Args:
+        module: its name.
+        silent: new modules of names that released pages imported from it, which work without a warning.
+    """
 
     def find(name: str) -> Any:
+        if name in silent:
+            return getattr(import_module(silent[name]), name)
         old = f"{module}.{name}"
         if old not in NAMES:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")

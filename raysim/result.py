@@ -34,6 +34,8 @@ from raysim.report.plots import curves, overview
 from raysim.report.tables import final_values, summarised
 from raysim.report.units import label, shown, unit
 from raysim.report.written_table import Format, write
+from raysim.simulation import Simulation
+from raysim.stored import client_models, reading, same_experiment, storage
 
 _TOTALS = ("round", "bits_up", "bits_down", "client_updates")
 SERVER = "server"
@@ -44,7 +46,6 @@ if TYPE_CHECKING:
 
     from raysim.report.notebook_figure import Figure
     from raysim.report.view import Options
-    from raysim.simulation import Simulation
 
 
 class Result:
@@ -200,8 +201,6 @@ class Result:
     def _recorded(self, round: int | None) -> pd.DataFrame | None:
         import pandas as pd
 
-        from raysim.runtime.folder import reading
-
         if self.folder is not None:
             return reading.read_cohorts(self.folder, round)
         table = pd.concat(self._cohorts, ignore_index=True) if self._cohorts else None
@@ -222,8 +221,6 @@ class Result:
 
     def _row(self, round: int | None, client: int | str | None) -> Tensor:
         """The weights of the server or a client after a round, [P]."""
-        from raysim.runtime.folder import client_models, reading
-
         if client is None and self._personal:
             warnings.warn(
                 "The clients of this run have layers or models of their own, but this is the server's model, which may "
@@ -474,14 +471,12 @@ class Result:
 
     def save_figures(self) -> list[Path | str]:
         """Write the learning curves into the run's folder, and return the files."""
-        from raysim.runtime.folder import run_folder
-
         if self.folder is None:
             raise ConfigError(
                 "This run has no folder for figures. Give run() one, or save plot()'s figure yourself."
             )
         figure = overview({self.label: self.metrics})
-        return [run_folder.save_figure(self.folder, "learning_curve.png", figure)]
+        return [storage.save_figure(self.folder, "learning_curve.png", figure)]
 
     @classmethod
     def read(
@@ -500,11 +495,9 @@ class Result:
                 experiment.
             CheckpointError: the last checkpoint is damaged.
         """
-        from raysim.runtime.folder import reading, resuming, storage
-
         place = storage.located(folder)
         status = reading.read_status(place)
-        simulation = resuming.recorded_simulation(place, simulation, network)
+        simulation = same_experiment.recorded_simulation(place, simulation, network)
         rows = reading.read_metrics(place)
         last, server = reading.read_last(place, status)
         x_P, notes = whole_model(server), reading.read_data_notes(place)

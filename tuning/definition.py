@@ -34,11 +34,11 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.files.file_paths import absolute, anchored, located, whole
 from raysim.report.targets import in_words, require_target
 from raysim.report.units import Mode, better, direction
-from raysim.runtime.folder import origin
-from raysim.runtime.folder.origin import of_device_files, of_files
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import change, is_number, merged, require_apart
 from raysim.stopping import why_over
+from raysim.stored import origin
+from raysim.stored.origin import of_device_files, of_files
 from raysim.study.variants import require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in

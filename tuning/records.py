@@ -16,7 +16,7 @@ from raysim.core.plugin import ConfigError
 from raysim.evaluation.evaluation import Evaluation
 from raysim.report.targets import spent
 from raysim.report.units import Mode, direction, label, shown
-from raysim.runtime.folder.manifest import Damaged, parse_json, trial_digest
+from raysim.stored.manifest import Damaged, parse_json, trial_digest
 
 
 @dataclass

@@ -18,9 +18,9 @@ import numpy as np
 from raysim import spec
 from raysim.core.local import Local
 from raysim.core.plugin import Plugin
-from raysim.runtime.folder import origin
 from raysim.simulation import Simulation
 from raysim.spec import to_plain
+from raysim.stored import origin
 
 _FIELDS = """
 ADPSGD topology; APFL alpha adaptive server weighting; Abstaining vote; Adagrad lr eps initial; Adam lr beta1 beta2

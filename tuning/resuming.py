@@ -12,8 +12,8 @@ from raysim import spec
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import absolute, moved
-from raysim.runtime.folder import origin
-from raysim.runtime.folder.origin import of_files
+from raysim.stored import origin
+from raysim.stored.origin import of_files
 from raysim.user_code.header import changed_code, missing
 
 from .definition import SweepConfig, SweepDefinition, read_block

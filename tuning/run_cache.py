@@ -17,11 +17,11 @@ from raysim import spec
 from raysim.core.interfaces import Data
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder import origin, owner, storage
-from raysim.runtime.folder.manifest import file_digest
-from raysim.runtime.folder.origin import of_device_files, of_files
 from raysim.runtime.folder.run_folder import storable
 from raysim.simulation import Simulation
+from raysim.stored import origin, owner, storage
+from raysim.stored.manifest import file_digest
+from raysim.stored.origin import of_device_files, of_files
 
 from .population.population import grouped, run_all
 from .released_fields import OF_0A81547, OF_D55AAED, written_then

@@ -28,11 +28,11 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.folder_names import expanded, require_folder_name
 from raysim.report.targets import in_words
 from raysim.report.units import direction, shown as shown_value
-from raysim.runtime.folder import origin
 from raysim.runtime.folder.run_folder import storable
-from raysim.runtime.folder.storage import write
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_text
+from raysim.stored import origin
+from raysim.stored.storage import write
 
 from . import resuming, table as tables
 from .definition import SweepDefinition, read_block

@@ -26,10 +26,10 @@ from pathlib import Path
 
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
-from raysim.runtime.folder import owner, storage
-from raysim.runtime.folder.manifest import Damaged
-from raysim.runtime.folder.storage import text, write
 from raysim.runtime.logged_runs import IDS
+from raysim.stored import owner, storage
+from raysim.stored.manifest import Damaged
+from raysim.stored.storage import text, write
 
 from .records import Run, read, written
 

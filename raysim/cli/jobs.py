@@ -105,8 +105,8 @@ def _warn(simulation: Simulation, cluster: Cluster, done: Submitted) -> None:
 def _submit_study(
     file: Path, overrides: list[str], address: str | None, storage: str | None, code: Path | None
 ) -> None:
-    from raysim.runtime.folder.storage import is_url
     from raysim.service import submitting
+    from raysim.stored.storage import is_url
 
     study = read_study(file, overrides, code=code)
     runs = submitting.submit_study(connected(address), study, storage, code)
@@ -145,8 +145,8 @@ def runs(address: Address = None) -> None:
 
 def status(run: IdOrUrl, address: Address = None) -> None:
     """Show a run's status, metrics and how to resume it."""
-    from raysim.runtime.folder.storage import is_url
     from raysim.service import states
+    from raysim.stored.storage import is_url
 
     state = _stored(run, address) if is_url(run) else states.find(connected(address), run)
     for line in _described(state):
@@ -197,8 +197,8 @@ def fetch(
 ) -> None:
     """Download a run's folder."""
     from raysim.files.folder_names import require_folder_name
-    from raysim.runtime.folder.storage import is_url
     from raysim.service import fetching, states
+    from raysim.stored.storage import is_url
 
     if is_url(run):
         cluster = connected(address) if address else None
@@ -225,8 +225,8 @@ def connected(address: str | None) -> Cluster:
 def _stored(url: str, address: str | None) -> Run:
     """Return the run at a URL, from its job on the cluster if it has one, otherwise from the folder."""
     from raysim.core.plugin import ConfigError
-    from raysim.runtime.folder import checkpoint, reading
     from raysim.service import connection, states
+    from raysim.stored import checkpoint, reading
 
     if address or connection.named():
         try:

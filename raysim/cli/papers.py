@@ -21,43 +21,44 @@ def papers(
     names: Annotated[
         list[str] | None,
         typer.Argument(
-            metavar="[NAME | FILE.py]...", help="Papers to test; all of examples/papers if not given."
+            metavar="[NAME | FILE.py]...", help="Papers to test. Default: all in examples/papers."
         ),
     ] = None,
     data: Annotated[
-        Path | None, typer.Option(help="Folder with real data sets, which replace small ones.")
+        Path | None, typer.Option(help="Folder with MNIST or CIFAR, to use instead of the small data sets.")
     ] = None,
     full: Annotated[bool, typer.Option("--full", help="The same as --scale paper.", hidden=True)] = False,
     short: Annotated[bool, typer.Option("--short", help="The same as --scale short.", hidden=True)] = False,
     seeds: Annotated[
-        int | None, typer.Option(min=1, help="Runs of each experiment; replaces the paper's own number.")
+        int | None, typer.Option(min=1, help="Seeds for each experiment. Default: the number in the paper's file.")
     ] = None,
     write: Annotated[
         Path | None,
-        typer.Option(help="Only write the experiments there, for `raysim plan` and `submit`."),
+        typer.Option(help="Run nothing; write the experiments to this folder as YAML files."),
     ] = None,
-    folder: Annotated[Path, typer.Option(help="Folder for runs.")] = Path("runs/papers"),
-    fresh: Annotated[bool, typer.Option("--fresh", help="Repeat earlier runs.")] = False,
+    folder: Annotated[Path, typer.Option(help="Folder that keeps finished runs, so that the command can continue.")] = Path("runs/papers"),
+    fresh: Annotated[bool, typer.Option("--fresh", help="Compute finished runs again.")] = False,
     published: Annotated[
-        bool, typer.Option("--published", help="Compare with tables that others published; needs --data.")
+        bool, typer.Option("--published", help="Test examples/published instead, on MNIST and CIFAR-10. Needs --data.")
     ] = False,
     scale: Annotated[
         Literal["short", "usual", "paper"] | None,
         typer.Option(
-            help="Run for seconds, too short to be conclusive; small problems, the default; or with --data the "
-            "experiments at full scale, for GPUs."
+            help="short: a trial of seconds, too short for verdicts. usual (the default): small problems, minutes for each "
+            "paper. paper: full scale, for GPUs; with --data, on the real data sets."
         ),
     ] = None,
     check: Annotated[
         bool,
         typer.Option(
-            "--check", help="Only start and resume each experiment on a few examples, and predict its time."
+            "--check", help="Only try each experiment on a few examples, and predict how long it takes."
         ),
     ] = False,
 ) -> None:
-    """Test the claims of papers, and write examples/RESULTS.md if all are asked for.
+    """Test the claims of papers: print a table of verdicts and draw a figure for each.
 
-    With --published, test numbers and claims of others on real data, and write examples/PUBLISHED.md.
+    If all papers run with their usual scale and seeds, the results also replace those in docs/papers.md. Without that
+    page, they go to a page of their own in the folder examples.
     """
     from raysim.tuning import papers as claims
 
@@ -65,7 +66,7 @@ def papers(
     if len(asked_for) > 1:
         raise config_error("--full means --scale paper, and --short means --scale short. Use one of them.")
     chosen = next(iter(asked_for), None) or "usual"
-    paper_files = claims.paper_files
+    paper_files, results_page = claims.paper_files, claims.results_page
     size = claims.Size("full" if chosen == "paper" else chosen, data)
     source = paper_files.PUBLISHED if published else paper_files.FOLDER
     files = paper_files.found(names or [], source)
@@ -79,13 +80,11 @@ def papers(
     if write is not None or check:
         return
     whole = not names and size == claims.Size(data=data if published else None) and seeds is None
-    title = "PUBLISHED.md" if published else "RESULTS.md"
-    page = target(source.parent / title, ".md", paper_files.SIGN) if whole else None
+    page = target(results_page.file_for(source), ".md", results_page.SIGN) if whole else None
     place = source if whole else None
     results = dict(_results(asked, size, seeds, place, folder, fresh))
     if page is not None:
-        figures = {name: f"{source.name}/{name}.png" for name in asked}
-        page.write_text(paper_files.page(results, figures), encoding="utf-8")
+        results_page.write(page, source, results)
         typer.echo(str(page))
 
 
@@ -137,7 +136,7 @@ def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
 
 def _write(asked: dict[str, Paper], size: Size, folder: Path) -> None:
     """Write the experiments of papers with their first seeds."""
-    from raysim.runtime.folder import origin
+    from raysim.stored import origin
     from raysim.study.run_folders import slugs
 
     for name, paper in asked.items():

@@ -23,7 +23,7 @@ def tables(folders: list[str]) -> dict[str, DataFrame]:
     """
     import pandas as pd
 
-    from raysim.runtime.folder.storage import located
+    from raysim.stored.storage import located
 
     places = [located(folder) for folder in folders]
     metrics_by_place, left_out = {}, []
@@ -57,8 +57,8 @@ def _metrics(place: Path | str, alone: bool) -> tuple[list[dict[str, Any]], str]
     Raises:
         ConfigError: the folder does not exist, or it is the only one and has no run.
     """
-    from raysim.runtime.folder import storage
-    from raysim.runtime.folder.reading import read_metrics, read_status
+    from raysim.stored import storage
+    from raysim.stored.reading import read_metrics, read_status
 
     skippable = (isinstance(place, str) or place.exists()) and not alone
     if skippable and storage.text(place, "run.json") is None:
@@ -77,7 +77,7 @@ def _metrics(place: Path | str, alone: bool) -> tuple[list[dict[str, Any]], str]
 
 def _early_end(place: Path | str, evaluated: int) -> list[str]:
     """Return a message if a run ended before its last round, or some rounds after its last evaluation."""
-    from raysim.runtime.folder.reading import read_status
+    from raysim.stored.reading import read_status
 
     status = read_status(place)
     if status.get("reason"):

@@ -103,7 +103,7 @@ def regimes(
 
 def _on_disk(folder: str | None) -> Path | None:
     """The folder of a sweep or probe, which must be on disk."""
-    from raysim.runtime.folder.storage import is_url
+    from raysim.stored.storage import is_url
 
     if folder is not None and is_url(folder):
         raise config_error(f"--folder is {folder}, but sweeps and probes need a folder on disk.")

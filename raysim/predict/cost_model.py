@@ -50,8 +50,8 @@ from raysim.report.units import data_size, duration
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.folder import origin
 from raysim.runtime.prepare import Prepared
+from raysim.stored import origin
 from raysim.tuning import released_fields
 from raysim.user_code.header import changed_code
 

@@ -16,12 +16,12 @@ from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device import advice, computes
 from raysim.runtime.events import EventLog, Watch
-from raysim.runtime.folder import checkpoint
-from raysim.runtime.folder.manifest import CheckpointError
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.outcome import Outcome
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.telemetry import Telemetry
+from raysim.stored import checkpoint
+from raysim.stored.manifest import CheckpointError
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

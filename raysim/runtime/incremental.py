@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 from raysim.core.server import Server
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.runtime.conduct import coordinator_of
-from raysim.runtime.folder import checkpoint, manifest
 from raysim.runtime.outcome import Outcome
+from raysim.stored import checkpoint, manifest
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

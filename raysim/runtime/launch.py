@@ -21,10 +21,11 @@ from raysim.report.progress import Progress
 from raysim.result import Result
 from raysim.runtime.conduct import conduct
 from raysim.runtime.events import EventLog, Hook, Listeners, Watch, Watcher, interruptible
-from raysim.runtime.folder import origin, owner, reading, resuming, run_folder, storage
+from raysim.runtime.folder import run_folder
 from raysim.runtime.logged_runs import Loggers, RunLogging
 from raysim.runtime.outcome import Outcome
 from raysim.spec.reading import read_file
+from raysim.stored import origin, owner, reading, same_experiment, storage
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -158,10 +159,10 @@ def resume(
             raise ConfigError(
                 "Give either overrides or a Simulation, not both. Change the Simulation directly."
             )
-        recorded = resuming.experiment(place, None)
+        recorded = same_experiment.experiment(place, None)
         simulation = recorded.from_yaml(origin.experiment_text(recorded), list(overrides))
     _require_unfinished(place, status, simulation)
-    wanted = resuming.experiment(place, None if simulation is None else placed(simulation))
+    wanted = same_experiment.experiment(place, None if simulation is None else placed(simulation))
     if storage.is_url(place):
         storage.Storage(str(place)).check()
     try:

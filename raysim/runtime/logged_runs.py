@@ -25,9 +25,9 @@ from raysim.report.events import Evaluated, Event, Listener, Resumed, Warned
 from raysim.report.plots import overview
 from raysim.result import Result, run_name
 from raysim.runtime.events import Watch
-from raysim.runtime.folder import manifest, origin, storage
 from raysim.spec.fields import flat
 from raysim.spec.yaml_text import read_yaml
+from raysim.stored import manifest, origin, storage
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

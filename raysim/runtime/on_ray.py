@@ -30,8 +30,8 @@ from raysim.runtime.actors.waiting_actors import Started
 from raysim.runtime.cluster import placement_groups, reserving
 from raysim.runtime.early_data import read_meanwhile
 from raysim.runtime.events import STOP, Watch, interruptible
-from raysim.runtime.folder import checkpoint
 from raysim.runtime.outcome import Outcome
+from raysim.stored import checkpoint
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

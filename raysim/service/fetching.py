@@ -12,10 +12,10 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder import owner, reading, storage
-from raysim.runtime.folder.storage import is_url
 from raysim.service import log_reader, pack_folder, packing
 from raysim.service.cluster import Cluster, Job
+from raysim.stored import owner, reading, storage
+from raysim.stored.storage import is_url
 
 LOOK, PATIENCE = 0.5, 600.0  # seconds between polls of the packing job, and its timeout
 

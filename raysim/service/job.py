@@ -109,7 +109,7 @@ def checked_placement(request: dict[str, Any], folder: str) -> Placement:
     Raises:
         ConfigError: a new run would overwrite another one, or there is no run to resume.
     """
-    from raysim.runtime.folder import storage
+    from raysim.stored import storage
 
     existing = storage.text(folder, "run.json")
     if existing is not None and not request["resume"]:
@@ -129,7 +129,7 @@ def checked_placement(request: dict[str, Any], folder: str) -> Placement:
 
 
 def _require_writable(folder: str) -> None:
-    from raysim.runtime.folder import storage
+    from raysim.stored import storage
 
     if storage.is_url(folder):
         storage.Storage(folder).check()
@@ -148,7 +148,7 @@ def _require_writable(folder: str) -> None:
 
 def experiment_text(request: dict[str, Any], folder: str) -> str:
     """Return the experiment: the one in the run's folder when resuming, else the uploaded one."""
-    from raysim.runtime.folder import storage
+    from raysim.stored import storage
 
     text = storage.text(folder, "experiment.yaml") if request["resume"] else None
     if text is None:
@@ -184,7 +184,7 @@ def _reserve(placement: Placement, folder: str, log: Log) -> None:
         ConfigError: the cluster can never provide it.
     """
     from raysim.runtime.cluster import placement_groups
-    from raysim.runtime.folder import storage
+    from raysim.stored import storage
 
     log("waiting", text="waiting for the cluster's resources")
     tell = lambda text: log("waiting", text=text.partition(";")[0])
@@ -198,8 +198,8 @@ def _reserve(placement: Placement, folder: str, log: Log) -> None:
 def run_experiment(request: dict[str, Any], folder: str, log: Log) -> str:
     """Run or resume the experiment. Return its final status."""
     from raysim.runtime import launch
-    from raysim.runtime.folder import storage
     from raysim.simulation import Simulation
+    from raysim.stored import storage
 
     overrides = request["overrides"]
     if request["resume"] and storage.text(folder, "experiment.yaml") is not None:

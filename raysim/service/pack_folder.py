@@ -17,8 +17,8 @@ from typing import Any
 
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import StorageError, advice, tried
-from raysim.runtime.folder import storage
 from raysim.service.packing import REQUEST
+from raysim.stored import storage
 
 KEPT = 900  # seconds after which the archive is deleted in any case
 

@@ -20,9 +20,9 @@ from urllib.parse import urlsplit
 from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths
-from raysim.runtime.folder.storage import is_url
 from raysim.service import packing, states
 from raysim.service.cluster import Cluster, Job
+from raysim.stored.storage import is_url
 from raysim.user_code.import_paths import folder_of, looked_for_in
 
 if TYPE_CHECKING:
@@ -233,7 +233,7 @@ def _without_password(folder: str) -> str:
     if is_url(folder) and urlsplit(folder).password is not None:
         raise ConfigError(
             "The folder's URL contains a password, which everybody on the cluster could read. Remove it, and give "
-            "the cluster's nodes access by a role, or by variables where Ray is started (see cluster/README.md)."
+            "the cluster's nodes access by a role, or by variables where Ray is started (see docs/clusters.md)."
         )
     return folder
 

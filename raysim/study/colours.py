@@ -12,7 +12,7 @@ from typing import Any
 
 from raysim.core.plugin import ConfigError
 from raysim.report.plots import line_style
-from raysim.runtime.folder import manifest, storage
+from raysim.stored import manifest, storage
 
 FILE = "study_variant.json"
 

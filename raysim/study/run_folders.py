@@ -11,11 +11,12 @@ from raysim.core.plugin import ConfigError
 from raysim.files import file_paths
 from raysim.files.folder_names import command
 from raysim.runtime import launch
-from raysim.runtime.folder import origin, owner, reading, resuming, storage
-from raysim.runtime.folder.owner import gone
+from raysim.runtime.folder import resuming
 from raysim.runtime.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stopping import written
+from raysim.stored import origin, owner, reading, same_experiment, storage
+from raysim.stored.owner import gone
 from raysim.user_code.header import missing
 
 ENDED = ("finished", "diverged")
@@ -150,8 +151,8 @@ def _remove(place: Path | str) -> None:
 def require_same(simulation: Simulation, place: Path | str) -> None:
     """Refuse a folder with a run of another experiment; its placement does not matter."""
     try:
-        resuming.require_same_experiment(reading.read_experiment(place), simulation, place)
-        resuming.require_unchanged(place, simulation)  # nor corrected since
+        same_experiment.require_same_experiment(reading.read_experiment(place), simulation, place)
+        same_experiment.require_unchanged(place, simulation)  # nor corrected since
     except ConfigError as error:
         raise ConfigError(f"{error} {_CURE}") from None
     rules = written(simulation.stop)

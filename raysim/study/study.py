@@ -21,9 +21,9 @@ from raysim.report.plots import literal
 from raysim.report.tables import final_values, summarised
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
-from raysim.runtime.folder.storage import located
 from raysim.runtime.logged_runs import grouped
 from raysim.simulation import Simulation
+from raysim.stored.storage import located
 from raysim.study import colours, run_folders, shipped, summary, variants as written
 from raysim.study.summary import Grid
 from raysim.study.variants import Panel

@@ -12,7 +12,7 @@ from aiohttp import web
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder.storage import is_url
+from raysim.stored.storage import is_url
 from raysim.web.dashboard import Dashboard
 from raysim.web.site import SITE, Site
 

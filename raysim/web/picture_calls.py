@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
-from raysim.runtime.folder.storage import is_url
+from raysim.stored.storage import is_url
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -62,7 +62,7 @@ def draw(kind: str, place: str, metric: str) -> str:
 
 def _last_round(place: str, title: str) -> Figure:
     from raysim.report.client_figures import draw_round
-    from raysim.runtime.folder.reading import read_cohorts
+    from raysim.stored.reading import read_cohorts
 
     cohorts = read_cohorts(place)
     if cohorts is None or cohorts.empty:
@@ -96,7 +96,7 @@ def _of_experiment(kind: str, place: str, title: str) -> Figure:
     from raysim.core.interfaces import DataError
     from raysim.report import notebook_figure  # noqa: F401  # matplotlib makes folders when it is imported
     from raysim.runtime.experiment_pictures import draw_experiment
-    from raysim.runtime.folder.reading import read_experiment
+    from raysim.stored.reading import read_experiment
     from raysim.user_code.import_paths import imports_refused
 
     how = "" if is_url(place) else f" Draw this in a terminal: {command('plot', f'--{kind}', place)}"
@@ -139,7 +139,7 @@ def _unnamed(part: Any) -> Any:
 def _clients(place: str) -> pd.DataFrame:
     import pandas as pd
 
-    from raysim.runtime.folder.reading import read_clients
+    from raysim.stored.reading import read_clients
 
     clients = read_clients(place)
     return clients[0] if clients else pd.DataFrame()

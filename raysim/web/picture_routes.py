@@ -18,8 +18,8 @@ from typing import Any
 from aiohttp import web
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder.storage import Storage
 from raysim.spec.yaml_text import read_yaml
+from raysim.stored.storage import Storage
 from raysim.web import picture_calls
 from raysim.web.helper_process import HelperProcess
 from raysim.web.index.folder_scan import Scan

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError, shown
-from raysim.runtime.folder.storage import located
+from raysim.stored.storage import located
 
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 

@@ -7,7 +7,7 @@ from hypothesis import given, settings, strategies as st
 
 from raysim.core.plugin import ConfigError
 from raysim.engine.row_store import RowStore
-from raysim.runtime.folder.checkpoint import load_rows, rows_packed
+from raysim.stored.checkpoint import load_rows, rows_packed
 
 FILL = torch.tensor([1.0, 2.0])
 VISITS = st.tuples(

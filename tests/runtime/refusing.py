@@ -7,7 +7,7 @@ import fsspec
 from fsspec.implementations.local import LocalFileSystem
 
 from raysim.core.interfaces import Rule
-from raysim.runtime.folder import checkpoint
+from raysim.stored import checkpoint
 
 save_file = checkpoint.save_file
 

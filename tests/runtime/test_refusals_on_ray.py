@@ -8,9 +8,9 @@ import pytest
 
 import raysim as rs
 from raysim.runtime.conduct import conduct
-from raysim.runtime.folder.manifest import CheckpointError
 from raysim.runtime.folder.run_folder import begin
 from raysim.runtime.launch import drive
+from raysim.stored.manifest import CheckpointError
 from tests.experiments import digits, same
 from tests.runtime import refusing
 from tests.runtime.client_actors import KEPT, on

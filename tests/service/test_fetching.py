@@ -9,9 +9,9 @@ import pytest
 import raysim as rs
 from raysim.runtime.conduct import conduct
 from raysim.runtime.events import EventLog
-from raysim.runtime.folder.reading import read_metrics
 from raysim.runtime.folder.run_folder import begin
 from raysim.service import fetching, pack_folder
+from raysim.stored.reading import read_metrics
 from tests.experiments import digits, same
 from tests.runtime.config_errors import refused
 from tests.service.fakes import FakeCluster, line
@@ -78,7 +78,7 @@ def test_a_run_is_downloaded_through_the_dashboard_and_resumed(run, cluster, tmp
 @pytest.mark.parametrize("place", ["{}", "file://{}"])
 def test_a_run_that_ends_during_the_download_can_be_read(tmp_path, cluster, monkeypatch, place):
     """A run.json from its end would speak of lines that metrics.jsonl had not got when it was copied."""
-    from raysim.runtime.folder.storage import Storage
+    from raysim.stored.storage import Storage
 
     run = tmp_path / "run"
     digits(rounds=2).run(run)
@@ -194,7 +194,7 @@ def test_a_broken_archive_and_a_missing_experiment(run, tmp_path):
 
 def test_names_that_lead_out_of_the_folder_are_skipped(run, tmp_path, monkeypatch):
     """Object stores take any name."""
-    from raysim.runtime.folder.storage import Storage
+    from raysim.stored.storage import Storage
 
     got, disk = [], type(Storage(f"file://{run}").fs)
     monkeypatch.setattr(Storage, "get", lambda self, name, file: got.append(name) or True)

@@ -10,8 +10,8 @@ import pytest
 import raysim as rs
 from raysim.engine.host import ClientError
 from raysim.report.events import Ended, Evaluated, Ready, RoundDone, Saved, Warned
-from raysim.runtime.folder.owner import Superseded
 from raysim.service import job
+from raysim.stored.owner import Superseded
 from tests.experiments import digits
 from tests.runtime.config_errors import refused
 
@@ -21,7 +21,7 @@ def test_a_job_waits_without_torch():
 import sys
 import raysim.service.job, raysim.service.pack_folder
 from raysim.runtime.cluster import capacity, placement_groups
-from raysim.runtime.folder import storage
+from raysim.stored import storage
 from raysim.core.placement import Placement
 print(*sorted({"torch", "pandas", "sklearn", "matplotlib"} & set(sys.modules)))
 """

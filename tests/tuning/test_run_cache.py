@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 import raysim as rs
-from raysim.runtime.folder.manifest import file_digest as of_file
+from raysim.stored.manifest import file_digest as of_file
 from tests.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import refused
@@ -160,7 +160,7 @@ KILLED = """
 import os, signal, sys
 from pathlib import Path
 import raysim as rs
-from raysim.runtime.folder.manifest import file_digest as of_file
+from raysim.stored.manifest import file_digest as of_file
 from tests.experiments import digits
 from tuning.population import population
 from tuning import run_cache

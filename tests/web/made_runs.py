@@ -13,7 +13,7 @@ from pathlib import Path
 
 import yaml
 
-from raysim.runtime.folder.manifest import MetricsDigest
+from raysim.stored.manifest import MetricsDigest
 
 EXPERIMENT = {
     "data": {"name": "Digits", "copies": 1, "test": 360},

@@ -14,8 +14,8 @@ from aiohttp.test_utils import TestClient, TestServer
 
 import raysim as rs
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder.reading import read_metrics
 from raysim.service.cluster import Node
+from raysim.stored.reading import read_metrics
 from raysim.web import cluster_calls, cluster_routes, dashboard
 from raysim.web.index.run_index import RunIndex
 from raysim.web.page_server import application

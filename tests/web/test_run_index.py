@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder import manifest
+from raysim.stored import manifest
 from raysim.web.index import run_index
 from raysim.web.index.metrics_log import MetricsLog
 from raysim.web.index.run_index import RunIndex

@@ -17,7 +17,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder import owner
+from raysim.stored import owner
 from raysim.web.queue import queue_routes, run_queue, untrusted
 from raysim.web.queue.run_queue import QueuedRun, RunQueue, Sender
 from raysim.web.site import SITE, Site

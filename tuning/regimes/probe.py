@@ -40,9 +40,9 @@ from raysim.files.file_paths import absolute, anchored
 from raysim.files.folder_names import expanded, require_folder_name
 from raysim.optimizers.mass import MaSS
 from raysim.report.written_table import WrittenTable, csv
-from raysim.runtime.folder import owner, storage
-from raysim.runtime.folder.storage import write
 from raysim.simulation import Simulation
+from raysim.stored import owner, storage
+from raysim.stored.storage import write
 from raysim.study.variants import require_few, variant
 
 from ..records import in_common

@@ -16,9 +16,9 @@ from raysim.engine import gpu_memory
 from raysim.engine.threads import use
 from raysim.report.events import Warned
 from raysim.runtime.cluster import placement_groups
-from raysim.runtime.folder import storage
-from raysim.runtime.folder.manifest import CheckpointError, Damaged, parse_json
 from raysim.runtime.incremental import IncrementalRun
+from raysim.stored import storage
+from raysim.stored.manifest import CheckpointError, Damaged, parse_json
 
 from ..records import reached
 

@@ -34,7 +34,7 @@ from raysim.engine.workspace import Setup
 from raysim.network.tensors import as_tensor
 from raysim.runtime import telemetry
 from raysim.runtime.actors import transport
-from raysim.runtime.folder import checkpoint
+from raysim.stored import checkpoint
 
 PAGE = 4096  # bytes
 

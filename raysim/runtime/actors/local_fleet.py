@@ -15,7 +15,7 @@ from raysim.engine.measured_sets import TEST, Scores, chunks
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.workspace import Setup
-from raysim.runtime.folder import checkpoint
+from raysim.stored import checkpoint
 
 
 class HostLost(RuntimeError):

@@ -26,7 +26,7 @@ from raysim.runtime.actors.actor_pool import LOST, ActorPool, warn_of
 from raysim.runtime.actors.local_fleet import HostLost, pooled
 from raysim.runtime.actors.transport import sent
 from raysim.runtime.cluster import placement_groups
-from raysim.runtime.folder.manifest import CheckpointError
+from raysim.stored.manifest import CheckpointError
 
 
 class RayFleet:

@@ -18,7 +18,6 @@ from safetensors.numpy import load_file, save_file
 from raysim.aggregators import Bucketing
 from raysim.channel.abstaining import innermost
 from raysim.core import streams
-from raysim.core.interfaces import Rule
 from raysim.core.losses import Standardized
 from raysim.core.plugin import Plugin
 from raysim.data.augmentations.augmentation import Augmented
@@ -30,6 +29,7 @@ from raysim.losses import ClassWeights
 from raysim.models import building
 from raysim.network import torch_generator
 from raysim.optimizers import SAM
+from raysim.rule import Rule
 from raysim.rules import (
     AsyncDiLoCo,
     AsyncEASGD,
@@ -43,9 +43,9 @@ from raysim.rules import (
     SequentialGradAlign,
     SharedStep,
 )
-from raysim.runtime.folder.checkpoint import Checkpoint
-from raysim.runtime.folder.manifest import Origin
 from raysim.runtime.torch_check import is_users
+from raysim.stored.checkpoint import Checkpoint
+from raysim.stored.manifest import Origin
 
 if TYPE_CHECKING:
     from raysim.clock.devices import Devices

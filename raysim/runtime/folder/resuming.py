@@ -1,211 +1,36 @@
-"""Checks that a run continues with the experiment, data and network that it began with, and chooses its checkpoint.
-
-The placement, the name, the loggers and the frequency of checkpoints may change. So may the execution form and the
-block once a checkpoint records them, and the rounds and stop rules if the user asks for that.
-"""
+"""Checks that a run continues with the data and network that it began with, and chooses its checkpoint."""
 
 from __future__ import annotations
 
 import math
 import warnings
 from collections.abc import Iterable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-from torch import nn
 
+from raysim import old_names
 from raysim.core.interfaces import DataError
-from raysim.core.plugin import ConfigError, shown
+from raysim.core.plugin import ConfigError
 from raysim.engine import kernels
 from raysim.files import file_paths
-from raysim.files.folder_names import command
-from raysim.runtime.folder import checkpoint, corrections, manifest, origin, reading, storage
-from raysim.runtime.folder.checkpoint import Checkpoint
-from raysim.runtime.folder.manifest import EXPERIMENT, CheckpointError, Fingerprint, Origin, Row
-from raysim.stopping import Stop, written as plain_rules
-from raysim.user_code.header import missing
+from raysim.runtime.folder import corrections
+from raysim.stored import checkpoint, manifest, origin, reading, same_experiment, storage
+from raysim.stored.checkpoint import Checkpoint
+from raysim.stored.manifest import EXPERIMENT, CheckpointError, Fingerprint, Origin, Row
 
 if TYPE_CHECKING:
     from raysim.runtime.prepare import Prepared
     from raysim.simulation import Simulation
+
+__getattr__ = old_names.names(__name__)
 
 FingerprintCache = dict[str, "dict[str, Fingerprint] | None"]
 """Fingerprints of data by the fields that make them; None for data that cannot be read here."""
 
 CLOSE = 1e-5
 """Relative difference that counts as rounding: far above the last bits, far below another random draw."""
-
-
-# ---- the experiment --------------------------------------------------------------------------------------------------
-
-
-def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
-    """Return the experiment that a run continues with.
-
-    Args:
-        place: the run's folder.
-        simulation: the experiment that the user gave; None for that in the folder.
-
-    Returns:
-        The experiment. If none was given, it has the rounds and stop rules that the run was last started with.
-
-    Raises:
-        ConfigError: it is not the one that the run began with, or is incomplete and none was given.
-    """
-    text = reading.read_experiment(place)
-    stored = _stored_experiment(text, place)
-    wanted = simulation or stored
-    if wanted is None:
-        raise ConfigError(
-            f"{place}/experiment.yaml is not complete ({missing(text)} exists in Python only). Resume it from Python: "
-            "raysim.resume(folder, simulation)."
-        )
-    began = _beginning(place)
-    if began is None:
-        if stored is not None:
-            _require_same_origin(place, origin.described(stored), wanted, form=True)
-        return wanted
-    _require_same_origin(place, began.origin["experiment"], wanted, form=began.form)
-    if simulation is None:
-        return _with_last_end(place, began, wanted)
-    reached = checkpoint.last_round(place) or 0
-    if wanted.rounds < reached:
-        raise ConfigError(
-            f"The run in {place} has already completed {reached} rounds; use rounds={reached} or more."
-        )
-    return wanted
-
-
-def recorded_simulation(
-    place: Path | str, simulation: Simulation | None, network: nn.Module | None
-) -> Simulation | None:
-    """Return the experiment of a run that is read back; None if parts of it exist in Python only.
-
-    Args:
-        place: the run's folder.
-        simulation: the experiment, if the user gave it.
-        network: the run's network, if the user gave it.
-
-    Raises:
-        ConfigError: it is not the run's, or was changed.
-    """
-    text = reading.read_experiment(place)
-    if simulation is not None:
-        require_same_experiment(text, simulation, place, free=("rounds", "stop"))
-    recorded = simulation or _stored_experiment(text, place)
-    if recorded is not None:
-        require_unchanged(place, recorded, end=simulation is None)
-    if network is not None:
-        _require_network(place, network)
-    return recorded
-
-
-def _stored_experiment(text: str, place: Path | str) -> Simulation | None:
-    """Parse experiment.yaml; return None if parts of the experiment exist in Python only."""
-    return None if missing(text) else origin.parse_experiment(text, place)
-
-
-def require_same_experiment(
-    text: str, simulation: Simulation, place: Any, free: tuple[str, ...] = ()
-) -> None:
-    """Refuse an experiment that differs from the one in experiment.yaml.
-
-    Args:
-        text: a run's experiment.yaml.
-        simulation: the experiment.
-        place: the run's folder, for messages.
-        free: fields that may differ.
-
-    Raises:
-        ConfigError: the fields that differ.
-    """
-    changes = [d for d in origin.changed_fields(text, simulation, place) if d.path.split(".")[0] not in free]
-    if changes:
-        fields = ", ".join(dict.fromkeys(d.path.split(".")[0] for d in changes))
-        raise ConfigError(
-            f"{place} holds a run of another experiment: {fields} changed since ({changes[0]})."
-        )
-
-
-def require_unchanged(place: Path | str, simulation: Simulation, *, end: bool = True) -> None:
-    """Refuse an experiment that differs from the one in a run's manifests.
-
-    Args:
-        place: the run's folder.
-        simulation: the experiment in the folder, or one that the user gave.
-        end: whether its rounds and stop rules count too.
-
-    Raises:
-        ConfigError: the field that differs, and both values.
-    """
-    began = _beginning(place)
-    if began is not None:
-        _require_same_origin(place, began.origin["experiment"], simulation, form=began.form)
-        if end:
-            _with_last_end(place, began, simulation)
-
-
-@dataclass(frozen=True)
-class _Beginning:
-    """The start of a run according to its manifests.
-
-    Args:
-        origin: what the run began with.
-        ends: rounds and stop rules that it began with and was resumed with, the last ones first.
-        form: whether the execution form must stay, as there is no checkpoint that records it.
-    """
-
-    origin: Origin
-    ends: list[tuple[int, list[dict[str, Any]] | None]]
-    form: bool
-
-
-def _beginning(place: Path | str) -> _Beginning | None:
-    """Return the start of a run; None if the release that began it did not record one."""
-    status, newest = reading.read_status_or_start(place), next(checkpoint.manifests(place), None)
-    known = [facts for facts in (status, newest or {}) if facts]
-    recorded = next((facts["origin"] for facts in known if "origin" in facts), None)
-    if recorded is None:
-        return None
-    first = recorded["experiment"]
-    ends = [(facts["rounds"], facts.get("stop")) for facts in known if "rounds" in facts]
-    return _Beginning(recorded, [*ends, (first["rounds"], first.get("stop", []))], newest is None)
-
-
-def _with_last_end(place: Path | str, began: _Beginning, stored: Simulation) -> Simulation:
-    """Return the experiment in the folder, with the rounds and stop rules that the run was last started with."""
-    (last, rules), (first, first_rules) = began.ends[0], began.ends[-1]
-    if stored.rounds not in [rounds for rounds, _ in began.ends]:
-        raise ConfigError(
-            f"The run in {place} was made with another number of rounds: rounds was {first}, and is {stored.rounds} in "
-            "experiment.yaml now. Change that back there. For more rounds: "
-            f"{command('resume', place, f'rounds={max(stored.rounds, last + 1)}')}"
-        )
-    stored_rules = plain_rules(stored.stop)
-    if stored_rules not in [rules for _, rules in began.ends]:
-        raise ConfigError(
-            f"The run in {place} was made with other stop rules: stop was {shown(first_rules)}, and is "
-            f"{shown(stored_rules)} in experiment.yaml now. Change that back there. To end the run by others: "
-            f"{command('resume', place, 'stop=[...]')}"
-        )
-    return stored.replaced(rounds=last, stop=stored.stop if rules is None else [Stop(**r) for r in rules])
-
-
-def _require_same_origin(
-    place: Path | str, then: dict[str, Any], simulation: Simulation, *, form: bool
-) -> None:
-    """Raise ConfigError with the first field that differs, and both values (see ``origin.difference``)."""
-    change = origin.difference(then, simulation, form=form)
-    if change:
-        path, words = change
-        part = path.split(".")[0].split("[")[0]
-        other = "other" if part.endswith("s") and part != "loss" else "another"
-        raise ConfigError(
-            f"The run in {place} was made with {other} {part}: {words}. Change that back (in {place}/experiment.yaml, "
-            "if it was edited there), or start a new run."
-        )
 
 
 # ---- data and network ------------------------------------------------------------------------------------------------
@@ -226,7 +51,8 @@ def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready
         ConfigError: the data or the network differ.
     """
     text = storage.text(path, EXPERIMENT)
-    now = origin.origin_of(ready, None if text is None else _stored_experiment(text, place))
+    first = None if text is None else same_experiment.stored_experiment(text, place)
+    now = origin.origin_of(ready.simulation, ready.setup, first)
     then: Origin | None = (last.manifest if last else reading.read_status_or_start(path)).get("origin")
     if then is None:  # an earlier release began the run
         return now
@@ -279,7 +105,7 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
         ConfigError: which data changed.
     """
     files = [*file_paths.paths(simulation.data), *(file_paths.paths(d) if (d := simulation.devices) else ())]
-    began = _beginning(place) if files else None
+    began = same_experiment.beginning(place) if files else None
     if began is None:
         return
     parts = {name: getattr(simulation, name) for name in ("data", "partition", "uplink", "seed", "devices")}
@@ -332,23 +158,6 @@ def _alike(then: Fingerprint, now: Fingerprint) -> bool:
     number, _, squares = now["sums"]
     apart = np.abs(np.subtract(then["sums"], now["sums"]))
     return bool((apart <= CLOSE * np.array([0, math.sqrt(number * squares), squares])).all())
-
-
-def _require_network(place: Path | str, network: nn.Module) -> None:
-    """Refuse a network that differs from the one that a run trained, other than by its weights."""
-    began = _beginning(place)
-    if began is not None and began.origin["network"] != origin.of_network(network):
-        raise ConfigError(
-            f"The run in {place} trained another network than this {type(network).__name__}: layers, their settings, "
-            "or names and shapes of parameters differ. Build it as it was built for the run."
-        )
-    frozen = [name for name, p in network.named_parameters() if not p.requires_grad]
-    if frozen:
-        warnings.warn(
-            f"{len(frozen)} parameters were frozen in the run ({frozen[0]!r} first). Their values are taken from the "
-            "given network.",
-            stacklevel=3,
-        )
 
 
 # ---- the checkpoint --------------------------------------------------------------------------------------------------

@@ -1,15 +1,15 @@
 """Writes a run's folder, from the start of the run to its end. A folder behind a URL has the same files.
 
 experiment.yaml      the experiment with every field, and the versions that ran it
-run.json             the run's status, and digests of its files (see manifest.py)
+run.json             the run's status, and digests of its files (see stored/manifest.py)
 model.json           names and shapes of the parameters
 data_notes.json      what was done to the data, if their class reports that
-owner.json           the process that writes here (see owner.py)
+owner.json           the process that writes here (see stored/owner.py)
 metrics.jsonl        a line for each evaluated round
 metrics.parquet      the same as a table, at the end
 clients.parquet      results by client, if they are measured; rewritten before each checkpoint
 cohorts.parquet      the clients of each round, if they are recorded; it may run ahead of the last checkpoint
-checkpoints/         see checkpoint.py
+checkpoints/         see stored/checkpoint.py
 figures/             learning curves
 loggers.json         the run's names in loggers (see logged_runs.py)
 study_variant.json   which variant of a study the run is (see study/colours.py)
@@ -23,7 +23,6 @@ import io
 import json
 import os
 import shutil
-import tempfile
 import warnings
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -38,9 +37,11 @@ from raysim.engine import kernels
 from raysim.files.file_systems import StorageError, advice, reason
 from raysim.files.folder_names import command
 from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
-from raysim.runtime.folder import checkpoint, corrections, manifest, origin, owner, reading, resuming, storage
-from raysim.runtime.folder.checkpoint import Checkpoint
-from raysim.runtime.folder.manifest import (
+from raysim.runtime.folder import corrections, resuming
+from raysim.stopping import written
+from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
+from raysim.stored.checkpoint import Checkpoint
+from raysim.stored.manifest import (
     CLIENTS,
     COHORTS,
     EXPERIMENT,
@@ -52,13 +53,11 @@ from raysim.runtime.folder.manifest import (
     Origin,
     Row,
 )
-from raysim.stopping import written
 
 if TYPE_CHECKING:
     import pyarrow as pa
     from pandas import DataFrame
 
-    from raysim.report.notebook_figure import Figure
     from raysim.runtime.coordinator import Coordinator
     from raysim.runtime.prepare import Prepared
     from raysim.simulation import Simulation
@@ -246,7 +245,7 @@ class RunFolder(RunRecord):
             ConfigError: the run began with other data or another network.
         """
         if not self.resume:
-            self._origin = origin.origin_of(ready)
+            self._origin = origin.origin_of(ready.simulation, ready.setup)
             return
         self._origin = resuming.resumed_origin(self.place, self.path, self.last, ready)
         if self.last:
@@ -485,7 +484,7 @@ class RunFolder(RunRecord):
             shutil.rmtree(self.path, ignore_errors=True)
 
 
-# ---- tables and figures ----------------------------------------------------------------------------------------------
+# ---- tables ----------------------------------------------------------------------------------------------------------
 
 
 def _extend_cohorts(old: Path, new: Path, tables: Iterable[DataFrame], last: int | None = None) -> None:
@@ -539,16 +538,3 @@ def storable(table: DataFrame) -> DataFrame:
     is_number = lambda value: isinstance(value, (int, float)) and not isinstance(value, bool)
     large = [name for name in table if table[name].dtype == object and table[name].map(is_number).all()]
     return table.astype(dict.fromkeys(large, float))
-
-
-def save_figure(place: Path | str, name: str, figure: Figure) -> Path | str:
-    """Write a figure into a run's folder, and return the file."""
-    if not storage.is_url(place):
-        file = Path(place) / "figures" / name
-        file.parent.mkdir(exist_ok=True)
-        figure.savefig(file, dpi=150)
-        return file
-    with tempfile.TemporaryDirectory() as folder:
-        figure.savefig(Path(folder) / name, dpi=150)
-        storage.Storage(str(place)).put(Path(folder) / name, f"figures/{name}")
-    return f"{place}/figures/{name}"

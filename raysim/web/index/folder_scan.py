@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Literal, Protocol
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder.storage import Storage, is_url
+from raysim.stored.storage import Storage, is_url
 
 Kind = Literal["run", "sweep", "regimes"]
 FILES = {

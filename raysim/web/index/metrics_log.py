@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import json as arrow_json
 
-from raysim.runtime.folder import manifest
+from raysim.stored import manifest
 
 _ONE_THREAD = arrow_json.ReadOptions(use_threads=False)  # leaves the other cores to runs
 

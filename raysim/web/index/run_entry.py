@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any, Literal
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder import manifest
-from raysim.runtime.folder.owner import gone
-from raysim.runtime.folder.storage import is_url
 from raysim.spec.fields import flat, label
 from raysim.spec.yaml_text import read_yaml
+from raysim.stored import manifest
+from raysim.stored.owner import gone
+from raysim.stored.storage import is_url
 from raysim.web.index.folder_scan import Found, Scan
 from raysim.web.index.metrics_log import MetricsLog
 

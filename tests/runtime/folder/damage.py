@@ -22,8 +22,8 @@ import raysim as rs
 from raysim.cli.reading import tables
 from raysim.report.events import RoundDone
 from raysim.report.tables import comparison
-from raysim.runtime.folder.manifest import CheckpointError
 from raysim.runtime.folder.run_folder import RunFolder
+from raysim.stored.manifest import CheckpointError
 from tests.experiments import same
 from tests.runtime.folder.damages import DAMAGES
 from tests.runtime.folder.runs import watched

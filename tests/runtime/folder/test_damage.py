@@ -8,9 +8,9 @@ import torch
 from safetensors.torch import load_file, save_file
 
 import raysim as rs
-from raysim.runtime.folder import manifest
-from raysim.runtime.folder.manifest import CheckpointError, file_digest
-from raysim.runtime.folder.reading import read_metrics
+from raysim.stored import manifest
+from raysim.stored.manifest import CheckpointError, file_digest
+from raysim.stored.reading import read_metrics
 from tests.commands import call
 from tests.experiments import same
 from tests.runtime.folder.damage import experiment

@@ -10,9 +10,9 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim.runtime.folder import manifest, reading, storage
-from raysim.runtime.folder.manifest import CheckpointError
-from raysim.runtime.folder.reading import read_metrics
+from raysim.stored import manifest, reading, storage
+from raysim.stored.manifest import CheckpointError
+from raysim.stored.reading import read_metrics
 from tests.experiments import digits, same, stop_after
 from tests.runtime.folder.damage import Killed, experiment
 from tests.runtime.folder.runs import edit, flip, refused, without

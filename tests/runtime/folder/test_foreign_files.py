@@ -10,8 +10,8 @@ import pytest
 import raysim as rs
 from raysim.core.interfaces import DataError
 from raysim.runtime.actors.local_fleet import LocalFleet
-from raysim.runtime.folder import owner
 from raysim.runtime.folder.run_folder import begin
+from raysim.stored import owner
 from raysim.study.study import Study
 from tests.experiments import digits, same
 from tests.runtime.folder.runs import refused

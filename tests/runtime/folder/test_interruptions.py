@@ -9,9 +9,10 @@ import torch
 
 import raysim as rs
 from raysim.core.server import Server
-from raysim.runtime.folder import checkpoint, run_folder
-from raysim.runtime.folder.manifest import CheckpointError
+from raysim.runtime.folder import run_folder
 from raysim.runtime.outcome import Tally
+from raysim.stored import checkpoint, storage
+from raysim.stored.manifest import CheckpointError
 from tests.experiments import arrays, digits, diverging, same
 from tests.runtime.folder.runs import KEPT, edit, refused, watched, without
 
@@ -137,7 +138,7 @@ def test_a_full_disk_between_checkpoints(tmp_path):
 
 def test_a_table_and_figures_that_cannot_be_written_are_warnings(tmp_path, monkeypatch, figures):
     monkeypatch.setattr(pd.DataFrame, "to_parquet", full)
-    monkeypatch.setattr(run_folder, "save_figure", full)
+    monkeypatch.setattr(storage, "save_figure", full)
     with pytest.warns(UserWarning, match="parquet|figures") as caught:
         digits(rounds=2).run(tmp_path)
     assert len(caught) == 2

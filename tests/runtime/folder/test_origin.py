@@ -12,7 +12,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.runtime.folder import manifest, origin
+from raysim.stored import manifest, origin
 from tests.experiments import same
 from tests.runtime.folder.own_parts import X, Y, arrays, experiment, net
 from tests.runtime.folder.runs import edit, refused, without

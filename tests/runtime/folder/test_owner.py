@@ -9,9 +9,9 @@ import fsspec
 import pytest
 
 import raysim as rs
-from raysim.runtime.folder import storage
-from raysim.runtime.folder.manifest import CheckpointError
-from raysim.runtime.folder.owner import FILE, FolderOwner, Superseded, gone
+from raysim.stored import storage
+from raysim.stored.manifest import CheckpointError
+from raysim.stored.owner import FILE, FolderOwner, Superseded, gone
 from tests.experiments import digits, same
 from tests.runtime import moody
 from tests.runtime.folder.runs import KEPT, URL, refused, relent, watched

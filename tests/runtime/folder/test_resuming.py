@@ -10,8 +10,8 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.runtime.folder import manifest, origin, reading
-from raysim.runtime.folder.reading import read_experiment
+from raysim.stored import manifest, origin, reading
+from raysim.stored.reading import read_experiment
 from tests.commands import call
 from tests.experiments import digits, same
 from tests.promise.own_run_parts import Damped

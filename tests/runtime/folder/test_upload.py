@@ -10,8 +10,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.runtime.folder import storage
-from raysim.runtime.folder.manifest import CheckpointError
+from raysim.stored import storage
+from raysim.stored.manifest import CheckpointError
 from tests.commands import call
 from tests.experiments import digits, same
 from tests.runtime import moody

@@ -9,7 +9,7 @@ import typer
 from typer.testing import CliRunner
 
 from raysim.cli.tuning import regimes as command
-from raysim.runtime.folder import owner
+from raysim.stored import owner
 from raysim.study.study import Study
 from tests.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola

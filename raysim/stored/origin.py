@@ -1,7 +1,7 @@
 """Records what a run begins with: its experiment, and fingerprints of its data and network.
 
 experiment.yaml has the experiment for users, who may edit it and run it again. ``origin`` in run.json and in each
-checkpoint's manifest has it for ``resuming.py``, which compares it with what the run is to continue with.
+checkpoint's manifest has it for comparisons with what the run is to continue with (``same_experiment.py``).
 
 Data and networks that no file can describe are recorded by digests of their numbers, a user's own code by a fingerprint
 that covers all that the code uses. A digest notices any changed bit. But computed numbers, such as generated data or
@@ -22,12 +22,13 @@ from collections.abc import Iterable, Iterator
 from dataclasses import fields
 from importlib import metadata
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 
+from raysim import spec
 from raysim.clock.devices import Devices
 from raysim.core import streams
 from raysim.core.interfaces import Data, Dataset, Model, Partition
@@ -36,24 +37,21 @@ from raysim.data.loading import load
 from raysim.engine import kernels
 from raysim.engine.file_array import AnyArray, FileArray
 from raysim.engine.round_plan import Shards
+from raysim.engine.workspace import Setup
 from raysim.files import file_paths
 from raysim.files.file_paths import existing
 from raysim.network import torch_generator
 from raysim.network.copying import deep_copy
 from raysim.network.errors import tensors_in
 from raysim.network.packed_inputs import arguments, unpack
-from raysim.runtime.folder.manifest import Fingerprint, Origin
+from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml
 from raysim.stopping import written
+from raysim.stored.manifest import Fingerprint, Origin
 from raysim.user_code.callable_parts import Called, code_of
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, module_of
 from raysim.user_code.header import code_lines, missing
 from raysim.user_code.import_paths import folder_of, is_own, path_of
-
-if TYPE_CHECKING:
-    from raysim.runtime.prepare import Prepared
-    from raysim.simulation import Simulation
-    from raysim.spec.differences import Difference
 
 FREE = ("placement", "name", "keep_checkpoints", "loggers", "record")
 """Fields that change no number."""
@@ -71,14 +69,14 @@ version = functools.cache(metadata.version)
 """The version of a package, as first seen by this process."""
 
 
-def origin_of(ready: Prepared, first: Simulation | None = None) -> Origin:
+def origin_of(simulation: Simulation, setup: Setup, first: Simulation | None = None) -> Origin:
     """Return what a run begins with.
 
     Args:
-        ready: the prepared experiment.
+        simulation: the experiment.
+        setup: its data, clients and network.
         first: the experiment with the rounds and stop rules that the run began with, if it continues with others.
     """
-    simulation, setup = ready.simulation, ready.setup
     end = {
         name: value for name, value in described(first or simulation).items() if name in ("rounds", "stop")
     }
@@ -97,8 +95,6 @@ def origin_of(ready: Prepared, first: Simulation | None = None) -> Origin:
 
 def experiment_text(simulation: Simulation) -> str:
     """Return the text of an experiment for experiment.yaml."""
-    from raysim import spec
-
     hidden = spec.opaque(simulation)
     if not hidden:
         return own_code(simulation) + spec.dump(simulation)
@@ -107,8 +103,6 @@ def experiment_text(simulation: Simulation) -> str:
 
 def own_code(simulation: Simulation) -> str:
     """Return comments on the user's own code that an experiment names: its fingerprints and folders."""
-    from raysim import spec
-
     parts = [part for part in spec.own_parts(simulation) if part.path and is_own(part.thing.__module__)]
     fingerprints = {part.where: fingerprint(part.thing) for part in parts}
     return code_lines(fingerprints, sorted({folder for part in parts if (folder := folder_of(part.thing))}))
@@ -172,8 +166,6 @@ def parse_experiment(text: str, place: Any) -> Simulation:
     Raises:
         ConfigError: the text is not an experiment, or one of a version of raysim with other parts.
     """
-    from raysim.simulation import Simulation
-
     try:
         return Simulation.from_yaml(text)
     except ConfigError as error:
@@ -182,7 +174,7 @@ def parse_experiment(text: str, place: Any) -> Simulation:
         raise ConfigError(f"{place}/experiment.yaml cannot be read: {error}{other}") from None
 
 
-def changed_fields(text: str, simulation: Simulation, place: Any = "") -> list[Difference]:
+def changed_fields(text: str, simulation: Simulation, place: Any = "") -> list[spec.Difference]:
     """Return the fields in which an experiment differs from experiment.yaml, except those in ``FREE``.
 
     Parts that exist in Python only are compared by their fingerprints. Code that a file names is compared by
@@ -193,8 +185,6 @@ def changed_fields(text: str, simulation: Simulation, place: Any = "") -> list[D
         simulation: the experiment.
         place: the run's folder, for messages.
     """
-    from raysim import spec
-
     recorded = read_yaml(text, "experiment.yaml") if missing(text) else parse_experiment(text, place)
     differences = spec.changes_since(recorded, simulation)
     return [difference for difference in differences if difference.path.split(".")[0] not in FREE]
@@ -257,8 +247,6 @@ def difference(then: dict[str, Any], simulation: Simulation, *, form: bool) -> t
         simulation: the experiment that the run is to continue with.
         form: whether the execution form counts, because no checkpoint records it.
     """
-    from raysim import spec
-
     free = ("rounds", "stop") if form else ("rounds", "stop", "execution")
     changes = lambda: [
         change

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.files.folder_names import command
-from raysim.runtime.folder import checkpoint, manifest, storage
-from raysim.runtime.folder.manifest import (
+from raysim.stored import checkpoint, manifest, storage
+from raysim.stored.manifest import (
     CLIENTS,
     COHORTS,
     EXPERIMENT,

@@ -11,10 +11,10 @@ import torch
 from safetensors import safe_open
 from torch import Tensor
 
-from raysim.core.interfaces import Rule
 from raysim.core.plugin import ConfigError
 from raysim.engine.personal_layers import ROWS, whole_model
-from raysim.runtime.folder import checkpoint, storage
+from raysim.rule import Rule
+from raysim.stored import checkpoint, storage
 
 
 class _Alone:

@@ -8,7 +8,7 @@ version, which is still listed. ``manifest.json`` lists the files of one checkpo
 ``seconds``, in which two runs of one experiment differ. The manifest of each checkpoint, and run.json at the end, have
 the number of lines so far and their digest. NaN is written as null and infinities as words, as strict JSON requires.
 
-``experiment.yaml`` has no digest, because users may edit it: ``resuming.py`` compares it with what the run began with.
+``experiment.yaml`` has no digest, because users may edit it: ``same_experiment.py`` compares it with the origin.
 
 Earlier releases wrote fewer digests, and the first one none. A file without a digest is read as it is.
 """
@@ -27,7 +27,7 @@ from pydantic import ConfigDict, Field, TypeAdapter, ValidationError
 from typing_extensions import NotRequired, TypedDict
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder import storage
+from raysim.stored import storage
 
 FORMAT = 4
 """Version of manifest.json, which identifies the release. The first wrote none, the second 2, the third 3."""

@@ -18,12 +18,15 @@ import time
 import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim.core.plugin import ConfigError
 from raysim.files import file_systems
 from raysim.files.file_systems import EXTRAS, StorageError, advice, opened, tried
 from raysim.files.folder_names import expanded
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
 
 LARGEST = 4 << 30
 """Bytes of the largest file that is read as text."""
@@ -327,6 +330,19 @@ def flush(path: Path) -> None:
         os.fsync(handle)
     finally:
         os.close(handle)
+
+
+def save_figure(place: Path | str, name: str, figure: Figure) -> Path | str:
+    """Write a figure into a run's folder, and return the file."""
+    if not is_url(place):
+        file = Path(place) / "figures" / name
+        file.parent.mkdir(exist_ok=True)
+        figure.savefig(file, dpi=150)
+        return file
+    with tempfile.TemporaryDirectory() as folder:
+        figure.savefig(Path(folder) / name, dpi=150)
+        Storage(str(place)).put(Path(folder) / name, f"figures/{name}")
+    return f"{place}/figures/{name}"
 
 
 class Upload:

@@ -32,8 +32,8 @@ from raysim.core.server import Server
 from raysim.engine.row_store import Kept, RowStore
 from raysim.files.file_systems import StorageError, reason
 from raysim.files.folder_names import command
-from raysim.runtime.folder import owner, storage
-from raysim.runtime.folder.manifest import (
+from raysim.stored import owner, storage
+from raysim.stored.manifest import (
     METRICS,
     CheckpointError,
     Damaged,

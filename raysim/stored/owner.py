@@ -24,8 +24,8 @@ from typing import Any
 
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
-from raysim.runtime.folder import manifest, storage
-from raysim.runtime.folder.manifest import CheckpointError
+from raysim.stored import manifest, storage
+from raysim.stored.manifest import CheckpointError
 
 FILE = "owner.json"
 

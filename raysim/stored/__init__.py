@@ -1,0 +1,13 @@
+"""Stored runs: the files of a run's folder, and how they are read and checked. Each file imports only those below it.
+
+same_experiment.py  reads a run's experiment, and refuses one that the run did not begin with
+origin.py           records what a run begins with: experiment, data, network
+client_models.py    reads one client's own model from a checkpoint
+reading.py          reads a folder for results, figures and commands
+checkpoint.py       writes, uploads, finds and reads checkpoints
+owner.py            decides who may write and delete: one process, and only raysim's own files
+manifest.py         records what a run has written, and checks files against that record
+storage.py          reads and writes files on a disk or behind a URL, and uploads a working folder
+
+A run in progress writes its folder through ``runtime/folder/run_folder.py``, which lists the files.
+"""
