@@ -1,12 +1,14 @@
-"""Runs an experiment in this process: prepares it, starts its hosts, and closes them at the end."""
+"""The run's process: opens the folder, prepares the experiment, starts its hosts, runs the rounds and closes all.
+
+That process is the user's own or a coordinator actor; ``launch.py`` decides.
+"""
 
 from __future__ import annotations
 
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from raysim.core.interfaces import Dataset
 from raysim.engine.allocator import reusing_memory
 from raysim.engine.fused.cache import is_filled
 from raysim.engine.threads import threads
@@ -20,25 +22,9 @@ from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.outcome import Outcome
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.telemetry import Telemetry
+from raysim.simulation import Simulation
 from raysim.stored import checkpoint
 from raysim.stored.manifest import CheckpointError
-
-if TYPE_CHECKING:
-    from raysim.simulation import Simulation
-
-
-def coordinator_of(simulation: Simulation, watch: Watch | None = None) -> Coordinator:
-    """Prepare an experiment and start its hosts; return the coordinator, which writes no folder.
-
-    The caller closes the hosts with ``coordinator.fleet.close()``.
-
-    Args:
-        simulation: the experiment.
-        watch: called with each event; None to keep events in ``coordinator.log``.
-    """
-    log = EventLog(watch)
-    with log.warnings_added():
-        return _started(prepare(simulation), log)
 
 
 @torch_defaults()
@@ -49,7 +35,6 @@ def conduct(
     log: EventLog | None = None,
     telemetry: Telemetry | None = None,
     reserved: Any = None,
-    read: list[Dataset] | None = None,
 ) -> Outcome:
     """Run an experiment until it ends, is stopped or diverges.
 
@@ -60,7 +45,6 @@ def conduct(
         log: receives events, and signals when the run should stop.
         telemetry: exports Ray metrics; on Ray only.
         reserved: resources for client actors, if they are reserved already (see ``placement_groups.py``).
-        read: holds the data if they have been read already; it is emptied, so that their memory can be freed.
 
     Raises:
         ConfigError: the experiment does not fit its data, this machine or the folder.
@@ -76,7 +60,7 @@ def conduct(
                 folder = None if place is None else RunFolder(place, resume)
                 stack.callback(_close, folder, log)
                 last = folder.open(simulation) if folder else None
-                ready = prepare(simulation, last.manifest if last else {}, read.pop() if read else None)
+                ready = prepare(simulation, last.manifest if last else {})
                 if folder:
                     folder.record_origin(ready)
                 coordinator = _started(ready, log, folder, telemetry, reserved)
@@ -94,6 +78,20 @@ def conduct(
             if isinstance(error, HostLost):
                 raise HostLost(f"{error} The run gives up. {checkpoint.resume_advice(place)}") from None
             raise
+
+
+def coordinator_of(simulation: Simulation, watch: Watch | None = None) -> Coordinator:
+    """Prepare an experiment and start its hosts; return the coordinator, which writes no folder.
+
+    The caller closes the hosts with ``coordinator.fleet.close()``.
+
+    Args:
+        simulation: the experiment.
+        watch: called with each event; None to keep events in ``coordinator.log``.
+    """
+    log = EventLog(watch)
+    with log.warnings_added():
+        return _started(prepare(simulation), log)
 
 
 def _started(
@@ -120,29 +118,6 @@ def _started(
     return coordinator
 
 
-def _ready(ready: Prepared, fleet: Any, resumed: bool) -> Ready:
-    return Ready(
-        ready.shards.number,
-        ready.cohort,
-        ready.P,
-        ready.form,
-        ready.largest_block,
-        int(ready.shards.start_N[-1]),
-        ready.simulation.rounds,
-        computes(ready, fleet.kernels),
-        list(advice(ready, resumed)),
-    )
-
-
-def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:
-    """Return the experiment in the execution form that trains its first block fastest."""
-    seconds = fleet.time_forms(list(ready.forms), ready.plan(0), ready.network.initial())
-    best = min(seconds, key=lambda form: seconds[form])
-    fleet.set_form(best)
-    log.on_event(Timed(seconds, best))
-    return ready.running_as(best)
-
-
 def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:
     """Start the hosts of an experiment's clients: this process, or client actors.
 
@@ -157,6 +132,29 @@ def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:
     from raysim.runtime.actors.ray_fleet import RayFleet  # imports Ray
 
     return RayFleet.start(ready.setup, place, lambda text: log.on_event(Waiting(text)), reserved)
+
+
+def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:
+    """Return the experiment in the execution form that trains its first block fastest."""
+    seconds = fleet.time_forms(list(ready.forms), ready.plan(0), ready.network.initial())
+    best = min(seconds, key=lambda form: seconds[form])
+    fleet.set_form(best)
+    log.on_event(Timed(seconds, best))
+    return ready.running_as(best)
+
+
+def _ready(ready: Prepared, fleet: Any, resumed: bool) -> Ready:
+    return Ready(
+        ready.shards.number,
+        ready.cohort,
+        ready.P,
+        ready.form,
+        ready.largest_block,
+        int(ready.shards.start_N[-1]),
+        ready.simulation.rounds,
+        computes(ready, fleet.kernels),
+        list(advice(ready, resumed)),
+    )
 
 
 def _close(folder: RunFolder | None, log: EventLog) -> None:

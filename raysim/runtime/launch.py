@@ -1,17 +1,19 @@
-"""Starts and resumes runs, in this process or in a coordinator actor on Ray."""
+"""The user's process: starts and resumes runs, passes their events to listeners, and makes their results.
+
+The run itself is ``conduct``, called here or, through ``on_ray.py``, in a coordinator actor.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import warnings
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raysim.core.interfaces import DataError
-from raysim.core.placement import IN_JOB
+from raysim.core.placement import IN_JOB, Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine.personal_layers import whole_model
 from raysim.engine.torch_defaults import torch_defaults
@@ -24,21 +26,9 @@ from raysim.runtime.events import EventLog, Hook, Listeners, Watch, Watcher, int
 from raysim.runtime.folder import run_folder
 from raysim.runtime.logged_runs import Loggers, RunLogging
 from raysim.runtime.outcome import Outcome
+from raysim.simulation import Simulation
 from raysim.spec.reading import read_file
 from raysim.stored import origin, owner, reading, same_experiment, storage
-
-if TYPE_CHECKING:
-    from raysim.simulation import Simulation
-
-
-@dataclass(frozen=True)
-class Onlookers:
-    """The receivers of a run's events (see ``drive``)."""
-
-    progress: bool = False
-    watch: Watch | None = None
-    on_event: Watch | None = None
-    group: Loggers | None = None
 
 
 def run(
@@ -61,8 +51,6 @@ def run(
     Returns:
         The result: metrics, final model, figures.
     """
-    from raysim.simulation import Simulation
-
     if isinstance(experiment, Simulation):
         if overrides:
             raise ConfigError("Overrides are for files. Change a Simulation with replaced(rounds=20).")
@@ -97,15 +85,24 @@ def drive(
         on_event: see ``Simulation.run``.
         group: loggers of the study that the run belongs to; None to start the run's own.
     """
-    simulation, onlookers = placed(simulation), Onlookers(progress, watch, on_event, group)
+    simulation = placed(simulation)
+    with _new_folder(simulation, folder) as place:
+        listeners = _listeners(simulation, place, progress, watch, on_event, group)
+        return _run(simulation, place, False, on_ray, listeners)
+
+
+@contextlib.contextmanager
+def _new_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[Path | str | None]:
+    """Write the experiment into the folder of a new run, and take it out again if the run fails to start."""
     if folder is None:
-        return _run(simulation, None, False, on_ray, onlookers)
+        yield None
+        return
     text = origin.experiment_text(simulation)
     place = run_folder.fresh(simulation.name) if folder == "auto" else storage.located(folder)
     created = folder == "auto" or (isinstance(place, Path) and not os.path.lexists(place))
     wrote = run_folder.begin(place, text)
     try:
-        return _run(simulation, place, False, on_ray, onlookers)
+        yield place
     except BaseException:
         if isinstance(place, Path):
             if not owner.claimed(place):  # otherwise the run's process has cleaned up
@@ -166,7 +163,7 @@ def resume(
     if storage.is_url(place):
         storage.Storage(str(place)).check()
     try:
-        return _run(wanted, place, True, on_ray, Onlookers(progress, watch, on_event, group))
+        return _run(wanted, place, True, on_ray, _listeners(wanted, place, progress, watch, on_event, group))
     except DataError as error:
         if simulation is not None or all(map(matching, paths(wanted.data))):
             raise
@@ -205,24 +202,56 @@ def _require_unfinished(place: Path | str, status: dict[str, Any], simulation: S
     )
 
 
-def _run(
-    simulation: Simulation, place: Path | str | None, again: bool, on_ray: bool | None, onlookers: Onlookers
-) -> Result:
-    with Listeners() as listeners:
+def _listeners(
+    simulation: Simulation,
+    place: Path | str | None,
+    progress: bool,
+    watch: Watch | None,
+    on_event: Watch | None,
+    group: Loggers | None,
+) -> Listeners:
+    """Return the receivers of a run's events in this process; arguments as for ``drive``."""
+    with Listeners() as listeners:  # if one cannot start, those before it are ended
         if simulation.loggers:
-            at_once = onlookers.progress or bool(onlookers.watch)
-            group, tell = onlookers.group, listeners.on_event
-            listeners.add(RunLogging(simulation, place, tell, group, at_once))
-        if onlookers.on_event:
-            listeners.add(Hook(onlookers.on_event))
-        if onlookers.watch:
-            listeners.add(Watcher(onlookers.watch))
-        if onlookers.progress or not onlookers.watch:
-            listeners.add(Progress(simulation.rounds, onlookers.progress))
-        outcome = driver_for(simulation, on_ray)(simulation, place, again, listeners.on_event)
+            at_once = progress or bool(watch)
+            listeners.add(RunLogging(simulation, place, listeners.on_event, group, at_once))
+        if on_event:
+            listeners.add(Hook(on_event))
+        if watch:
+            listeners.add(Watcher(watch))
+        if progress or not watch:
+            listeners.add(Progress(simulation.rounds, progress))
+    return listeners
+
+
+def _run(
+    simulation: Simulation, place: Path | str | None, again: bool, on_ray: bool | None, listeners: Listeners
+) -> Result:
+    """Run or resume an experiment. Ctrl-C ends it after the round in progress."""
+    with listeners:
+        if needs_actor(simulation.placement, on_ray):
+            from raysim.runtime.on_ray import run as run_in_actor  # imports Ray
+
+            outcome = run_in_actor(simulation, place, again, listeners.on_event)
+        else:
+            log = EventLog(listeners.on_event)
+            with interruptible(log.stop):
+                outcome = conduct(simulation, place, again, log)
         result = _result(simulation, place, outcome)
         listeners.on_result(result)
     return result
+
+
+def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
+    """Return whether a run's coordinator is a Ray actor, and not this process; ``on_ray`` as for ``drive``."""
+    if placement.actors or on_ray is not None:
+        return bool(placement.actors or on_ray)
+    if placement.address is None and IN_JOB not in os.environ:
+        return False
+    from raysim.runtime.cluster.seats import own_group  # imports Ray
+
+    # In a user's trial of Ray Tune, this process is the one on the cluster that has CPUs for the run.
+    return not own_group()
 
 
 def _result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:
@@ -247,23 +276,3 @@ def _result(simulation: Simulation, place: Path | str | None, outcome: Outcome) 
         except OSError as error:
             warnings.warn(f"The figures cannot be written to {place}: {error}.", stacklevel=4)
     return result
-
-
-def driver_for(simulation: Simulation, on_ray: bool | None) -> Callable[..., Outcome]:
-    """Return the function that runs an experiment: in this process, or in a coordinator actor."""
-    place = simulation.placement
-    wanted = place.address is not None or IN_JOB in os.environ
-    if place.actors == 0 and not (wanted if on_ray is None else on_ray):
-        return in_process
-    from raysim.runtime import on_ray as ray_runs  # imports Ray
-    from raysim.runtime.cluster.seats import own_group
-
-    # In a user's trial of Ray Tune, this process is the one on the cluster that has CPUs for the run.
-    return in_process if place.actors == 0 and on_ray is None and own_group() else ray_runs.run
-
-
-def in_process(simulation: Simulation, place: Path | str | None, again: bool, watch: Watch) -> Outcome:
-    """Run or resume an experiment in this process. Ctrl-C ends it after the round in progress."""
-    log = EventLog(watch)
-    with interruptible(log.stop):
-        return conduct(simulation, place, again, log)

@@ -8,7 +8,6 @@ folder is a path, anywhere in the cluster if it is a URL. Ray removes all actors
 from __future__ import annotations
 
 import time
-from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,7 +16,6 @@ import ray
 from ray.exceptions import OutOfMemoryError, RayActorError, RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulingStrategy
 
-from raysim.core.interfaces import Dataset
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
@@ -28,7 +26,6 @@ from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.actors.transport import carried
 from raysim.runtime.actors.waiting_actors import Started
 from raysim.runtime.cluster import placement_groups, reserving
-from raysim.runtime.early_data import read_meanwhile
 from raysim.runtime.events import STOP, Watch, interruptible
 from raysim.runtime.outcome import Outcome
 from raysim.stored import checkpoint
@@ -60,22 +57,14 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
     placement = simulation.placement
     tell = lambda text: watch(Waiting(text))
     folder = place.resolve() if isinstance(place, Path) else place
-    started, early = None, placement_groups.would_start(placement)
-    try:
-        with read_meanwhile(simulation, watch) if early else nullcontext(list[Dataset]()) as read:
-            placement_groups.connect(placement)
-            started = waiting_actors.take(placement) or _started(placement, place, tell)
-    except BaseException:
-        if started:  # Ctrl-C while the data were still being read
-            started.end()
-        raise
+    placement_groups.connect(placement)
+    started = waiting_actors.take(placement) or _started(placement, place, tell)
     coordinator, theirs = started.coordinator, None
     if placement.actors:
         theirs = replace(started.reserved, own=False, again=started.may_wait)
     try:
         _await_start(coordinator, tell)
-        ray.get(coordinator.prepare.remote(carried(simulation), folder, again, theirs, *read))
-        read.clear()
+        ray.get(coordinator.prepare.remote(carried(simulation), folder, again, theirs))
         outcome = _watched(coordinator, place, watch)
     except BaseException as error:
         started.end()

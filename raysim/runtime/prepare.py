@@ -15,7 +15,7 @@ from raysim.channel.channel import Channel
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.devices import Devices
 from raysim.core import streams
-from raysim.core.interfaces import Dataset, Rule
+from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError, Plugin, Schedule, at_round, field_types, shown
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
@@ -38,6 +38,7 @@ from raysim.network.copying import copy_network
 from raysim.network.function import NetworkFunction
 from raysim.network.proof import prove_network
 from raysim.privacy import planned
+from raysim.rule import Rule
 from raysim.runtime.device import choose_device, device_of
 from raysim.runtime.statistics_fit import fit_statistics
 from raysim.runtime.torch_check import agreeing_forms, is_users
@@ -144,22 +145,19 @@ class Prepared:
         return replace(self, form=form, setup=replace(self.setup, form=form))
 
 
-def prepare(
-    simulation: Simulation, known: Mapping[str, Any] | None = None, read: Dataset | None = None
-) -> Prepared:
+def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> Prepared:
     """Load the data, check the network, and choose form and block.
 
     Args:
         simulation: the experiment.
         known: a checkpoint's manifest with the earlier choices, if the run is resumed.
-        read: the data, if they have been read already.
 
     Raises:
         ConfigError: the experiment does not fit its data or this machine.
     """
     require_portable()
     sim, known = simulation, known or {}
-    dataset, shards = sim.load(read)
+    dataset, shards = sim.load()
     given = sim.given_model(dataset)
     module = copy_network(given)
     network = prove_network(module, dataset, known.get("network"), sim.model.output)

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import copy
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raysim.core.interfaces import Dataset
 from raysim.report.events import Event
 from raysim.runtime.conduct import conduct
 from raysim.runtime.events import EventLog
@@ -25,12 +23,7 @@ class CoordinatorActor:
         return True
 
     def prepare(
-        self,
-        simulation: Simulation,
-        place: Path | str | None,
-        resume: bool,
-        reserved: Any = None,
-        *read: Dataset,
+        self, simulation: Simulation, place: Path | str | None, resume: bool, reserved: Any = None
     ) -> None:
         """Set the next run.
 
@@ -39,18 +32,14 @@ class CoordinatorActor:
             place: the run's folder, a path or a URL; None to write nothing.
             resume: resume the run in that folder.
             reserved: resources for client actors, if already reserved.
-            read: the data, if they have been read already.
         """
         self.simulation, self.place, self.resume, self.reserved = simulation, place, resume, reserved
-        self.read = copy.deepcopy(list(read))  # arrays in Ray's object store are read-only
         self.log = EventLog()
         self.telemetry = Telemetry(name_of(place, simulation.name))
 
     def run(self) -> Outcome:
         """Run to the end."""
-        return conduct(
-            self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved, self.read
-        )
+        return conduct(self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved)
 
     def events_since(self, number: int) -> list[Event]:
         """Return the events after the first ``number``."""

@@ -71,11 +71,6 @@ def _require_memory(placement: Placement) -> None:
     )
 
 
-def would_start(placement: Placement) -> bool:
-    """Return True if ``connect`` would start Ray on this machine."""
-    return not ray.is_initialized() and placement.address is None and IN_JOB not in os.environ
-
-
 def require_answer(address: str) -> None:
     """Check that something listens at host:port. Ray itself would try silently for many minutes.
 

@@ -15,7 +15,7 @@ import raysim as rs
 from raysim.runtime.cluster import capacity, node_facts, placement_groups, reserving
 from raysim.runtime.conduct import conduct
 from raysim.runtime.events import EventLog
-from raysim.runtime.launch import drive
+from raysim.runtime.launch import drive, needs_actor
 from tests.experiments import digits, same
 from tests.runtime.client_actors import KEPT, conducted, on, reservations
 from tests.runtime.config_errors import refused
@@ -200,14 +200,14 @@ def test_a_run_finds_the_placement_group_of_its_job(monkeypatch):
 
 
 def test_which_process_runs_an_experiment(monkeypatch):
-    from raysim.runtime import launch, on_ray
-
-    where = lambda **fields: launch.driver_for(digits(placement=rs.Placement(**fields)), None)
-    assert where() is launch.in_process
-    assert where(actors=2) is on_ray.run
-    assert where(address="auto") is on_ray.run
+    assert not needs_actor(rs.Placement(), None)
+    assert needs_actor(rs.Placement(), True)
+    assert needs_actor(rs.Placement(actors=2), None)
+    assert needs_actor(rs.Placement(actors=2), False)
+    assert needs_actor(rs.Placement(address="auto"), None)
+    assert not needs_actor(rs.Placement(address="auto"), False)
     monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}")
-    assert where() is on_ray.run
+    assert needs_actor(rs.Placement(), None)
 
 
 def test_a_folder_in_this_processes_memory_is_refused_on_ray():

@@ -13,6 +13,7 @@ from torch import nn
 import raysim as rs
 from raysim.report.tables import closing
 from raysim.runtime import launch
+from raysim.runtime.conduct import conduct
 from raysim.study.study import Study
 from tests.experiments import same, stop_after
 from tests.runtime.folder.own_parts import X, arrays, experiment, net
@@ -164,12 +165,12 @@ def test_a_run_gets_absolute_paths(tmp_path, monkeypatch):
     """A cluster's processes start in another folder."""
     seen = []
 
-    def where(simulation, on_ray):
+    def noted(simulation, *others):
         seen.append(simulation.data.path)
-        return launch.in_process
+        return conduct(simulation, *others)
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(launch, "driver_for", where)
+    monkeypatch.setattr(launch, "conduct", noted)
     x = np.ones((8, 2), np.float32)
     np.savez("own.npz", x_train=x, y_train=np.arange(8) % 2, x_test=x, y_test=np.arange(8) % 2)
     sim = experiment(data=rs.data.Npz("own.npz"), model=rs.models.Linear(), rounds=1)
