@@ -3,34 +3,48 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
-from raysim.cli.common import config_error, read
+from raysim.cli.common import config_error, expanded, read
 from raysim.cli.files import target
 
 
 def describe(
+    context: typer.Context,
     name: Annotated[
-        str | None, typer.Argument(help="A part such as FedProx, or Simulation, Local, Execution, Placement.")
+        str | None,
+        typer.Argument(help="A part such as FedProx, Simulation or Local; or a column such as bits_up."),
     ] = None,
     yaml: Annotated[bool, typer.Option("--yaml", help="Print YAML to paste into an experiment.")] = False,
+    write: Annotated[
+        Path | None,
+        typer.Option(metavar="FOLDER", help="Write the whole reference into this folder, as Markdown."),
+    ] = None,
 ) -> None:
-    """List all parts, or describe one with its fields."""
+    """List all parts, describe one with its fields, or explain a column of the metrics."""
     from rich.console import Console
 
     from raysim import describe as known
 
-    if name is None:
+    if write is not None:
+        if name or yaml:
+            raise config_error("--write writes the whole reference: give no name, and omit --yaml.")
+        _write_reference(expanded(write), context.find_root().command)
+    elif name is None:
         Console(highlight=False).print(known.listing())
     elif yaml:
         typer.echo(known.snippet(known.find(name)), nl=False)
     else:
-        console, alias = Console(highlight=False), known.known_as(name)
-        if alias:
-            console.print(f"{alias}\n", markup=False)
-        console.print(known.card(known.find(name)))
+        Console(highlight=False).print(known.described(name))
+
+
+def _write_reference(folder: Path, program: Any) -> None:
+    from raysim.describe import pages
+
+    changed = pages.write(folder, [command.callback for command in program.commands.values()])
+    typer.echo("\n".join(f"wrote {page}" for page in changed) or f"The reference in {folder} is up to date.")
 
 
 def doctor(

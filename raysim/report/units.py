@@ -1,35 +1,13 @@
-"""Display of metric columns: their labels, units and directions, and formatted values."""
+"""Display of metric columns: labels, units and directions as ``columns.py`` gives them, and formatted values."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Literal
 
 from raysim.core.plugin import ConfigError
+from raysim.report.columns import KNOWN, OF_MODELS, Mode as Mode
 
-_LABELS = {
-    "loss": "test loss",
-    "train_loss": "train loss",
-    "accuracy": "test accuracy",
-    "round": "communication rounds",
-    "bits_up": "uplink",
-    "bits_down": "downlink",
-    "client_updates": "client updates",
-    "seconds": "time in rounds",
-    "sim_seconds": "simulated time",
-    "consensus": "consensus distance",
-    "deviation": "gradient deviation",
-    "deviation_loss": "train loss at the mean model",
-    "drift": "model drift",
-}
-_SMALL = {
-    *("round", "bits_up", "bits_down", "message_bits", "client_updates", "evaluations", "epsilon"),
-    *("seconds", "sim_seconds", "wall_seconds"),
-    *("consensus", "consensus_relative", "drift", "deviation", "deviation_squared", "deviation_relative"),
-    *("lipschitz", "gradient_variance", "gradient_variance_relative"),
-}
-"""Built-in metrics, other than losses, for which smaller is better."""
 _OVER_CLIENTS = {"mean", "weighted", "median", "min", "max", "worst", "best"}
 """Summaries over clients, at the end of a column's name, which keep the direction of the metric."""
 _CLIENTS = {
@@ -42,12 +20,8 @@ _CLIENTS = {
     "max": "largest of clients",
 }
 """Summaries over clients by their labels."""
-Mode = Literal["min", "max"]
-_OF_MODELS: dict[str, Mode] = {
-    **dict.fromkeys(("macro_f1", "balanced_accuracy", "auroc", "average_precision", "r2"), "max"),
-    **dict.fromkeys(("mean_absolute_error", "perplexity", "calibration_error"), "min"),
-}
-"""Directions of the metrics in ``raysim.metrics``."""
+_OF_MODELS: dict[str, Mode | None] = {column.name: column.better for column in OF_MODELS.columns}
+"""Directions of the metrics of a model, which also stand at the end of other columns' names."""
 Units = Sequence[tuple[float, float, str]]
 """Units, largest first: the smallest value that uses the unit, the divisor and the name."""
 
@@ -69,7 +43,7 @@ def label(column: str) -> str:
     name, _, last = column.rpartition("_")
     if last in _CLIENTS and name.startswith(("client_", "server_", "own_", "tuned_", "unseen_")):
         return f"{name.replace('_', ' ')}, {_CLIENTS[last]}"
-    return _LABELS.get(column, column.replace("_", " "))
+    return (column in KNOWN and KNOWN[column].label) or column.replace("_", " ")
 
 
 def direction(metric: str) -> Mode | None:
@@ -81,12 +55,8 @@ def direction(metric: str) -> Mode | None:
     parts = metric.split("_")
     while len(parts) > 1 and parts[-1] in _OVER_CLIENTS:
         parts.pop()
-    if parts[-1] == "accuracy":
-        return "max"
-    if parts[-1] == "loss" or metric in _SMALL:
-        return "min"
-    named = f"_{'_'.join(parts)}"
-    return next((mode for name, mode in _OF_MODELS.items() if named.endswith(f"_{name}")), None)
+    named, own = f"_{'_'.join(parts)}", KNOWN[metric].better if metric in KNOWN else None
+    return next((mode for name, mode in _OF_MODELS.items() if named.endswith(f"_{name}")), own)
 
 
 def direction_over_rounds(metric: str) -> Mode | None:
@@ -94,7 +64,8 @@ def direction_over_rounds(metric: str) -> Mode | None:
 
     None for costs and for distances between models, which are 0 before the first round.
     """
-    return None if metric in _SMALL else direction(metric)
+    is_cost = metric in KNOWN and metric not in _OF_MODELS and not metric.endswith("_loss")
+    return None if is_cost else direction(metric)
 
 
 def better(metric: str, mode: Mode | None, how: str) -> Mode:
@@ -118,6 +89,8 @@ def better(metric: str, mode: Mode | None, how: str) -> Mode:
 
 def unit(column: str) -> str:
     """Return the unit of a column's values: "bits", "s", "fraction", or "" for a plain number."""
+    if column in KNOWN:
+        return KNOWN[column].unit if KNOWN[column].unit in ("bits", "s", "fraction") else ""
     if "accuracy" in column:
         return "fraction"
     if column.startswith("bits") or column.endswith("_bits"):

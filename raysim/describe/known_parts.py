@@ -1,32 +1,28 @@
-"""The catalogue of parts behind ``raysim describe``, read from the classes: fields, ranges, defaults and papers."""
+"""The catalogue of parts, read from the classes: names, kinds, and fields with their ranges and defaults."""
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import difflib
-import re
 import types
 import typing
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from torch import nn
 
 from raysim import spec
 from raysim.clock.devices import Devices
-from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.placement import Placement
-from raysim.core.plugin import ConfigError, Opaque, Plugin, field_docs, field_types, fields_of, paper, summary
+from raysim.core.plugin import ConfigError, Opaque, Plugin, field_docs, field_types, fields_of
 from raysim.engine.execution import Execution
 from raysim.evaluation.evaluation import Evaluation
 from raysim.models.custom import OwnNetwork
+from raysim.report.columns import METRICS
 from raysim.rules.aliases import ALIASES
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
-from raysim.topologies.spectrum import beta, period
 from raysim.user_code.callable_parts import called
 from raysim.user_code.import_paths import imported, is_import_path
 
@@ -83,6 +79,7 @@ def find(name: str) -> type[Plugin]:
     lower = {n.lower(): n for n in known}
     if name.lower() in lower:
         return known[lower[name.lower()]]
+    lower = {column: column for column in METRICS if column.islower() and column != name} | lower
     close = difflib.get_close_matches(name.lower(), list(lower), n=2, cutoff=0.6)
     near = " or ".join(repr(lower[n]) for n in close)
     hint = f"Did you mean {near}? " if near else ""
@@ -137,7 +134,7 @@ def in_words(hint: Any) -> str:
             return "object (from Python only)"
         return f"{in_words(args[0])} {', '.join(_ranges(args[1:]))}".strip()
     if origin is typing.Literal:
-        return " | ".join(map(_yaml, args))
+        return " | ".join(map(_yaml, sorted(args, key=_order)))
     if origin in (typing.Union, types.UnionType):
         return ", or ".join(in_words(a) for a in args)
     if origin is dict:
@@ -145,6 +142,11 @@ def in_words(hint: Any) -> str:
     if origin is tuple:
         return f"list of [{', '.join(in_words(a) for a in args if a is not ...)}]"
     return _WORDS.get(hint) or getattr(hint, "__name__", str(hint))
+
+
+def _order(choice: Any) -> tuple[str, Any]:
+    """Choices are sorted, because typing keeps the order of whichever equal ``Literal`` was imported first."""
+    return type(choice).__name__, choice
 
 
 def _ranges(metadata: tuple[Any, ...]) -> list[str]:
@@ -182,74 +184,3 @@ def snippet(cls: type[Plugin]) -> str:
         value = f"  # required, {card.type}; " if required else f" {card.default}  # "
         lines.append(f"{indent}{card.name}:{value}{card.meaning}")
     return "\n".join(lines) + "\n"
-
-
-def listing() -> Any:
-    """Return a table of all parts for rich to print, with a line for each."""
-    from rich.table import Table
-    from rich.text import Text
-
-    table = Table(box=None, show_header=False, pad_edge=False)
-    table.add_column(no_wrap=True)
-    table.add_column()
-    for kind, group in catalogue().items():
-        table.add_row(Text(f"\n{kind}", style="bold"), "")
-        for name, cls in group.items():
-            table.add_row(Text(f"  {name}", style="cyan"), Text(summary(cls).replace("``", "`")))
-    return table
-
-
-def card(cls: type[Plugin]) -> Any:
-    """Return the full description of a part for rich to print."""
-    import inspect
-
-    from rich.console import Group
-    from rich.table import Table
-    from rich.text import Text
-
-    body = inspect.cleandoc(cls.__doc__ or "").replace("``", "`").split("\n\n")
-    prose = [_flowing(p) for p in body if not p.startswith(("Paper:", "Args:"))]
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for column in ("field", "type", "default", "meaning"):
-        table.add_column(column, overflow="fold", no_wrap=column == "field")
-    for f in fields(cls):
-        table.add_row(
-            Text(f.name, style="cyan"), Text(f.type), Text(f.default), Text(f.meaning.replace("``", "`"))
-        )
-    head = Text.assemble((cls.__name__, "bold cyan"), f"  ({kind_of(cls)})")
-    parts = [head, *(Text("\n" + p) for p in prose), "", table if fields(cls) else Text("No fields.")]
-    if issubclass(cls, Topology) and all(f.default != "required" for f in fields(cls)):
-        with contextlib.suppress(ConfigError):  # a random graph has no period
-            parts.append(Text("\n" + mixing_speed(cls())))
-    parts += [Text(f"\nPaper: {paper(cls)}")] if paper(cls) else []
-    return Group(*parts, *(Text(f"Example: {command}") for command in examples(cls)))
-
-
-def examples(cls: type[Plugin]) -> list[str]:
-    """Return commands that run examples with a part; [] if raysim was installed without its examples."""
-    folder, commands = Path(__file__).parents[1] / "examples", []
-    for file in sorted(folder.glob("papers/*.py")):
-        if re.search(rf"\.{cls.__name__}\b", file.read_text(encoding="utf-8")):
-            commands.append(f"raysim papers {file.stem}")
-    for file in sorted(folder.glob("*.yaml")):
-        text = file.read_text(encoding="utf-8")
-        command = re.search(rf"^# +(raysim \w+ examples/{file.name})", text, re.M)
-        if command and re.search(rf": {cls.__name__}\b", text):
-            commands.append(command[1])
-    return commands
-
-
-def mixing_speed(topology: Topology) -> str:
-    """Return β and the spectral gap 1 - β for 8, 32 and 100 clients, a line each."""
-    period_of = " over a period" * topology.varies
-    lines = [f"Mixing{period_of}: β = ||W - 11ᵀ/n|| (0 averages at once, 1 never mixes), spectral gap 1 - β"]
-    for clients in (8, 32, 100):
-        b, rounds = beta(topology, clients), period(topology, clients)
-        over = f" ({rounds} rounds)" if topology.varies else ""
-        lines.append(f"  {clients:3} clients{over}: β {b:.4f}, gap {1 - b:.3g}")
-    return "\n".join(lines)
-
-
-def _flowing(paragraph: str) -> str:
-    """Join a paragraph's lines for the terminal to wrap, unless it has indented lines, such as a formula."""
-    return paragraph if "\n " in paragraph else paragraph.replace("\n", " ")

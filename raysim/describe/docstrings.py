@@ -1,0 +1,77 @@
+"""Reads a docstring in Google's style into paragraphs, lists, formulas and sections."""
+
+from __future__ import annotations
+
+import inspect
+import itertools
+import re
+import textwrap
+from dataclasses import dataclass, field
+from typing import Literal
+
+_FORMULA = re.compile(r"←| <- |;  \S")
+"""Marks a paragraph whose lines stay as they are: it assigns with an arrow, or sets steps apart by two spaces."""
+_WITH_ENTRIES = ("Args", "Attributes", "Raises")
+_WITH_TEXT = ("Returns", "Yields", "Paper")
+
+
+@dataclass(frozen=True)
+class Block:
+    """A piece of text.
+
+    Args:
+        kind: a "paragraph" or a "list", which may be wrapped, or a formula or code, which stays "verbatim".
+        lines: the paragraph in one line, the list's items, or the lines as written.
+    """
+
+    kind: Literal["paragraph", "list", "verbatim"]
+    lines: tuple[str, ...]
+
+
+@dataclass
+class Docstring:
+    """A docstring in pieces.
+
+    Args:
+        body: all that is in no section, beginning with the summary.
+        entries: for the sections "Args", "Attributes" and "Raises", the text of each name.
+        texts: the sections "Returns", "Yields" and "Paper", each in one line.
+    """
+
+    body: list[Block] = field(default_factory=list)
+    entries: dict[str, dict[str, str]] = field(default_factory=dict)
+    texts: dict[str, str] = field(default_factory=dict)
+
+
+def read(text: str | None) -> Docstring:
+    """Return the pieces of a docstring."""
+    doc = Docstring()
+    for paragraph in filter(None, re.split(r"\n{2,}", inspect.cleandoc(text or ""))):
+        section, _, rest = paragraph.partition(":")
+        if section in _WITH_ENTRIES:
+            entries = (entry.partition(":") for entry in _items(textwrap.dedent(rest)))
+            doc.entries[section] = {name: meaning.strip() for name, _, meaning in entries}
+        elif section in _WITH_TEXT:
+            doc.texts[section] = " ".join(rest.split())
+        else:
+            doc.body += _blocks(paragraph, summary=not doc.body)
+    return doc
+
+
+def _blocks(paragraph: str, summary: bool) -> list[Block]:
+    lines = re.sub("::$", ":", paragraph).splitlines()
+    if paragraph.startswith((" ", ">>>")):
+        return [Block("verbatim", tuple(textwrap.dedent(paragraph).splitlines()))]
+    before = list(itertools.takewhile(lambda line: not line.startswith("- "), lines))
+    listed = lines[len(before) :]
+    if listed and (not before or before[-1].endswith(":")):
+        items = tuple(item.removeprefix("- ") for item in _items("\n".join(listed)))
+        return [*(_blocks("\n".join(before), summary) if before else []), Block("list", items)]
+    if not summary and (_FORMULA.search(paragraph) or "\n " in paragraph):
+        return [Block("verbatim", tuple(line.replace("``", "") for line in lines))]
+    return [Block("paragraph", (" ".join(" ".join(lines).split()),))]
+
+
+def _items(text: str) -> list[str]:
+    """Join each line with the indented lines below it."""
+    return [" ".join(item.split()) for item in re.split(r"\n(?=\S)", text.strip())]

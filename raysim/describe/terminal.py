@@ -1,0 +1,124 @@
+"""What ``raysim describe`` prints: the list of parts, one part, or one column."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from pathlib import Path
+from typing import Any
+
+from raysim.core.interfaces import Topology
+from raysim.core.plugin import ConfigError, Plugin, paper, summary
+from raysim.describe.docstrings import Block, read
+from raysim.describe.known_parts import catalogue, fields, find, kind_of, known_as
+from raysim.report.columns import METRICS, PLACEHOLDERS, explaining, placeholders
+from raysim.topologies.spectrum import beta, period
+
+
+def described(name: str) -> Any:
+    """Return all that has this name, for rich to print: a part or a published method, a column, or both.
+
+    Raises:
+        ConfigError: nothing has this name; the message suggests similar ones.
+    """
+    from rich.console import Group
+    from rich.text import Text
+
+    columns = column_card(name)
+    try:
+        part, alias = card(find(name)), known_as(name)
+    except ConfigError:
+        if columns is None:
+            raise
+        return columns
+    return Group(*([Text(f"{alias}\n")] if alias else []), part, *(() if columns is None else ("", columns)))
+
+
+def listing() -> Any:
+    """Return a table of all parts for rich to print, with a line for each, and the columns of the metrics."""
+    from rich.table import Table
+    from rich.text import Text
+
+    table = Table(box=None, show_header=False, pad_edge=False)
+    table.add_column(no_wrap=True)
+    table.add_column()
+    for kind, group in catalogue().items():
+        table.add_row(Text(f"\n{kind}", style="bold"), "")
+        for name, cls in group.items():
+            table.add_row(Text(f"  {name}", style="cyan"), Text(_plain(summary(cls))))
+    table.add_row(Text("\ncolumns", style="bold"), "")
+    table.add_row("", Text(", ".join(name for name in METRICS if name.islower())))
+    return table
+
+
+def card(cls: type[Plugin]) -> Any:
+    """Return the full description of a part for rich to print."""
+    from rich.console import Group
+    from rich.table import Table
+    from rich.text import Text
+
+    prose = [_plain(_text(block)) for block in read(cls.__doc__).body]
+    table = Table(box=None, pad_edge=False, header_style="bold")
+    for column in ("field", "type", "default", "meaning"):
+        table.add_column(column, overflow="fold", no_wrap=column == "field")
+    for f in fields(cls):
+        table.add_row(Text(f.name, style="cyan"), Text(f.type), Text(f.default), Text(_plain(f.meaning)))
+    head = Text.assemble((cls.__name__, "bold cyan"), f"  ({kind_of(cls)})")
+    parts = [head, *(Text("\n" + p) for p in prose), "", table if fields(cls) else Text("No fields.")]
+    if issubclass(cls, Topology) and all(f.default != "required" for f in fields(cls)):
+        with contextlib.suppress(ConfigError):  # a random graph has no period
+            parts.append(Text("\n" + mixing_speed(cls())))
+    parts += [Text(f"\nPaper: {_plain(paper(cls))}")] if paper(cls) else []
+    return Group(*parts, *(Text(f"Example: {command}") for command in examples(cls)))
+
+
+def column_card(name: str) -> Any:
+    """Return the meaning of a column in each table that has it, for rich to print; None if no table has."""
+    from rich.text import Text
+
+    found = explaining(name)
+    found = [pair for pair in found if pair[1].name != "COLUMN"]  # they repeat the metrics
+    cards = []
+    for group, column in found:
+        lines = [column.meaning[0].upper() + column.meaning[1:]]
+        lines += [f"Unit: {column.unit}."] if column.unit else []
+        lines += [f"Appears {column.when or 'always'}.", group.about]
+        lines += [f"{word}: {PLACEHOLDERS[word]}" for word in placeholders(column.name)]
+        head = (column.name, "bold cyan"), f"  (column of {group.table})\n"
+        cards.append(Text.assemble(*head, _plain("\n".join(lines))))
+    return Text("\n\n").join(cards) if cards else None
+
+
+def examples(cls: type[Plugin]) -> list[str]:
+    """Return commands that run examples with a part; [] if raysim was installed without its examples."""
+    folder, commands = Path(__file__).parents[2] / "examples", []
+    for file in sorted(folder.glob("papers/*.py")):
+        if re.search(rf"\.{cls.__name__}\b", file.read_text(encoding="utf-8")):
+            commands.append(f"raysim papers {file.stem}")
+    for file in sorted(folder.glob("*.yaml")):
+        text = file.read_text(encoding="utf-8")
+        command = re.search(rf"^# +(raysim \w+ examples/{file.name})", text, re.M)
+        if command and re.search(rf": {cls.__name__}\b", text):
+            commands.append(command[1])
+    return commands
+
+
+def mixing_speed(topology: Topology) -> str:
+    """Return β and the spectral gap 1 - β for 8, 32 and 100 clients, a line each."""
+    period_of = " over a period" * topology.varies
+    lines = [f"Mixing{period_of}: β = ||W - 11ᵀ/n|| (0 averages at once, 1 never mixes), spectral gap 1 - β"]
+    for clients in (8, 32, 100):
+        b, rounds = beta(topology, clients), period(topology, clients)
+        over = f" ({rounds} rounds)" if topology.varies else ""
+        lines.append(f"  {clients:3} clients{over}: β {b:.4f}, gap {1 - b:.3g}")
+    return "\n".join(lines)
+
+
+def _text(block: Block) -> str:
+    """A block with line breaks only where they matter, for the terminal to wrap."""
+    mark = {"paragraph": "", "list": "- ", "verbatim": "    "}[block.kind]
+    return "\n".join(mark + line for line in block.lines)
+
+
+def _plain(text: str) -> str:
+    return text.replace("``", "`")

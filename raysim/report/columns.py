@@ -1,0 +1,704 @@
+"""Every column of raysim's tables: its meaning, its unit, when it appears, and how figures label it.
+
+Upper-case words in a name stand for several columns; ``PLACEHOLDERS`` explains them. A part that reports a new number
+adds its column here, for ``raysim describe`` and the reference.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Literal
+
+Mode = Literal["min", "max"]
+
+
+@dataclass(frozen=True)
+class Column:
+    """One column, or a family of them.
+
+    Args:
+        name: its name, perhaps with placeholders.
+        meaning: what it holds.
+        unit: "bits", "s", "fraction", or what it counts; "" for a plain number or text.
+        when: the condition under which it appears; "" if always.
+        label: its name in figures and printed tables, if that is not its own with spaces.
+        better: whether small ("min") or large ("max") values are better; None if neither is.
+    """
+
+    name: str
+    meaning: str
+    unit: str = ""
+    when: str = ""
+    label: str = ""
+    better: Mode | None = None
+
+
+@dataclass(frozen=True)
+class Group:
+    """Columns of one table that belong together.
+
+    Args:
+        table: the expression that gives the table.
+        title: heading of the group.
+        about: what holds for all of its columns.
+        columns: the columns.
+    """
+
+    table: str
+    title: str
+    about: str
+    columns: tuple[Column, ...]
+
+
+RESULT_METRICS = "result.metrics"
+
+TOTALS = Group(
+    RESULT_METRICS,
+    "Totals of a run",
+    "Each counts from the start of the run.",
+    (
+        Column(
+            "round",
+            "rounds done; 0 is the initial model.",
+            unit="rounds",
+            label="communication rounds",
+            better="min",
+        ),
+        Column(
+            "client_updates",
+            "times that a client trained in a round, also if its work was discarded as late.",
+            unit="updates",
+            label="client updates",
+            better="min",
+        ),
+        Column(
+            "bits_up",
+            "bits that all clients together have sent, after compression. An uncompressed number takes 32. "
+            "A message between two clients counts here and in ``bits_down``.",
+            unit="bits",
+            label="uplink",
+            better="min",
+        ),
+        Column(
+            "bits_down",
+            "bits that all clients together have received, after compression. A model that goes to ten "
+            "clients counts ten times.",
+            unit="bits",
+            label="downlink",
+            better="min",
+        ),
+        Column(
+            "seconds",
+            "wall time spent in rounds, without start-up and evaluation. It differs from run to run.",
+            unit="s",
+            label="time in rounds",
+            better="min",
+        ),
+        Column(
+            "sim_seconds",
+            "simulated time: how long the rounds would have taken on the clients' devices.",
+            unit="s",
+            when="with ``devices``",
+            label="simulated time",
+            better="min",
+        ),
+    ),
+)
+
+OF_MODELS = Group(
+    RESULT_METRICS,
+    "The server's model",
+    "Each is measured after the round, on the data set's whole test set.",
+    (
+        Column(
+            "loss",
+            "mean loss of the examples. It is not finite in the last row of a run that diverged.",
+            label="test loss",
+            better="min",
+        ),
+        Column(
+            "accuracy",
+            "share of correct predictions.",
+            unit="fraction",
+            when="if the targets are classes or tokens",
+            label="test accuracy",
+            better="max",
+        ),
+        Column(
+            "balanced_accuracy",
+            "mean over the classes of their recall.",
+            unit="fraction",
+            when="with the metric ``BalancedAccuracy``",
+            better="max",
+        ),
+        Column(
+            "topK_accuracy",
+            "share of examples whose class is among the K largest scores.",
+            unit="fraction",
+            when="with the metric ``TopKAccuracy``",
+            better="max",
+        ),
+        Column(
+            "macro_f1",
+            "mean over the classes of their F1 score.",
+            when="with the metric ``MacroF1``",
+            better="max",
+        ),
+        Column("auroc", "area under the ROC curve.", when="with the metric ``AUROC``", better="max"),
+        Column(
+            "average_precision",
+            "area under the precision-recall curve.",
+            when="with the metric ``AveragePrecision``",
+            better="max",
+        ),
+        Column(
+            "calibration_error",
+            "mean distance between the model's confidence and its accuracy.",
+            when="with the metric ``CalibrationError``",
+            better="min",
+        ),
+        Column(
+            "perplexity",
+            "exp of the mean cross-entropy of all tokens.",
+            when="with the metric ``Perplexity``",
+            better="min",
+        ),
+        Column(
+            "r2",
+            "share of the targets' variance that the model explains.",
+            when="with the metric ``R2``",
+            better="max",
+        ),
+        Column(
+            "mean_absolute_error",
+            "mean distance between prediction and target, in the targets' unit.",
+            when="with the metric ``MeanAbsoluteError``",
+            better="min",
+        ),
+    ),
+)
+
+_SPREAD = "with ``evaluation.test`` or ``unseen``"
+_HELD_OUT = Group(
+    RESULT_METRICS,
+    "Held-out examples",
+    "These have the unit of their METRIC. Those of clients are measured as often as ``evaluation.every`` "
+    "says, and on the clients that ``evaluation.clients`` selects. For example, "
+    "``client_accuracy_worst`` is the mean accuracy of the worst tenth of the clients.",
+    (
+        Column(
+            "val_METRIC",
+            "the server's model on the validation examples of all clients together.",
+            when="with ``evaluation.validation``",
+        ),
+        Column(
+            "MODEL_METRIC",
+            "each client's MODEL on the client's own test examples, as the mean over clients weighted "
+            "by their numbers of these examples.",
+            when="with ``evaluation.test``",
+        ),
+        Column(
+            "val_MODEL_METRIC",
+            "as ``MODEL_METRIC``, on each client's validation examples. ``val_server_METRIC`` is "
+            "left out if own or tuned models are measured.",
+            when="with ``evaluation.test`` and ``validation``",
+        ),
+        Column(
+            "unseen_METRIC",
+            "the server's model on all examples of the clients that never train, as the mean over "
+            "these clients weighted by their examples.",
+            when="with ``evaluation.unseen``",
+        ),
+        Column("CLIENTS_mean", "mean over the clients, each with the same weight.", when=_SPREAD),
+        Column("CLIENTS_std", "standard deviation over the clients.", when=_SPREAD),
+        Column("CLIENTS_median", "median over the clients.", when=_SPREAD),
+        Column("CLIENTS_worst", "mean over the worst tenth of the clients.", when=_SPREAD),
+        Column("CLIENTS_best", "mean over the best tenth of the clients.", when=_SPREAD),
+        Column("CLIENTS_min", "value of the worst client.", when=f"{_SPREAD}, if larger values are better"),
+        Column("CLIENTS_max", "value of the worst client.", when=f"{_SPREAD}, if smaller values are better"),
+    ),
+)
+
+_OF_THE_ROUND = "These describe the row's own round, not the rounds since the row before."
+_SEARCH = "with the optimiser ``Armijo``"
+_TRAINING = Group(
+    RESULT_METRICS,
+    "Local training and rules",
+    f"{_OF_THE_ROUND} A mean over the cohort weights each client by its number of examples.",
+    (
+        Column(
+            "train_loss",
+            "mean over the cohort of each client's mean loss on the batches of its local steps, without "
+            "a rule's terms.",
+            when="if clients take local steps",
+            label="train loss",
+            better="min",
+        ),
+        Column(
+            "step",
+            "step size that a client found for its last local step, as the mean over the cohort.",
+            when=f"{_SEARCH} or ``PolyakStep``",
+        ),
+        Column(
+            "evaluations",
+            "losses that a client's line searches computed in the round, as the mean over the cohort.",
+            when=_SEARCH,
+            better="min",
+        ),
+        Column(
+            "server_lr", "the server's extrapolated step size η, at least 1.", when="with the rule ``FedExP``"
+        ),
+        Column(
+            "update_norm",
+            "length of a client's update as the server received it, as the mean over the cohort.",
+            when="with the rule ``FedExP``",
+        ),
+        Column(
+            "period", "current period of global averaging.", unit="rounds", when="with the rule ``GossipAGA``"
+        ),
+        Column(
+            "leader",
+            "number of the client whose model has the smallest loss.",
+            when="with the rule ``Leader``",
+        ),
+        Column(
+            "leader_loss",
+            "that client's loss, as ``Leader.score`` defines it.",
+            when="with the rule ``Leader``",
+        ),
+        Column(
+            "vote_margin",
+            "magnitude of the clients' mean vote, as the mean over coordinates: 1 if all clients agree.",
+            when="with the rule ``MajorityVote``",
+        ),
+        Column(
+            "lost_clients",
+            "clients whose training diverged. The run goes on, and means over the cohort leave them out.",
+            unit="clients",
+            when="with ``Robust``, ``MajorityVote`` or ``GaussianMechanism``, in rounds with such clients",
+        ),
+    ),
+)
+
+_MESSAGES = Group(
+    RESULT_METRICS,
+    "Messages and privacy",
+    f"{_OF_THE_ROUND} Only ``epsilon`` is a total.",
+    (
+        Column(
+            "message_bits",
+            "bits that one client sent through transforms, as the mean over the cohort.",
+            unit="bits",
+            when="if an ``uplink`` or the rule's own compressor changes the messages",
+            better="min",
+        ),
+        Column(
+            "clipped",
+            "share of the cohort, weighted by examples, whose row was longer than the limit.",
+            unit="fraction",
+            when="with ``Clip``, ``AdaptiveClip`` or ``GaussianMechanism``",
+        ),
+        Column(
+            "clip_norm", "the limit S on the length of a row in this round.", when="with ``AdaptiveClip``"
+        ),
+        Column(
+            "epsilon",
+            "privacy loss ε spent so far at the mechanism's δ, for the client that lost most.",
+            when="with ``GaussianMechanism``, if the package dp-accounting is installed",
+            better="min",
+        ),
+        Column(
+            "noise_multiplier",
+            "the noise z that keeps the planned rounds within the budget, in units of S.",
+            when="with ``GaussianMechanism(epsilon=...)``",
+        ),
+    ),
+)
+
+_MAY_FAIL = "``Devices.availability`` or ``dropout``"
+_TIME = Group(
+    RESULT_METRICS,
+    "Simulated time",
+    f"{_OF_THE_ROUND} Only ``skipped_bits`` is a total.",
+    (
+        Column(
+            "idle",
+            "share of the round's time in which its counted clients neither computed nor sent or received.",
+            unit="fraction",
+            when="with ``devices`` and a synchronous rule",
+        ),
+        Column(
+            "clock_spread",
+            "time between the first and the last client to finish the round.",
+            unit="s",
+            when="with ``devices`` and a synchronous rule in which all clients always take part, such as ``Gossip``",
+        ),
+        Column(
+            "late",
+            "clients that were selected, but failed or had not answered when the round ended.",
+            unit="clients",
+            when=f"with a synchronous rule and ``waiting``, {_MAY_FAIL}",
+        ),
+        Column(
+            "skipped_bits",
+            "the part of ``bits_up`` that was sent in vain, in rounds that were skipped because too few "
+            "clients answered.",
+            unit="bits",
+            when="after a skipped round in which some client answered",
+        ),
+        Column(
+            "staleness",
+            "updates of the server's model between a client's start and its arrival, as the plain mean "
+            "over the round's arrivals.",
+            unit="rounds",
+            when="with an asynchronous rule",
+        ),
+        Column(
+            "staleness_max",
+            "the largest staleness among these arrivals.",
+            unit="rounds",
+            when="with an asynchronous rule",
+        ),
+        Column(
+            "lost",
+            "tasks that failed while the server waited for the round's arrivals.",
+            unit="tasks",
+            when=f"with an asynchronous rule and {_MAY_FAIL}",
+        ),
+    ),
+)
+
+_CONSENSUS, _DEVIATION, _VARIANCE = (
+    f"with the probe ``{name}``" for name in ("Consensus", "GradientDeviation", "GradientVariance")
+)
+_PROBES = Group(
+    RESULT_METRICS,
+    "Probes",
+    "Means are over the round's cohort, each client with the same weight. A quotient is left out where its "
+    "divisor is 0.",
+    (
+        Column(
+            "consensus",
+            "mean squared distance of the clients' own models from their mean, after the round.",
+            when=_CONSENSUS,
+            label="consensus distance",
+            better="min",
+        ),
+        Column(
+            "consensus_relative",
+            "``consensus`` divided by the squared length of the mean model.",
+            when=_CONSENSUS,
+            better="min",
+        ),
+        Column(
+            "drift",
+            "mean squared distance of the clients' models from their mean, right before averaging.",
+            when=f"{_DEVIATION} or ``Drift``",
+            label="model drift",
+            better="min",
+        ),
+        Column(
+            "deviation",
+            "mean distance between a client's full gradient at its own trained model and at the mean model.",
+            when=_DEVIATION,
+            label="gradient deviation",
+            better="min",
+        ),
+        Column("deviation_squared", "mean square of that distance.", when=_DEVIATION, better="min"),
+        Column(
+            "deviation_relative",
+            "``deviation`` divided by the mean length of the clients' gradients at the mean model.",
+            when=_DEVIATION,
+            better="min",
+        ),
+        Column(
+            "deviation_loss",
+            "mean of the clients' training losses at the mean model.",
+            when=_DEVIATION,
+            label="train loss at the mean model",
+        ),
+        Column(
+            "lipschitz",
+            "mean of a client's gradient deviation divided by its model's distance from the mean model.",
+            when=_DEVIATION,
+            better="min",
+        ),
+        Column(
+            "gradient_variance",
+            "mean squared distance of the clients' full gradients from their mean, at the "
+            "server's model before the round.",
+            when=_VARIANCE,
+            better="min",
+        ),
+        Column(
+            "gradient_variance_relative",
+            "``gradient_variance`` divided by the squared length of the mean gradient.",
+            when=_VARIANCE,
+            better="min",
+        ),
+        Column("gradient_cosine", "mean cosine between the gradients of two clients.", when=_VARIANCE),
+    ),
+)
+
+_CLIENTS = Group(
+    "result.clients",
+    "Results by client",
+    "A row for each client and each round in which clients were measured. The table is empty without "
+    "``evaluation.test`` or ``unseen``.",
+    (
+        Column("round", "the round after which the client was measured."),
+        Column("client", "the client's number, from 0. Clients that never train come last."),
+        Column("unseen", "whether the client is one of those that never train."),
+        Column(
+            "name",
+            "the client's name in the data, such as a speaker's.",
+            when="if the data name their clients",
+        ),
+        Column(
+            "examples",
+            "the client's training examples; all its examples if it never trains.",
+            unit="examples",
+        ),
+        Column(
+            "label_skew",
+            "total variation distance between the client's labels and all training labels: 0 if they "
+            "have the same distribution, at most 1.",
+            when="if each example has one class",
+        ),
+        Column(
+            "MODEL_METRIC",
+            "the MODEL (not ``client``) on the client's test examples. A client that never trains has "
+            "``server_METRIC`` only, on all its examples.",
+        ),
+        Column(
+            "val_MODEL_METRIC",
+            "the same on its validation examples.",
+            when="with ``evaluation.test`` and ``validation``",
+        ),
+    ),
+)
+
+_UPDATES = "unless clients keep their own models, as in gossip"
+_COHORT = Group(
+    "result.cohort()",
+    "The clients of a round",
+    "A row for each client that was selected in a round, from a run with ``record: clients``. Clients "
+    "that were not counted have no losses, ``update_norm`` or ``cosine``.",
+    (
+        Column("round", "the round. Round 1 is the first: it leads to the model and the metrics of round 1."),
+        Column("client", "the client's number, from 0."),
+        Column("examples", "its training examples.", unit="examples"),
+        Column("hostile", "whether an attack in the ``uplink`` has selected it."),
+        Column("train_loss", "its mean loss on the batches of its local steps."),
+        Column(
+            "update_norm",
+            "length of its update as the server received it, after attacks, clipping and compression.",
+            when=_UPDATES,
+        ),
+        Column(
+            "cosine",
+            "cosine between that update and the round's change of the model that clients are sent. A rule "
+            "such as ``FedExP`` evaluates another model. NaN if either is zero, or if the round's updates take more "
+            "than 4 GB together.",
+            when=_UPDATES,
+        ),
+        Column(
+            "loss_before",
+            "loss of the server's model before the round on the client's training examples, in "
+            "evaluation mode and with the layers that the client keeps.",
+        ),
+        Column("loss_after", "the same for the server's model after the round."),
+        Column("bits_up", "bits that it sent in this round.", unit="bits"),
+        Column(
+            "sim_seconds",
+            "simulated time until it was done or lost, from the start of the round or, with an "
+            "asynchronous rule, of its task.",
+            unit="s",
+            when="with ``devices``",
+        ),
+        Column(
+            "late",
+            "whether it failed or had not answered when the round ended. A client that answered in time is not "
+            "late, even if the round was skipped.",
+            when="with ``devices`` and a synchronous rule",
+        ),
+        Column(
+            "staleness",
+            "updates of the server's model between its start and its arrival.",
+            unit="rounds",
+            when="with an asynchronous rule",
+        ),
+    ),
+)
+
+_STUDY = Group(
+    "study.table()",
+    "Studies",
+    "A row for each variant, with its label as the index. ``result.table()`` has the same form, for one run.",
+    (
+        Column("runs", "runs of the variant, one for each seed.", unit="runs"),
+        Column(
+            "diverged",
+            "those that diverged. If there is one, all means but those of totals are NaN.",
+            unit="runs",
+        ),
+        Column(
+            "COLUMN",
+            "mean over the seeds of its final value: ``loss``, ``accuracy``, the study's ``columns``, "
+            "``bits_up``, ``sim_seconds``, ``seconds`` and, with stop rules, ``round``. With a ``target``, "
+            "``client_updates`` replaces ``seconds``; it, ``bits_up`` and ``sim_seconds`` then count until a run first "
+            "reaches the target, and are NaN if a seed never does.",
+        ),
+        Column(
+            "COLUMN_sd",
+            "sample standard deviation over the seeds; NaN for one seed.",
+            when="except for totals",
+        ),
+        Column("reached", "runs that reached the target.", unit="runs", when="with a ``target``"),
+    ),
+)
+
+_TRIAL = Column("trial", "number of the configuration: one value for each field that the sweep varies.")
+_FIELD = Column("FIELD", "its value in this configuration.")
+_SEED = Column("seed", "seed of the run.")
+_WALL = Column(
+    "wall_seconds",
+    "wall time of the row's runs. Runs that trained together share their time.",
+    unit="s",
+    better="min",
+)
+_SWEEP = Group(
+    "sweep.table()",
+    "Sweeps by configuration",
+    "A row for each configuration, the best first.",
+    (
+        _TRIAL,
+        _FIELD,
+        Column(
+            "COLUMN",
+            "the sweep's ``metric``, taken as its ``at`` says, as the mean over the seeds. NaN if a seed "
+            "diverged or failed.",
+        ),
+        Column("COLUMN_sd", "sample standard deviation over the seeds; NaN for one seed."),
+        Column("runs", "runs that have ended, one for each seed.", unit="runs"),
+        Column("stopped", "those that the scheduler stopped early.", unit="runs"),
+        Column("diverged", "those that diverged.", unit="runs"),
+        Column("failed", "those that raised an error.", unit="runs"),
+        Column(
+            "missed",
+            "those that never reached the target. The mean is that of the others.",
+            unit="runs",
+            when="if ``at`` is a target",
+        ),
+        Column("rounds_done", "rounds of the configuration's shortest run.", unit="rounds"),
+        _WALL,
+    ),
+)
+_TRIALS = Group(
+    "sweep.trials()",
+    "Sweeps by run",
+    "A row for each run: a configuration with one seed.",
+    (
+        _TRIAL,
+        _SEED,
+        _FIELD,
+        Column("status", '"finished", "diverged", "stopped" by the scheduler, or "failed".'),
+        Column("rounds_done", "rounds that the run completed.", unit="rounds"),
+        Column(
+            "reason", "the stop rule that ended the run, in words.", when="if the experiment has stop rules"
+        ),
+        Column("value", "the sweep's ``metric``, taken as its ``at`` says."),
+        Column("COLUMN", "its value at the run's last evaluation."),
+        _WALL,
+        Column("error", "the traceback of a run that failed."),
+    ),
+)
+_CURVES = Group(
+    "sweep.curves()",
+    "Curves of a sweep",
+    "The metrics of all runs, one below the other.",
+    (
+        _TRIAL,
+        _SEED,
+        Column("COLUMN", "as in the run's metrics."),
+    ),
+)
+
+_REGIMES = Group(
+    "regimes.table()",
+    "Regimes",
+    "A row for each variant and each value of the axis, with what the best step size needed to reach the "
+    "target, as the mean over the seeds. Numbers are NaN if no step size reached it with every seed.",
+    (
+        Column("variant", "label of the variant."),
+        Column("AXIS", "the value of the axis."),
+        Column("lr", "the best step size."),
+        Column("iterations", "local steps of one client.", unit="steps"),
+        Column("iterations_sd", "their sample standard deviation over the seeds.", unit="steps"),
+        Column("rounds", "communication rounds.", unit="rounds"),
+        Column("rounds_sd", "their sample standard deviation over the seeds.", unit="rounds"),
+        Column("examples", "examples that all clients together processed.", unit="examples"),
+        Column("bits_up", "bits that all clients together sent.", unit="bits"),
+        Column("sim_seconds", "simulated time.", unit="s", when="with ``devices``"),
+        Column(
+            "sim_seconds_sd",
+            "its sample standard deviation over the seeds.",
+            unit="s",
+            when="with ``devices``",
+        ),
+    ),
+)
+
+GROUPS = (
+    *(TOTALS, OF_MODELS, _TRAINING, _MESSAGES, _TIME, _PROBES, _HELD_OUT),
+    *(_CLIENTS, _COHORT, _STUDY, _SWEEP, _TRIALS, _CURVES, _REGIMES),
+)
+METRICS = {
+    column.name: column for group in GROUPS if group.table == RESULT_METRICS for column in group.columns
+}
+"""The columns of a run's metrics by name."""
+KNOWN = METRICS | {_WALL.name: _WALL}
+"""The columns that figures and printed tables show with a label and a unit."""
+
+PLACEHOLDERS = {
+    "K": "the number ``TopKAccuracy.k``, as in ``top5_accuracy``.",
+    "METRIC": "``loss``, ``accuracy``, or the column of a metric in ``evaluation.metrics``.",
+    "MODEL": "``server`` for the server's model; ``own`` for the model or layers that a client keeps; ``tuned`` for "
+    "the server's model after the client's local training; ``client`` for the last of these three that is measured, "
+    "so that rules with and without personal models can be compared. ``evaluation.models`` chooses among them.",
+    "CLIENTS": "``MODEL_METRIC``, ``val_client_METRIC`` or ``unseen_METRIC``.",
+    "COLUMN": "a column of ``result.metrics``.",
+    "FIELD": "the dotted path of a field that the sweep varies, such as ``local.optimizer.lr``.",
+    "AXIS": "``batch_size``, ``clients`` or ``local_steps``, as ``along`` says.",
+}
+"""The meaning of upper-case words in the names of columns."""
+
+
+def placeholders(name: str) -> list[str]:
+    """Return the placeholders in a column's name."""
+    return re.findall("[A-Z]+", name)
+
+
+def _pattern(name: str) -> str:
+    """A regular expression for the built-in columns that a name stands for."""
+    choices = {
+        "K": [r"\d+"],
+        "METRIC": [column.name for column in OF_MODELS.columns],
+        "MODEL": ["server", "own", "tuned", "client"],
+        "CLIENTS": ["MODEL_METRIC", "val_client_METRIC", "unseen_METRIC"],
+        "COLUMN": list(METRICS),
+        "FIELD": [r"\w+\.[\w.]+"],
+        "AXIS": ["batch_size", "clients", "local_steps"],
+    }
+    return re.sub("[A-Z]+", lambda word: f"(?:{'|'.join(map(_pattern, choices[word[0]]))})", name)
+
+
+def explaining(name: str) -> list[tuple[Group, Column]]:
+    """Return the descriptions of a column, one for each table that may have it; [] if raysim has no such column."""
+    return [
+        (group, column)
+        for group in GROUPS
+        for column in group.columns
+        if re.fullmatch(_pattern(column.name), name)
+    ]
