@@ -26,13 +26,21 @@ from raysim.core.interfaces import (
     Loss,
     Model,
     Partition,
-    Probe,
-    Rule,
+    RuleTraits,
     Topology,
 )
 from raysim.core.local import Local
 from raysim.core.norms import directions, norms
-from raysim.core.optimizer import Accumulation, Coefficient, Objective, Optimizer, Rows
+from raysim.core.optimizer import (
+    Accumulation,
+    Coefficient,
+    Objective,
+    Optimizer,
+    Rows,
+    Scaled,
+    StepLoss,
+    Velocity,
+)
 from raysim.core.plugin import (
     BelowOne,
     ConfigError,
@@ -53,12 +61,13 @@ from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
 from raysim.engine.exchange import Table
-from raysim.engine.formulas import Scaled, Velocity
 from raysim.engine.round_plan import Shards
 from raysim.engine.terms import Pull, Term, correction, proximal
 from raysim.evaluation.metric import Metric
+from raysim.evaluation.probe import Probe
 from raysim.loggers.logger import Logger, LoggerRun, RunInfo
 from raysim.network.batch import Batch
+from raysim.rule import Rule
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.averaging import local_update
 
@@ -97,6 +106,7 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Local",
     "Message",
     "Pull",
+    "RuleTraits",
     "Server",
     "ServerState",
     "Table",
@@ -109,6 +119,7 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Coefficient",
     "Rows",
     "Scaled",
+    "StepLoss",
     "Velocity",
     # attacks, privacy and compressors
     "Code",

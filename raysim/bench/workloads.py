@@ -13,7 +13,7 @@ from torch import nn
 from raysim.clock.devices import Devices
 from raysim.compressors import Feedback, TopK
 from raysim.core import streams
-from raysim.core.interfaces import Dataset, Optimizer, Partition, Rule
+from raysim.core.interfaces import Dataset, Optimizer, Partition
 from raysim.core.local import Local
 from raysim.core.placement import Placement
 from raysim.data import Arrays
@@ -22,6 +22,7 @@ from raysim.engine.execution import Execution
 from raysim.engine.round_plan import IndexVectors
 from raysim.models import Custom
 from raysim.optimizers import SGD, Armijo
+from raysim.rule import Rule
 from raysim.rules import Averaging, FedBuff, Gossip, Leader
 from raysim.simulation import Simulation
 from raysim.topologies import Ring

@@ -15,7 +15,7 @@ from torch import Tensor
 from raysim.channel.encoding import Code, bits_of
 from raysim.channel.sender import Sender
 from raysim.channel.server_context import ServerContext
-from raysim.core.interfaces import Dataset, Rule
+from raysim.core.interfaces import Dataset, RuleTraits
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.engine.round_plan import Shards
 
@@ -51,7 +51,7 @@ class Transform(Plugin):
     on_data: ClassVar[bool] = False
     """True if it only changes the clients' data and not what they send."""
 
-    def fit(self, rule: Rule, clients: int) -> None:
+    def fit(self, rule: RuleTraits, clients: int) -> None:
         """Raise ConfigError if it cannot be used with this rule or number of clients."""
 
     def poison(self, dataset: Dataset, shards: Shards, seed: int) -> Dataset:
@@ -132,7 +132,7 @@ class Attack(Transform):
 
     hostile: float | tuple[int, ...]
 
-    def fit(self, rule: Rule, clients: int) -> None:
+    def fit(self, rule: RuleTraits, clients: int) -> None:
         """Refuse unknown clients, and shares that select no client."""
         if self.watches and not rule.waits:
             warnings.warn(

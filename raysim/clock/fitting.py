@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from raysim.clock.devices import Devices
 from raysim.clock.kinds import Waiting
-from raysim.core.interfaces import Rule
+from raysim.core.interfaces import RuleTraits
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths
 
 
-def fit_local(rule: Rule, local: Local) -> None:
+def fit_local(rule: RuleTraits, local: Local) -> None:
     """Refuse local steps by speed and one-way links for rules that cannot use them."""
     name = type(rule).__name__
     topology = getattr(rule, "topology", None)
@@ -39,7 +39,12 @@ def fit_local(rule: Rule, local: Local) -> None:
 
 
 def fit_devices(
-    devices: Devices | None, waiting: Waiting | None, rule: Rule, local: Local, clients: int, cohort: int
+    devices: Devices | None,
+    waiting: Waiting | None,
+    rule: RuleTraits,
+    local: Local,
+    clients: int,
+    cohort: int,
 ) -> None:
     """Refuse devices and waiting that cannot work with the experiment.
 
@@ -85,7 +90,7 @@ def fit_devices(
         )
 
 
-def _fit_waiting(waiting: Waiting, rule: Rule, local: Local, clients: int, cohort: int) -> None:
+def _fit_waiting(waiting: Waiting, rule: RuleTraits, local: Local, clients: int, cohort: int) -> None:
     """Refuse to wait for fewer clients, or for fewer exchanges, than the rule needs."""
     name, rule_name = type(waiting).__name__, type(rule).__name__
     if not rule.exchanges:

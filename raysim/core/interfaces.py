@@ -1,4 +1,4 @@
-"""Interfaces of data sets, partitions, models, losses, rules, aggregators, topologies and probes.
+"""Interfaces of data sets, partitions, models, losses, aggregators and topologies, and the traits of rules.
 
 Shape letters: N all clients, C clients here, P parameters, B batch, M examples of a client, n examples of a data set.
 """
@@ -16,7 +16,6 @@ from raysim import old_names
 from raysim.core.local import Local
 from raysim.core.optimizer import Accumulation, Coefficient, Objective, Optimizer, Rows
 from raysim.core.plugin import DataError, Plugin
-from raysim.core.server import Server
 
 if TYPE_CHECKING:
     from scipy.sparse import csr_array
@@ -34,13 +33,14 @@ __all__ = [
     "Objective",
     "Optimizer",
     "Partition",
-    "Probe",
+    "Probe",  # noqa: F822  # pyright: ignore[reportUnsupportedDunderAll]
     "Rows",
-    "Rule",
+    "Rule",  # noqa: F822  # pyright: ignore[reportUnsupportedDunderAll]
+    "RuleTraits",
     "Topology",
 ]
 
-__getattr__ = old_names.names(__name__)
+__getattr__ = old_names.names(__name__, Rule="raysim.rule", Probe="raysim.evaluation.probe")
 
 
 class Loss(Plugin):
@@ -176,8 +176,11 @@ class Model(Plugin):
         raise NotImplementedError
 
 
-class Rule(Plugin):
-    """An aggregation rule: what clients and server compute and exchange in a round."""
+class RuleTraits(Plugin):
+    """What a rule declares about itself. Other parts read it to check that they can run with the rule.
+
+    Rules derive from ``Rule``, which adds the methods that exchange with clients.
+    """
 
     own_models: ClassVar[bool] = False
     """Every client keeps its own model from round to round, as state rows "model"."""
@@ -190,7 +193,7 @@ class Rule(Plugin):
     everyone: ClassVar[bool] = False
     """All clients must take part in every round."""
     waits: ClassVar[bool] = True
-    """The server waits for a round's clients. If False, ``round`` gets those that have finished, as ``Arrivals``."""
+    """The server waits for a round's clients. Rules that do not wait derive from ``Asynchronous``."""
     exchanges: ClassVar[int] = 1
     """Maximum number of exchanges in a round for which the server waits."""
     rows_sent: ClassVar[int] = 1
@@ -205,8 +208,8 @@ class Rule(Plugin):
     """Experiments that differ only in numbers can train as one stack (``tuning/population``).
 
     Then client functions act on the last axis, so that a number may be a column [C, 1] and a shared vector rows
-    [C, P]. ``round`` is run again after each exchange, and must not change the server's state. Columns are float32, so
-    1 - β loses digits for β near 1. The flag holds for raysim's own rules, not for subclasses of them.
+    [C, P]. ``round`` runs once for each experiment, in a thread of its own. Columns are float32, so 1 - β loses digits
+    for β near 1. The flag holds for raysim's own rules, not for subclasses of them.
     """
     kept_rows: ClassVar[int] = 1
     """Maximum number of state rows of each client, for which a stack needs memory."""
@@ -228,32 +231,6 @@ class Rule(Plugin):
             key: a random key of the round.
         """
         return None
-
-    def round(self, clients: Any, server: Server) -> Server:
-        """Run one round, and return the server after it.
-
-        Args:
-            clients: the cohort of this round.
-            server: the server before the round.
-        """
-        raise NotImplementedError
-
-    def informed(self, clients: Any, server: Server) -> Server:
-        """Return the server with the extra values that ``models`` needs, such as a mean gradient.
-
-        They come from a separate exchange, which is for measuring only: its messages are not counted.
-        """
-        return server
-
-    def models(self, cohort: Any, server: Server) -> Tensor:
-        """Return each client's model before the server combines them, [C, P], for probes."""
-        if self.own_models:
-            return cohort.train(cohort.state.rows("model", server.x_P))
-        return cohort.train(server.x_P)
-
-    def personal_models(self, cohort: Any, server: Server) -> Tensor:
-        """Return the model that each client uses between rounds, [C, P], or [P] if it is the server's."""
-        return cohort.state.rows("model", server.x_P) if self.own_models else server.x_P
 
 
 class Aggregator(Plugin):
@@ -290,19 +267,4 @@ class Topology(Plugin):
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W [clients, clients], float64. Row i has the weights of i's neighbours; rows and columns sum to 1."""
-        raise NotImplementedError
-
-
-class Probe(Plugin):
-    """Measures numbers on evaluated rounds, without changing the run or its counted messages.
-
-    Set ``after = True`` to measure the model after the round, which the other metrics of its row describe. Without it
-    a probe sees the model that the round starts from, so that it can replay the round's local training.
-    """
-
-    after: ClassVar[bool] = False
-    """Measure after the round. If False, before it; the probe may then replay the round's local training."""
-
-    def measure(self, clients: Any, rule: Rule, server: Server) -> dict[str, float]:
-        """Return numbers by name for the metrics. Every exchange must have ``measure=True``."""
         raise NotImplementedError

@@ -6,7 +6,7 @@ Shape letters: C clients here, P parameters, B batch.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, ClassVar, NamedTuple
+from typing import ClassVar, Literal, NamedTuple, Protocol
 
 from torch import Tensor
 
@@ -30,6 +30,58 @@ class Accumulation(NamedTuple):
     target: Tensor
     beta: Coefficient
     alpha: Coefficient
+
+
+class Velocity(NamedTuple):
+    """v <- momentum v + g, then x <- x - lr (gradient g + velocity v); v is the state's ``velocity``.
+
+    With momentum 0 there is no v, and x <- x - lr g.
+    """
+
+    momentum: Coefficient = 0.0
+    gradient: Coefficient = 0.0
+    velocity: Coefficient = 1.0
+    decay: Coefficient = 0.0
+
+
+class Scaled(NamedTuple):
+    """m <- beta1 m + (1 - beta1) g, then x <- (1 - lr shrink) x - lr m / (sqrt(v) + eps).
+
+    v is a ``mean``, beta2 v + (1 - beta2) g², as in Adam; or ``bounded``, v - (1 - beta2) sign(v - g²) g², as in Yogi;
+    or a ``sum``, v + g², as in Adagrad. m and v are the state's ``mean`` and ``square``; without a mean, beta1 is 0. A
+    ``step`` in the state counts steps and turns on Adam's bias correction.
+    """
+
+    square: Literal["mean", "bounded", "sum"]
+    beta1: Coefficient
+    beta2: Coefficient
+    eps: Coefficient
+    decay: Coefficient = 0.0
+    shrink: Coefficient = 0.0
+
+
+Formula = Velocity | Scaled
+"""A step that compiled loops can take. g is the gradient plus ``decay`` times x."""
+
+
+class StepLoss(Protocol):
+    """The clients' losses on the batch of one local step, with the rule's term. ``Optimizer.step`` receives it."""
+
+    def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
+        """Return the loss [C] and its gradient [C, P] at ``x_CP``. The next call may overwrite the gradient."""
+        ...
+
+    def value(self, x_CP: Tensor) -> Tensor:
+        """Return the loss [C] at ``x_CP``."""
+        ...
+
+    def picked(self, index_A: Tensor) -> StepLoss:
+        """Return the losses of the clients ``index_A`` (int64, increasing) alone."""
+        ...
+
+    def key(self, purpose: str) -> Tensor:
+        """Return a random key for each client, [C], for one purpose in this step."""
+        ...
 
 
 class Optimizer(Plugin):
@@ -73,12 +125,11 @@ class Optimizer(Plugin):
         """
         raise NotImplementedError
 
-    def step(self, objective: Any, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
+    def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
         """Take one step on an objective, and return loss_C before the step.
 
         Args:
-            objective: has ``value_and_grad(x_CP) -> loss_C, grad_CP`` and ``value(x_CP) -> loss_C``, always for the
-                same batch, and ``picked(index_A)``, which returns the objective of some clients.
+            objective: the clients' losses, on the same batch however often they are computed.
             x_CP: parameters, changed in place.
             state: the state returned by ``init``.
             lr: step size, a number or a column [C, 1].
@@ -105,8 +156,8 @@ class Optimizer(Plugin):
     def settle(self, x_CP: Tensor, state: Rows, lr: Coefficient) -> None:
         """Take the rest of a step, after the gradient has been accumulated."""
 
-    def formula(self, state: Rows, lr: Coefficient) -> Any:
-        """Return what ``update`` computes as a formula of ``engine/formulas.py``, or None if there is none.
+    def formula(self, state: Rows, lr: Coefficient) -> Formula | None:
+        """Return what ``update`` computes as a ``Velocity`` or ``Scaled``, or None if there is none.
 
         Called before a series of steps with the same ``lr``; it may prepare the state for them.
         """

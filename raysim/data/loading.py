@@ -104,11 +104,11 @@ def checked(dataset: Any, name: str) -> Dataset:
         ConfigError: the result is not a ``Dataset``, has no ``Loss``, or inputs, targets and owners do not match.
     """
     if not isinstance(dataset, Dataset):
-        raise ConfigError(f"{name}.load must return a raysim.core.interfaces.Dataset, got {shown(dataset)}.")
+        raise ConfigError(f"{name}.load must return a raysim.parts.Dataset, got {shown(dataset)}.")
     if not isinstance(dataset.loss, Loss):
         raise ConfigError(
-            f"{name}.load gives the loss {shown(dataset.loss)}, which is not a raysim.core.interfaces.Loss. Use "
-            "CrossEntropy() or SquaredError() of raysim.core.losses, or OwnLoss(function)."
+            f"{name}.load gives the loss {shown(dataset.loss)}, which is not a raysim.parts.Loss. Use "
+            "CrossEntropy() or SquaredError() of raysim.losses, or OwnLoss(function)."
         )
     parts = {
         part: _to_plain(f"{name}: {part}", getattr(dataset, part), may_stay=part.startswith("x"))

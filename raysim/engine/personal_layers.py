@@ -15,7 +15,7 @@ from typing import Annotated, Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.core.interfaces import Rule
+from raysim.core.interfaces import RuleTraits
 from raysim.core.local import Local
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.core.plugin import ConfigError, Count, Opaque, Rate
@@ -29,7 +29,7 @@ ROWS = "personal layers"
 """Name of the rows that hold the clients' own parameters."""
 
 
-def fit_layers(keep: Sequence[str], rule: Rule, local: Local) -> None:
+def fit_layers(keep: Sequence[str], rule: RuleTraits, local: Local) -> None:
     """Check that the rule and local training can train layers that stay with the clients.
 
     Args:

@@ -7,12 +7,12 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim.core.interfaces import Rule
 from raysim.core.server import Server
 from raysim.engine.batches import whole
 from raysim.engine.cohort import Cohort
 from raysim.evaluation.metric import Metric
 from raysim.network.batch import Batch
+from raysim.rule import Rule
 
 AT_ONCE = 1 << 13  # examples per forward pass of a stack
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, ClassVar
 
 import torch
 from pydantic import Field
@@ -11,6 +11,7 @@ from torch import Tensor
 
 from raysim.core.interfaces import Optimizer, Rows
 from raysim.core.norms import rescaled
+from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import ConfigError, Count, Positive, Rate
 from raysim.engine.arithmetic import add, some
 
@@ -80,7 +81,7 @@ class Armijo(Optimizer):
         """Raise an error, since a line search needs the loss."""
         raise no_loss(self)
 
-    def step(self, objective: Any, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
+    def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
         """Search and step, with a separate search for each row."""
         loss_C, grad_CP = objective.value_and_grad(x_CP)
         _, square_C1, unit_C1 = rescaled(grad_CP, squared=True)
@@ -113,7 +114,7 @@ class Armijo(Optimizer):
 
 
 def _worse(
-    objective: Any,
+    objective: StepLoss,
     x_CP: Tensor,
     grad_CP: Tensor,
     loss_C: Tensor,

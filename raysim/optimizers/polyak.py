@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import warnings
 from dataclasses import dataclass
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, ClassVar
 
 import torch
 from pydantic import Field
@@ -12,6 +12,7 @@ from torch import Tensor
 
 from raysim.core.interfaces import Optimizer, Rows
 from raysim.core.norms import rescaled
+from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import Positive, Rate, shown
 from raysim.engine.arithmetic import add
 from raysim.optimizers.armijo import SMALL, no_loss, too_small
@@ -62,7 +63,7 @@ class PolyakStep(Optimizer):
         """Raise an error, since the step size depends on the loss."""
         raise no_loss(self)
 
-    def step(self, objective: Any, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
+    def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
         """Take one step, with a separate step size for each row."""
         loss_C, grad_CP = objective.value_and_grad(x_CP)
         _, square_C1, unit_C1 = rescaled(grad_CP, squared=True)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from torch import Tensor
 
 from raysim.core.interfaces import Coefficient, Rows
 from raysim.core.norms import rescaled
+from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import ConfigError, Positive
 from raysim.core.portable import square_root
 from raysim.optimizers.sgd import SGD
@@ -52,7 +53,7 @@ class SAM(SGD):
             "Use it as Local.optimizer, and another optimiser such as SGD or Adam elsewhere."
         )
 
-    def step(self, objective: Any, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
+    def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
         """Compute the gradient at x + ε, and take a step of SGD along it."""
         loss_C, grad_CP = objective.value_and_grad(x_CP)
         _, grad_CP = objective.value_and_grad(x_CP + self.uphill(x_CP, grad_CP))

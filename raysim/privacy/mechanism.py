@@ -15,7 +15,7 @@ from raysim.channel.sender import Sender
 from raysim.channel.server_context import ServerContext
 from raysim.channel.transforms import Privacy
 from raysim.core import streams
-from raysim.core.interfaces import Rule
+from raysim.core.interfaces import RuleTraits
 from raysim.core.plugin import ConfigError, NonNegative, Positive
 from raysim.privacy import accounting
 from raysim.privacy.clip import AdaptiveClip, Clip, Clipping
@@ -152,7 +152,7 @@ class GaussianMechanism(Privacy):
             releases.append(self.clip.noise)  # the number of short rows changes by at most 1
         return accounting.together(*releases)
 
-    def fit(self, rule: Rule, clients: int) -> None:
+    def fit(self, rule: RuleTraits, clients: int) -> None:
         """Refuse noise at the server for rules in which the server sees single rows."""
         if self.at == "server" and rule.compresses:
             raise ConfigError(

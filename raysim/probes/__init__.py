@@ -3,7 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
-from raysim.core.interfaces import Probe
+from raysim.evaluation.probe import Probe
 from raysim.probes.consensus import Consensus
 from raysim.probes.deviation import GradientDeviation
 from raysim.probes.drift import Drift

@@ -10,12 +10,13 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Probe, Rule
 from raysim.core.norms import norms
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.evaluation.probe import Probe
 from raysim.probes.replay import cohort_mean, finite, models, ratio, shared_values, squared_distance
+from raysim.rule import Rule
 
 if TYPE_CHECKING:
     from pandas import DataFrame

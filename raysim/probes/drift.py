@@ -8,10 +8,11 @@ from typing import Any
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Probe, Rule
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.evaluation.probe import Probe
 from raysim.probes.replay import cohort_mean, finite, models, shared_values, squared_distance
+from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

@@ -9,9 +9,9 @@ from typing import Any
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 
 
 def cohort_mean(clients: Clients, function: Callable[..., Any], *shared: Any) -> Any:

@@ -1,6 +1,6 @@
 """Aggregation rules. To add one, create a file here and list its name below."""
 
-from raysim.core.interfaces import Rule
+from raysim.rule import Rule
 from raysim.rules.ad_psgd import ADPSGD
 from raysim.rules.agnostic import AgnosticFL
 from raysim.rules.aliases import (

@@ -9,10 +9,11 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer, Rule
+from raysim.core.interfaces import Optimizer
 from raysim.core.plugin import Rate, at_round
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 
 

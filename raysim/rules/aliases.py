@@ -10,9 +10,10 @@ from typing import Any
 
 from raysim.aggregators import GeometricMedian
 from raysim.compressors import Sign
-from raysim.core.interfaces import Optimizer, Rule
+from raysim.core.interfaces import Optimizer
 from raysim.core.plugin import ConfigError, field_types, shown
 from raysim.optimizers import SGD, Adagrad, Adam, Yogi
+from raysim.rule import Rule
 from raysim.rules.averaging import Averaging
 from raysim.rules.diffusion import ExactDiffusion
 from raysim.rules.gossip import Gossip

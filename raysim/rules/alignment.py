@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
@@ -15,6 +15,7 @@ from raysim import old_names
 from raysim.channel.clients import Clients
 from raysim.core.interfaces import Optimizer, Rows
 from raysim.core.local import Local
+from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
@@ -36,7 +37,9 @@ class _Aligning(Weighted):
             old_names.warn(f"{cls.__name__}.mean", f"{cls.__name__}.cohort_mean")
             cls.cohort_mean = vars(cls).get("cohort_mean", mean)
 
-    def mean(self, clients: Clients, function: Any, *shared: Any, measure: bool = False) -> Tensor:
+    def mean(
+        self, clients: Clients, function: Callable[..., Any], *shared: Any, measure: bool = False
+    ) -> Tensor:
         """The old name of ``cohort_mean``."""
         old_names.warn(f"{type(self).__name__}.mean", f"{type(self).__name__}.cohort_mean")
         return Weighted.cohort_mean(self, clients, function, *shared, measure=measure)
@@ -243,7 +246,7 @@ class Displaced:
         beta: β, size of the displacement.
     """
 
-    objective: Any
+    objective: StepLoss
     mean_P: Tensor
     beta: float
 
@@ -256,6 +259,14 @@ class Displaced:
     def value(self, x_CP: Tensor) -> Tensor:
         """Loss [C] at ``x_CP``."""
         return self.objective.value(x_CP)
+
+    def picked(self, index_A: Tensor) -> Displaced:
+        """The same for some clients."""
+        return Displaced(self.objective.picked(index_A), self.mean_P, self.beta)
+
+    def key(self, purpose: str) -> Tensor:
+        """The random keys of the step."""
+        return self.objective.key(purpose)
 
 
 @dataclass(frozen=True)
@@ -281,6 +292,6 @@ class Aligned(Optimizer):
         """The inner optimiser's state."""
         return self.optimizer.init(x_CP)
 
-    def step(self, objective: Any, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
+    def step(self, objective: StepLoss, x_CP: Tensor, state: Rows, lr: float | Tensor) -> Tensor:
         """The inner optimiser's step, with the displaced gradient."""
         return self.optimizer.step(Displaced(objective, self.mean_P, self.beta), x_CP, state, lr)

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import ClassVar
 
 import numpy as np
 from torch import Tensor
 
 from raysim import old_names
 from raysim.channel.arrivals import Arrivals
-from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.exchange import Table
+from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 
 __getattr__ = old_names.names(__name__)
@@ -25,6 +25,8 @@ class Asynchronous(Rule):
     ``Simulation.cohort`` clients train at any time. When one finishes, the server may update its model, and an idle
     client (or the same one, if all clients always train) starts from the current model. A round is one update of the
     server's model. The staleness of a client's result is the number of updates since the client started.
+
+    A subclass defines ``arrive``, and ``work`` if clients send something other than their update.
 
     ``Simulation.devices`` sets how long clients take. Without it, every client takes a second for a local step.
     """
@@ -54,7 +56,7 @@ class Asynchronous(Rule):
         """Return the server after an update with these clients' results."""
         raise NotImplementedError
 
-    def round(self, clients: Any, server: Server) -> Server:
+    def round(self, clients: Arrivals, server: Server) -> Server:  # type: ignore[override]  # see ``waits``
         """Update the server's model once."""
         return self.arrive(clients, server)
 

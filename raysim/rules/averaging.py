@@ -5,16 +5,18 @@ Other rules that average over clients share its weights and its client function.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer, Rule
+from raysim.core.interfaces import Optimizer
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.exchange import Table
+from raysim.rule import Rule
 
 Weighting = Literal["examples", "uniform"]
 
@@ -24,7 +26,9 @@ class Weighted(Rule):
 
     weighting: Weighting
 
-    def cohort_mean(self, clients: Clients, function: Any, *shared: Any, measure: bool = False) -> Any:
+    def cohort_mean(
+        self, clients: Clients, function: Callable[..., Any], *shared: Any, measure: bool = False
+    ) -> Any:
         """``clients.mean`` with these weights."""
         return clients.mean(function, *shared, uniform=self.weighting == "uniform", measure=measure)
 

@@ -13,12 +13,13 @@ from raysim.channel.clients import Clients
 from raysim.channel.encoding import FLOAT
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
-from raysim.core.interfaces import Rule, Topology
+from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.arithmetic import add
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 from raysim.rules.own import adapt, begin, kept, mean_model, own
 
 

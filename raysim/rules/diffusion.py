@@ -11,11 +11,12 @@ from scipy.sparse import coo_array, csr_array
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule, Topology
+from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 from raysim.rules.local_checks import require_one_gradient
 from raysim.rules.own import begin, mean_model, own, start_from
 

@@ -9,9 +9,9 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.plugin import BelowOne, Rate, Schedule, at_round
 from raysim.core.server import Server
+from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 
 

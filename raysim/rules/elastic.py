@@ -11,11 +11,11 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.plugin import BelowOne, ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 
 Share = Annotated[float, Field(gt=0, le=1)]

@@ -9,11 +9,11 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.plugin import Positive
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.terms import Term
+from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

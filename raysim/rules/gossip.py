@@ -10,11 +10,12 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule, Topology
+from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, CountOrZero
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 from raysim.rules.own import adapt, average_all, begin, kept, mean_model, own
 
 

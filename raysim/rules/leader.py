@@ -11,12 +11,12 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort, Table
 from raysim.engine.terms import Pull, Term, proximal
+from raysim.rule import Rule
 from raysim.rules.own import begin, mean_model, own
 
 Leaders = tuple[Tensor | Table | None, Tensor | None]

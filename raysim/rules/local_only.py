@@ -10,9 +10,9 @@ from torch import Tensor
 
 from raysim.channel.channel import Message
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

@@ -15,12 +15,12 @@ from raysim.channel.clients import Clients
 from raysim.channel.encoding import FLOAT
 from raysim.channel.transforms import Compressor
 from raysim.core import streams
-from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Rate, at_round
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import is_plain
+from raysim.rule import Rule
 from raysim.rules.local_checks import require_one_gradient
 
 

@@ -9,10 +9,11 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule, Topology
+from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 from raysim.rules.own import begin, own
 
 WEIGHT = "push_weight"  # rows [C, 1]

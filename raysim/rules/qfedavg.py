@@ -9,13 +9,13 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.norms import rescaled
 from raysim.core.plugin import ConfigError, NonNegative, Positive
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import keeps_state, needs_loss
+from raysim.rule import Rule
 
 TINY = 1e-10  # added to losses, as in the authors' code, since 0^(q-1) is undefined for q < 1
 

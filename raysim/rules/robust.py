@@ -8,9 +8,10 @@ from typing import ClassVar
 import torch
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Aggregator, Optimizer, Rule
+from raysim.core.interfaces import Aggregator, Optimizer
 from raysim.core.local import Local
 from raysim.core.server import Server
+from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 
 

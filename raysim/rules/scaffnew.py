@@ -14,13 +14,13 @@ from torch import Tensor
 from raysim.channel.channel import Message
 from raysim.channel.clients import Clients
 from raysim.core import streams
-from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import keeps_state, needs_loss
 from raysim.engine.terms import Term, correction
+from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

@@ -9,13 +9,13 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Rate, at_round
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import keeps_state, needs_loss
 from raysim.engine.terms import correction
+from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

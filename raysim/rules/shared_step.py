@@ -9,11 +9,12 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Optimizer, Rule
+from raysim.core.interfaces import Optimizer
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

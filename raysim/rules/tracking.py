@@ -9,12 +9,13 @@ from typing import Any, ClassVar
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Rule, Topology
+from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import is_plain
+from raysim.rule import Rule
 from raysim.rules.local_checks import require_one_gradient
 from raysim.rules.own import begin, kept, mean_model, own, start_from
 

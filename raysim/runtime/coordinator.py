@@ -21,13 +21,13 @@ from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.clock.kinds import NoMoreRounds
 from raysim.clock.round_clock import seconds_of
-from raysim.core.interfaces import Rule
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
 from raysim.engine import global_generators
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.server_statistics import ServerStatistics
 from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
+from raysim.rule import Rule
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
 from raysim.runtime.actors.local_fleet import HostLost, RunFleet
 from raysim.runtime.asynchronous import AsynchronousRounds

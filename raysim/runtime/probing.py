@@ -9,10 +9,11 @@ import numpy as np
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Probe, Rule
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
 from raysim.evaluation.metric import COLUMNS
+from raysim.evaluation.probe import Probe
+from raysim.rule import Rule
 
 
 def measure(probes: list[Probe], clients: Clients, rule: Rule, server: Server) -> dict[str, float]:

@@ -30,27 +30,18 @@ import raysim.rules
 import raysim.topologies
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.kinds import Availability, Distribution, Waiting
-from raysim.core.interfaces import (
-    Aggregator,
-    Data,
-    Loss,
-    Model,
-    Objective,
-    Optimizer,
-    Partition,
-    Probe,
-    Rule,
-    Topology,
-)
+from raysim.core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim.core.losses import OwnLoss
 from raysim.core.plugin import ConfigError, Plugin, Schedule, shown
 from raysim.data.augmentations import Augmentation
 from raysim.data.own_function import OwnData
 from raysim.data.tokenizers import Tokenizer
 from raysim.evaluation.metric import Metric
+from raysim.evaluation.probe import Probe
 from raysim.loggers.logger import Logger
 from raysim.metrics import OwnMetric
 from raysim.models.custom import OwnNetwork
+from raysim.rule import Rule
 from raysim.rules.aliases import ALIASES, Alias
 from raysim.user_code.callable_parts import called
 from raysim.user_code.import_paths import imported, is_import_path
@@ -212,6 +203,6 @@ def _has_required_parameters(cls: type[Plugin]) -> bool:
 def _wrong_kind(path: str, thing: Any, kinds: list[type[Plugin]], where: str) -> ConfigError:
     is_class = isinstance(thing, type)
     what = f"a subclass of {thing.__bases__[0].__name__}" if is_class else f"of type {type(thing).__name__}"
-    names = " or ".join(f"{kind.__module__}.{kind.__name__}" for kind in kinds)
+    names = " or ".join(f"raysim.parts.{kind.__name__}" for kind in kinds)
     needed = [f"a subclass of {names}", *(_OWN_CODE[kind] for kind in kinds if kind in _OWN_CODE)]
     return ConfigError(f"{where}: {path} is {what}. It must be {', or '.join(needed)}.")

@@ -6,7 +6,7 @@ from importlib import resources
 from typing import Any, cast
 
 from raysim import spec
-from raysim.core.interfaces import Rule
+from raysim.rule import Rule
 
 EARLIER = {
     "rules": (

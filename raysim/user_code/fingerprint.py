@@ -39,6 +39,14 @@ _CODE = (type, types.FunctionType, types.BuiltinFunctionType, types.MethodType, 
 _NUMBERS = (torch.dtype, np.dtype, np.generic, np.ndarray, torch.Tensor, torch.nn.Module)
 _CONTAINERS = (tuple, list, set, frozenset, dict)
 
+_FIRST_HOMES = {
+    "raysim.rule.Rule": "raysim.core.interfaces",
+    "raysim.evaluation.probe.Probe": "raysim.core.interfaces",
+    "raysim.core.optimizer.Velocity": "raysim.engine.formulas",
+    "raysim.core.optimizer.Scaled": "raysim.engine.formulas",
+}
+"""Classes that have moved since a release. Stored digests of code that uses them have the module of that time."""
+
 _NAMES: ContextVar[Mapping[str, str]] = ContextVar("names", default=MappingProxyType({}))
 
 
@@ -193,7 +201,8 @@ def _parts_of_code(value: Any) -> Iterable[Any]:
 
 def _definition(value: Any) -> Iterable[Any]:
     """Yield the name of a function or class, and its code if it is the user's own."""
-    named = [module_of(value), value.__qualname__]
+    home = module_of(value)
+    named = [_FIRST_HOMES.get(f"{home}.{value.__qualname__}", home), value.__qualname__]
     if isinstance(value, types.BuiltinFunctionType) or not is_own(value.__module__):
         return named
     if isinstance(value, types.FunctionType):

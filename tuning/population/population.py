@@ -17,7 +17,6 @@ import pandas as pd
 import torch
 
 from raysim.channel.transforms import Transform
-from raysim.core.interfaces import Rule
 from raysim.core.plugin import Plugin, Schedule, fields_of, shown
 from raysim.core.server import Server
 from raysim.engine import global_generators
@@ -29,6 +28,7 @@ from raysim.engine.round_plan import RoundPlan
 from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.result import Result
+from raysim.rule import Rule
 from raysim.rule_fit import warn_of_unread
 from raysim.runtime.actors.local_fleet import pooled
 from raysim.runtime.evaluating import means

@@ -24,10 +24,11 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.interfaces import Probe, Rule
 from raysim.core.plugin import ConfigError, Count
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.evaluation.probe import Probe
+from raysim.rule import Rule
 from raysim.simulation import Simulation
 
 NO_BATCHES = (

@@ -1,0 +1,46 @@
+"""The interface of aggregation rules.
+
+Shape letters as in ``core/interfaces.py``.
+"""
+
+from __future__ import annotations
+
+from torch import Tensor
+
+from raysim.channel.clients import Clients
+from raysim.core.interfaces import RuleTraits
+from raysim.core.server import Server
+from raysim.engine.cohort import Cohort
+
+
+class Rule(RuleTraits):
+    """An aggregation rule: what clients and server compute and exchange in a round.
+
+    A rule defines ``round``. The attributes of ``RuleTraits`` tell raysim what it needs and what to refuse.
+    """
+
+    def round(self, clients: Clients, server: Server) -> Server:
+        """Run one round, and return the server after it.
+
+        Args:
+            clients: the cohort of this round.
+            server: the server before the round.
+        """
+        raise NotImplementedError
+
+    def informed(self, clients: Clients, server: Server) -> Server:
+        """Return the server with the extra values that ``models`` needs, such as a mean gradient.
+
+        They come from a separate exchange, which is for measuring only: its messages are not counted.
+        """
+        return server
+
+    def models(self, cohort: Cohort, server: Server) -> Tensor:
+        """Return each client's model before the server combines them, [C, P], for probes."""
+        if self.own_models:
+            return cohort.train(cohort.state.rows("model", server.x_P))
+        return cohort.train(server.x_P)
+
+    def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
+        """Return the model that each client uses between rounds, [C, P], or [P] if it is the server's."""
+        return cohort.state.rows("model", server.x_P) if self.own_models else server.x_P
