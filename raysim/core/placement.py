@@ -22,7 +22,7 @@ class Placement(Plugin):
     """The processes and devices that simulate the clients.
 
     On CPUs the number of actors does not change results; on GPUs it changes them within rounding. See "Reproducibility"
-    in ``raysim/README.md``.
+    in ``docs/runs.md``.
 
     Without actors, ``device: auto`` takes this process's GPU if
 
