@@ -1,4 +1,4 @@
-"""docs/training.md: its rules and settings train, its metric is measured, and its budget holds."""
+"""docs/training.md: its rules and settings train, its metrics are measured, and its budget holds."""
 
 from tests.docs.samples import learns, with_fragments
 
@@ -8,8 +8,8 @@ def check(page, folder):
         learns(page[name].replaced(rounds=3))
     brief = page["sim"].replaced(rounds=3)
     _, measured, _ = (learns(each).metrics.iloc[-1] for each in with_fragments("training", brief))
-    assert measured["top2"] > measured["accuracy"]
-    assert "drift" in brief.replaced({"probes": ["Drift"]}).run(None).metrics
+    assert 0 < measured["macro_f1"] < 1
+    assert measured["drift"] > 0
 
     last = page["result"].metrics.iloc[-1]
     assert last["client_accuracy_worst"] < last["client_accuracy_mean"]
