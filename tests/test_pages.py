@@ -178,7 +178,8 @@ def test_links_and_names_of_files_lead_somewhere(page):
         if not file.exists() or (anchor and file.suffix == ".md" and anchor not in anchors(file))
     ]
     named = re.findall(r"`((?:raysim|tuning|examples|cluster|tests|docs)/[\w/.]+)`", text(page))
-    assert broken + [file for file in named if not (ROOT / file).exists()] == []
+    broken += [file for file in named if not (ROOT / file).exists()]
+    assert not broken, ", ".join(broken)
 
 
 def test_every_page_is_in_the_index():
@@ -188,11 +189,12 @@ def test_every_page_is_in_the_index():
         index = (page.parent.parent if page.name == "README.md" else page.parent) / "README.md"
         if page not in {file for file, _ in links(index)}:
             missing.append(name(page))
-    assert missing == []
+    assert not missing, ", ".join(missing)
 
 
 def test_no_page_lies_elsewhere():
-    assert [name(page) for page in files(".md") if page not in PAGES] == []
+    stray = [name(page) for page in files(".md") if page not in PAGES]
+    assert not stray, ", ".join(stray)
 
 
 def test_other_files_name_only_pages_that_exist():
@@ -204,7 +206,7 @@ def test_other_files_name_only_pages_that_exist():
         for page in re.findall(r"(?<![\w/.~{}*-])((?:\.\./)*[\w/-]+\.md)\b", text(file))
         if not any((start / page).exists() for start in (ROOT, file.parent, DOCS, DOCS / "reference"))
     ]
-    assert missing == []
+    assert not missing, ", ".join(missing)
 
 
 def test_the_first_page_is_short():

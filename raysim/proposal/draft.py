@@ -125,7 +125,7 @@ class Draft:
             f"  {command('run', name)} local.optimizer.lr={self.lr / 3:.2g}   change anything by its path",
             f"  {command('plot', '--partition', name)}   see what each client holds",
             "  raysim describe   list the rules, partitions and other parts",
-            "  Which of them fit which task: examples/where_to_begin.md in raysim's repository",
+            "  Which of them fit which task: docs/where_to_begin.md in raysim's repository",
         ]
         head = [*self.report(), f"Run it: {command('run', name)}"]
         return "\n\n".join([_comment(head), *blocks, _comment(after)]) + "\n"
