@@ -15,6 +15,7 @@ from importlib import import_module
 from importlib.abc import InspectLoader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from importlib.util import spec_from_loader
+from pkgutil import resolve_name
 from types import ModuleType
 from typing import Any, ParamSpec, TypeVar
 
@@ -23,8 +24,8 @@ T = TypeVar("T")
 
 _MOVED = """
 raysim.cli.pictures            raysim.cli.plotting
-raysim.cli.plan                raysim.cli.predict
-raysim.config                  raysim.spec
+raysim.cli.predict             raysim.cli.plan
+raysim.config                  raysim.spec load=raysim.spec.load
 raysim.config.callable_parts   raysim.user_code.callable_parts _again=_again
 raysim.config.data_files       raysim.files.file_paths
 raysim.config.dotted_paths     raysim.spec.fields raysim.spec.dotted_paths
@@ -146,7 +147,7 @@ raysim.runtime.turns           raysim.runtime.cluster.reserving
 raysim.service.lines           raysim.service.log_reader
 raysim.service.studies         raysim.service.submitting submit=submit_study
 raysim.spec.builder            raysim.spec.reading
-raysim.spec.from_file          raysim.spec.reading
+raysim.spec.from_file          raysim.spec.reading raysim.experiment_file load=raysim.spec.load
 raysim.spec.part_names         raysim.spec.registry nearest=suggestion
 raysim.spec.writer             raysim.spec.writing
 raysim.study.two_way           raysim.study.summary figure=heat_maps
@@ -216,6 +217,9 @@ NAMES = {
     "raysim.runtime.folder.run_folder.read_metrics": "raysim.stored.reading.read_metrics",
     "raysim.runtime.folder.run_folder.read_status": "raysim.stored.reading.read_status",
     "raysim.runtime.folder.run_folder.save_figure": "raysim.stored.storage.save_figure",
+    "raysim.spec.load": "raysim.simulation.Simulation.from_yaml",
+    "raysim.spec.reading.load": "raysim.simulation.Simulation.from_yaml",
+    "raysim.spec.reading.read_file": "raysim.experiment_file.read_file",
     "raysim.study.Panel": "raysim.study.variants.Panel",
     "raysim.study.is_study": "raysim.old_names.is_study",
 }
@@ -246,8 +250,7 @@ def names(module: str, **silent: str) -> Callable[[str], Any]:
         if old not in NAMES:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")
         warn(old, NAMES[old])
-        home, _, new = NAMES[old].rpartition(".")
-        return getattr(import_module(home), new)
+        return resolve_name(NAMES[old])
 
     return find
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import torch
@@ -29,17 +29,15 @@ from raysim.core.plugin import ConfigError, Plugin, Schedule, fields_of, shown
 from raysim.engine import global_generators, memory
 from raysim.engine.formulas import needs_loss
 from raysim.engine.personal_layers import fit_layers
+from raysim.experiment import Experiment
 from raysim.models import DenseNet, DenseNet121, ResNet
 from raysim.optimizers import Armijo, PolyakStep
 from raysim.rules import AsyncDiLoCo, FedAsync, Leader, MajorityVote
 
-if TYPE_CHECKING:
-    from raysim.simulation import Simulation
-
 MOST_CLIENTS = 100_000_000
 
 
-def fit_rule(simulation: Simulation, clients: int) -> None:
+def fit_rule(simulation: Experiment, clients: int) -> None:
     """Check that the rule can run with this number of clients and with the experiment's other parts.
 
     Raises:
@@ -68,7 +66,7 @@ def fit_rule(simulation: Simulation, clients: int) -> None:
     fit_devices(simulation.devices, simulation.waiting, rule, simulation.local, clients, size)
 
 
-def _fit_channel(simulation: Simulation, clients: int) -> None:
+def _fit_channel(simulation: Experiment, clients: int) -> None:
     rule, downlink = simulation.rule, simulation.downlink
     sent = [t for t in simulation.uplink if not t.on_data]
     if not rule.exchanges and (sent or downlink):
@@ -100,7 +98,7 @@ def _fit_channel(simulation: Simulation, clients: int) -> None:
         transform.fit(rule, clients)
 
 
-def _fit_arrivals(simulation: Simulation) -> None:
+def _fit_arrivals(simulation: Experiment) -> None:
     parts = {
         "waiting": simulation.waiting,
         "downlink": simulation.downlink,
@@ -119,7 +117,7 @@ def _fit_arrivals(simulation: Simulation) -> None:
 # ---- warnings ------------------------------------------------------------------------------------------------
 
 
-def warn_of_unread(simulation: Simulation) -> None:
+def warn_of_unread(simulation: Experiment) -> None:
     """Warn of each field that differs from its default, although the other settings leave it without effect."""
     for part in _parts(simulation):
         for names, reason in _unread(part, simulation):
@@ -138,7 +136,7 @@ def warn_of_unread(simulation: Simulation) -> None:
         )
 
 
-def warn_of_no_steps(simulation: Simulation, draws: bool) -> None:
+def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
     """Warn of settings for local steps, after a round in which the rule only used all of each client's examples.
 
     Args:
@@ -156,7 +154,7 @@ def warn_of_no_steps(simulation: Simulation, draws: bool) -> None:
         warnings.warn(f"The model's dropout and other random layers have no effect: {reason}.", stacklevel=2)
 
 
-def _unread(part: Plugin, simulation: Simulation) -> Iterator[tuple[str, str]]:
+def _unread(part: Plugin, simulation: Experiment) -> Iterator[tuple[str, str]]:
     """Yield names of a part's fields that nothing reads in this experiment, and the reason."""
     rule = simulation.rule
     if isinstance(part, Devices) and not rule.exchanges:

@@ -14,11 +14,12 @@ from pydantic import Field
 from torch import nn
 from torch.nn.parameter import is_lazy
 
+from raysim import spec
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.devices import Devices
 from raysim.clock.kinds import Waiting
 from raysim.core import streams
-from raysim.core.interfaces import Data, Dataset, Model, Partition, Probe, Rule
+from raysim.core.interfaces import Data, Dataset, Model, Partition
 from raysim.core.local import Local
 from raysim.core.losses import GivenLoss
 from raysim.core.placement import Placement
@@ -32,6 +33,7 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.held_out import hold_out, learnt_from, training_clients
 from raysim.evaluation.metric import fit_metrics
+from raysim.evaluation.probe import Probe
 from raysim.files.folder_names import require_folder_name
 from raysim.loggers.logger import Logger
 from raysim.models import building
@@ -39,13 +41,14 @@ from raysim.models.custom import as_model
 from raysim.network import torch_generator
 from raysim.network.copying import copy_network
 from raysim.report import brief
+from raysim.report.events import Event
+from raysim.rule import Rule
 from raysim.rule_fit import fit_rule, warn_of_draws
 from raysim.rules import Averaging
 from raysim.stopping import Stop
 
 if TYPE_CHECKING:
-    from raysim.report.events import Event
-    from raysim.result import Result
+    from raysim.result import Result  # for ``run`` alone
 
 Fraction = Annotated[float, Field(gt=0, le=1)]
 
@@ -262,6 +265,7 @@ class Simulation(Plugin):
             ConfigError: the experiment does not fit the machine or the data.
             ClientError: a client's code failed.
         """
+        # The one place where imports lead upward: the runtime and its result need this class.
         from raysim.runtime.launch import drive
 
         return drive(self, folder, progress=progress, on_event=on_event)
@@ -272,9 +276,7 @@ class Simulation(Plugin):
         Raises:
             ConfigError: a part exists only in Python, such as an array or a function defined in the running script.
         """
-        from raysim.spec import dump
-
-        return dump(self)
+        return spec.dump(self)
 
     @classmethod
     def from_yaml(cls, text: str, overrides: list[str] | None = None, name: str = "") -> Simulation:
@@ -288,9 +290,7 @@ class Simulation(Plugin):
         Raises:
             ConfigError: the message has the field, its value and what is allowed.
         """
-        from raysim.spec import load
-
-        return load(text, overrides or (), name)
+        return spec.build_experiment(Simulation, text, spec.read(text, overrides or ()), name)
 
     def replaced(self, changes: Mapping[str, Any] | None = None, /, **fields: Any) -> Simulation:
         """Return a validated copy with some fields replaced.
@@ -307,6 +307,4 @@ class Simulation(Plugin):
             "." in name or isinstance(value, dict) for name, value in fields.items()
         ):
             return dataclasses.replace(self, **fields)
-        from raysim.spec import changed
-
-        return changed(self, {**(changes or {}), **fields})
+        return spec.changed(self, {**(changes or {}), **fields})

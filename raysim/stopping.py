@@ -6,18 +6,16 @@ import copy
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal, Protocol
 
 from raysim.core.interfaces import Loss
 from raysim.core.plugin import ConfigError, Count, NonNegative, Plugin, Positive
 from raysim.evaluation.evaluation import Evaluation
+from raysim.experiment import Experiment
 from raysim.privacy import GaussianMechanism
 from raysim.privacy.accounting import accounting
 from raysim.report.targets import require_target
 from raysim.report.units import Mode, better, label, shown
-
-if TYPE_CHECKING:
-    from raysim.simulation import Simulation
 
 BUDGETS = ("bits_up", "bits_down", "client_updates", "sim_seconds", "seconds", "epsilon")
 CRITERIA = ("target", "patience", *BUDGETS)
@@ -109,7 +107,7 @@ class Stop(Plugin):
             return self
         return replace(self, metric=evaluation.on_validation("loss"))
 
-    def better(self, simulation: Simulation) -> Mode:
+    def better(self, simulation: Experiment) -> Mode:
         """Return whether large or small values of the watched metric are better.
 
         Raises:
@@ -120,7 +118,7 @@ class Stop(Plugin):
         own: Iterator[Mode] = (m.better for m in metrics if f"_{m.column}_" in f"_{self.column}_")
         return better(self.column, self.mode or next(own, None), HOW)
 
-    def fit(self, simulation: Simulation) -> None:
+    def fit(self, simulation: Experiment) -> None:
         """Raise ConfigError if the experiment's fields show that it can never have this metric or budget."""
         if self.sim_seconds is not None and simulation.devices is None and simulation.rule.waits:
             raise ConfigError(
@@ -163,7 +161,16 @@ class Stop(Plugin):
             )
 
 
-def stops_of(simulation: Simulation) -> tuple[Stop, ...]:
+class WithStops(Experiment, Protocol):
+    """An experiment and its stop rules."""
+
+    @property
+    def stop(self) -> tuple[Stop, ...]:
+        """Conditions that end the run early."""
+        ...
+
+
+def stops_of(simulation: WithStops) -> tuple[Stop, ...]:
     """Return an experiment's stop rules, and one for each privacy budget in its uplink."""
     mechanisms = [t for t in simulation.uplink if isinstance(t, GaussianMechanism)]
     return (*simulation.stop, *(Stop(epsilon=m.epsilon) for m in mechanisms if m.epsilon is not None))
@@ -182,7 +189,7 @@ class Ending:
 
     def __init__(
         self,
-        simulation: Simulation,
+        simulation: WithStops,
         rows: Iterable[Mapping[str, Any]] = (),
         last: tuple[int, str] | None = None,
     ) -> None:
@@ -302,7 +309,7 @@ class Ending:
             )
 
 
-def unheard(simulation: Simulation) -> str:
+def unheard(simulation: Experiment) -> str:
     """Return why the model never changed if every round was skipped, and what to do about it."""
     cures = []
     if simulation.waiting:
@@ -319,7 +326,7 @@ def _spent(name: str, limit: float, round: int) -> str:
     return f"{label(name)} would exceed {shown(name, limit)} after round {round}"
 
 
-def why_over(simulation: Simulation, rows: Sequence[Mapping[str, Any]]) -> str:
+def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
     """Return which stop rule ended a finished run, in words, or "".
 
     Args:

@@ -1,4 +1,4 @@
-"""The shape of the code: at most one import cycle, and private names stay in their file."""
+"""The shape of the code: no circle of imports but through ``Simulation.run``, and private names stay in their file."""
 
 import ast
 from functools import cache
@@ -21,6 +21,9 @@ THEIRS = {
     "state",
 }
 """What belongs to torch and Ray, who keep some of what is needed to themselves."""
+
+UPWARD = {("raysim.simulation", "raysim.runtime.launch"), ("raysim.simulation", "raysim.result")}
+"""The imports of ``Simulation.run``: what runs an experiment, and the type of its result."""
 
 
 @cache
@@ -49,9 +52,9 @@ def imported(path):
     return (found & MODULES.keys()) - {module(path)}
 
 
-def circles():
-    """Groups of files each of which leads to all others (Tarjan, SIAM J. Comput. 1972)."""
-    edges = {name: imported(path) for name, path in MODULES.items()}
+def circles(without=frozenset()):
+    """Groups of files each of which leads to all others, but for some imports (importer, imported)."""
+    edges = {name: {n for n in imported(path) if (name, n) not in without} for name, path in MODULES.items()}
     reached = {}
 
     def reach(name):
@@ -68,10 +71,24 @@ def circles():
     return sorted(map(sorted, groups))
 
 
-def test_one_circle_at_most_around_an_experiment_and_its_run():
-    found = circles()
-    assert len(found) <= 1, found
-    assert all("raysim.simulation" in group for group in found)
+def test_no_circle_is_left_but_through_simulation_run():
+    assert circles(without=UPWARD) == []
+
+
+def test_each_upward_import_would_close_a_circle():
+    """So the exceptions are needed, and the search does find circles."""
+    for edge in UPWARD:
+        assert any(set(edge) <= set(group) for group in circles(without=UPWARD - {edge}))
+
+
+def test_only_run_uses_what_simulation_imports_from_above():
+    whole, above = tree(MODULES["raysim.simulation"]), {home for _, home in UPWARD}
+    imports = [node for node in ast.walk(whole) if isinstance(node, ast.ImportFrom) and node.module in above]
+    names = {alias.asname or alias.name for node in imports for alias in node.names}
+    uses = lambda root: {node for node in ast.walk(root) if isinstance(node, ast.Name) and node.id in names}
+    [run] = [node for node in ast.walk(whole) if isinstance(node, ast.FunctionDef) and node.name == "run"]
+    assert names == {"drive", "Result"}
+    assert uses(whole) == uses(run)
 
 
 def test_private_names_stay_in_their_file():

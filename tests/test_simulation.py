@@ -19,6 +19,13 @@ def test_initial_model_is_the_seeds():
     assert not torch.equal(flat(digits()), flat(digits(seed=1)))
 
 
+def test_data_that_were_read_already_are_not_read_again(monkeypatch):
+    sim = digits()
+    expected, read = sim.load()[0], sim.data.load()
+    monkeypatch.setattr(rs.data.Digits, "load", lambda self: pytest.fail("the data were read again"))
+    np.testing.assert_array_equal(sim.load(read)[0].x_train, expected.x_train)
+
+
 def test_the_global_generator_is_left_alone():
     torch.random.default_generator.manual_seed(3)
     before = torch.get_rng_state()

@@ -15,8 +15,11 @@ from dataclasses import replace
 
 import numpy as np
 
-import raysim as rs
 from raysim.bench.workloads import WORKLOADS, simulation
+from raysim.core.local import Local
+from raysim.data import Digits
+from raysim.data.partitions import IID
+from raysim.models import MLP
 from raysim.optimizers import SGD
 from raysim.simulation import Simulation
 
@@ -29,10 +32,10 @@ TURNS = 3
 def digits(lr: float) -> Simulation:
     """Return a small experiment, in which call overhead outweighs arithmetic."""
     return Simulation(
-        data=rs.data.Digits(),
-        partition=rs.partitions.IID(8),
-        model=rs.models.MLP(hidden=(32,)),
-        local=rs.Local(SGD(lr=lr), steps=5, batch_size=16),
+        data=Digits(),
+        partition=IID(8),
+        model=MLP(hidden=(32,)),
+        local=Local(SGD(lr=lr), steps=5, batch_size=16),
         rounds=50,
         evaluate_every=50,
     )

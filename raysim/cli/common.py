@@ -17,7 +17,7 @@ def read(
     path: Path, overrides: list[str] | None = None, *, here: bool = True, code: Path | None = None
 ) -> Simulation:
     """Return the experiment in a file; arguments as for ``read_file``."""
-    from raysim.spec.reading import read_file
+    from raysim.experiment_file import read_file
 
     return read_file(path, overrides or [], here=here, code=code)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import torch
@@ -13,11 +13,10 @@ from torch import Tensor
 from raysim.channel.transforms import Transform
 from raysim.core.plugin import ConfigError
 from raysim.engine.round_plan import cohort_ids
+from raysim.experiment import Experiment
 from raysim.privacy import accounting
 from raysim.privacy.mechanism import GaussianMechanism
-
-if TYPE_CHECKING:
-    from raysim.simulation import Simulation
+from raysim.rule import Rule
 
 DRAWN = 10_000_000  # limit on rounds times clients for drawing the cohorts to count each client's rounds
 LEAST, MOST = 1e-3, 1e6
@@ -45,16 +44,23 @@ class Releases:
     hidden: bool
 
     @classmethod
-    def of(cls, simulation: Simulation, clients: int, at: str) -> Releases:
-        """Return the releases of a mechanism that adds its noise at the server or at the clients."""
-        sim, cohort = simulation, simulation.cohort_size(clients)
+    def of(cls, simulation: Experiment, clients: int, at: str, rule: Rule | None = None) -> Releases:
+        """Return the releases of a mechanism that adds its noise at the server or at the clients.
+
+        Args:
+            simulation: the experiment.
+            clients: the number of clients that train.
+            at: where the noise is added.
+            rule: another rule than the experiment's.
+        """
+        sim, cohort, rule = simulation, simulation.cohort_size(clients), rule or simulation.rule
         # Late and unavailable clients make the cohort a non-uniform sample, and a client may be in every one.
         uniform = not (sim.waiting or (sim.devices and sim.devices.availability))
-        keeps = bool(sim.local.keep_state or sim.keep or sim.rule.kept_rows)
-        equal = getattr(sim.rule, "weighting", "uniform") != "examples"
+        keeps = bool(sim.local.keep_state or sim.keep or rule.kept_rows)
+        equal = getattr(rule, "weighting", "uniform") != "examples"
         hidden = at == "server" and uniform and equal and not keeps and cohort < clients
         most = _most_rounds(sim, cohort, clients) if uniform else sim.rounds
-        return cls(cohort, clients, sim.rounds, most, sim.rule.rows_sent, hidden)
+        return cls(cohort, clients, sim.rounds, most, rule.rows_sent, hidden)
 
     def epsilon(self, mechanism: GaussianMechanism) -> float:
         """Return what a mechanism spends on these releases."""
@@ -68,7 +74,7 @@ class Releases:
         return accounting.epsilon(state, mechanism.delta, mechanism.neighbours) or 0.0
 
 
-def _most_rounds(simulation: Simulation, cohort: int, clients: int) -> float:
+def _most_rounds(simulation: Experiment, cohort: int, clients: int) -> float:
     rounds, times_N = simulation.rounds, np.zeros(clients)
     if cohort == clients:
         return rounds
@@ -84,7 +90,7 @@ def _most_rounds(simulation: Simulation, cohort: int, clients: int) -> float:
 # ---- noise for a budget ------------------------------------------------------------------------------------------
 
 
-def with_noise(simulation: Simulation, clients: int) -> tuple[Transform, ...]:
+def with_noise(simulation: Experiment, clients: int) -> tuple[Transform, ...]:
     """Return an experiment's uplink, in which every mechanism has the noise that its budget needs.
 
     Args:
@@ -107,7 +113,7 @@ def with_noise(simulation: Simulation, clients: int) -> tuple[Transform, ...]:
     return tuple(transforms)
 
 
-def _noisy(mechanism: GaussianMechanism, simulation: Simulation, clients: int) -> GaussianMechanism:
+def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -> GaussianMechanism:
     """Return a mechanism with the least noise, to four digits, whose releases stay within its budget."""
     if mechanism.noise_multiplier is not None:
         return mechanism
@@ -155,7 +161,7 @@ def _least_noise(
 # ---- advice ------------------------------------------------------------------------------------------------------
 
 
-def cautions(simulation: Simulation, clients: int) -> list[str]:
+def cautions(simulation: Experiment, clients: int) -> list[str]:
     """Return a warning if equal weights would spend much less privacy.
 
     With equal weights the model does not reveal who took part, so a round with a small cohort costs less (see
@@ -169,8 +175,8 @@ def cautions(simulation: Simulation, clients: int) -> list[str]:
     private = next((t for t in sim.uplink if isinstance(t, GaussianMechanism) and t.at == "server"), None)
     if private is None or accounting.accounting() is None or getattr(sim.rule, "weighting", "") != "examples":
         return []
-    equal = sim.replaced(rule=replace(sim.rule, weighting="uniform"))  # type: ignore[call-arg]  # it has the field
-    now, then = (Releases.of(s, clients, "server") for s in (sim, equal))
+    equal = replace(sim.rule, weighting="uniform")  # type: ignore[call-arg]  # it has the field
+    now, then = (Releases.of(sim, clients, "server", rule) for rule in (sim.rule, equal))
     if not then.hidden:
         return []
     if private.noise_multiplier is None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Any, ClassVar
 
 if TYPE_CHECKING:
-    from raysim.result import Result
+    from raysim.report.ended_run import EndedRun
 
 
 @dataclass(frozen=True, eq=False)
@@ -151,7 +151,7 @@ class Listener:
             run: the ``Coordinator``, for listeners in its process; None for those in the user's.
         """
 
-    def on_result(self, result: Result) -> None:
+    def on_result(self, result: EndedRun) -> None:
         """Handle the result of a run that has ended, whatever its status."""
 
     def on_error(self, error: BaseException, run: Any = None) -> None:

@@ -24,7 +24,7 @@ from raysim.report.output import console
 from raysim.report.units import duration, rate, shown
 
 if TYPE_CHECKING:
-    from raysim.result import Result
+    from raysim.report.ended_run import EndedRun
 
 _LINES = 10  # lines per run in a log file
 _WINDOW = 50  # rounds over which the speed is averaged
@@ -76,7 +76,7 @@ class Progress(Listener):
         elif self.shown and isinstance(event, Resumed):
             self._resume(event.round)
 
-    def on_result(self, result: Result) -> None:
+    def on_result(self, result: EndedRun) -> None:
         """Stop the bar and print the closing table."""
         self._stop()
         if self.shown:

@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     import pandas as pd
     from rich.console import RenderableType
 
-    from raysim.result import Result
+    from raysim.report.ended_run import EndedRun
 
 # ---- one run ---------------------------------------------------------------------------------------------------------
 
 
-def closing(result: Result) -> RenderableType:
+def closing(result: EndedRun) -> RenderableType:
     """Return how a run ended, for rich to print: status, losses, speed, traffic and the run's folder."""
     from rich.console import Group
     from rich.table import Table
@@ -39,7 +39,7 @@ def closing(result: Result) -> RenderableType:
     return Group("", table)
 
 
-def _closing_rows(result: Result) -> list[tuple[str, str]]:
+def _closing_rows(result: EndedRun) -> list[tuple[str, str]]:
     metrics = result.metrics
     rows = [("status", f"{result.status}: {result.reason}" if result.reason else result.status)]
     if metrics.empty:
@@ -68,7 +68,7 @@ def _closing_rows(result: Result) -> list[tuple[str, str]]:
     return rows
 
 
-def advice(result: Result) -> str:
+def advice(result: EndedRun) -> str:
     """Return advice for a run that did not end well, or "". Lines with commands start with two spaces."""
     kept = f" Everything written so far is kept in {result.folder}." if result.folder else ""
     if result.status == "diverged":

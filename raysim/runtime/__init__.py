@@ -3,7 +3,8 @@
 launch.py         the user's process: run and resume, listeners, the result
 conduct.py        the run's process: opens its folder, prepares, starts the clients' hosts
 prepare.py        loads the data, builds and checks the network, chooses form and block
+device.py         chooses CPU or GPU; device_advice.py says what a run uses, and what it could
 coordinator.py    round after round, from the start or from a checkpoint
 timed_round.py    decides which clients are late, where time is simulated
-folder/           what a run writes; resuming.py checks it and chooses the checkpoint
+folder/           what a run writes; resuming.py checks it and chooses the checkpoint. raysim/stored reads it
 """

@@ -16,7 +16,7 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.report.events import Ready, Timed, Waiting
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
 from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.device import advice, computes
+from raysim.runtime.device_advice import advice, computes
 from raysim.runtime.events import EventLog, Watch
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.outcome import Outcome

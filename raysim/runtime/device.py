@@ -1,11 +1,11 @@
-"""Choose the device that clients train on, report it when a run starts, and suggest how to use more."""
+"""Choose the device that clients train on, and find the GPUs that a run could use."""
 
 from __future__ import annotations
 
 import math
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -18,15 +18,12 @@ from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine import gpu_memory
 from raysim.engine.agreement import failure_on
-from raysim.engine.blocks import without_work
 from raysim.engine.gpu_choice import worth_gpu
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 from raysim.report.units import data_size
-from raysim.rules.asynchronous import in_a_round
 
 if TYPE_CHECKING:
-    from raysim.runtime.prepare import Prepared
     from raysim.simulation import Simulation
 
 TRIED = ("data", "partition", "model", "loss", "evaluation", "stop", "loggers")
@@ -125,54 +122,7 @@ def _occupied() -> str:
     return f"only {data_size(8 * free)} of its {data_size(8 * total)} are free" if 2 * free < total else ""
 
 
-# ---- reporting -------------------------------------------------------------------------------------------------------
-
-
-def computes(ready: Prepared, kernels: list[dict[str, str]]) -> str:
-    """Describe the hardware that trains the clients, such as "on 2 actors, CPU".
-
-    Args:
-        ready: the experiment.
-        kernels: facts about each process that trains (see ``engine/kernels.py``).
-    """
-    place = ready.simulation.placement
-    if not place.actors:
-        name = kernels[0].get("gpu") if kernels else None
-        return f"on the GPU ({name or 'CUDA'})" if ready.device == "cuda" else "on the CPU"
-    actors = f"on {place.actors:,} actor{'s' * (place.actors > 1)}"
-    if not place.gpus_per_actor:
-        return f"{actors}, CPU"
-    share = "a GPU" if place.gpus_per_actor == 1 else f"{place.gpus_per_actor:g} GPU"
-    return f"{actors} with {share}{' each' * (place.actors > 1)}"
-
-
-def advice(ready: Prepared, resumed: bool = False) -> Iterator[str]:
-    """Yield advice on using idle GPUs and actors, one or two sentences per case.
-
-    Args:
-        ready: the experiment.
-        resumed: whether the run continues with blocks that it began with.
-    """
-    sim, place, gpus = ready.simulation, ready.simulation.placement, gpus_around()
-    setup, cohort = ready.setup, ready.cohort
-    if ready.unused:
-        yield ready.unused
-    elif ready.device == "cpu" and gpus and place.device == "auto" and (place.actors or not own_gpu()):
-        if worth_gpu(ready.network, setup.dataset, setup.shards, sim.local, cohort, sim.execution):
-            field = "placement.gpus_per_actor=1" if place.actors else "placement.device=cuda"
-            yield f"The clients are trained on CPUs; to use the {_gpus(gpus)} here, set {field}."
-    elif ready.device == "cuda" and not place.actors and min(gpus, cohort) > 1:
-        number = min(gpus, cohort)
-        yield f"One of {gpus} GPUs is used; for more, set placement.actors={number} and placement.gpus_per_actor=1."
-    if text := shared_gpus(place, ready.form):
-        yield text
-    given, together = sim.execution.block, in_a_round(sim.rule, cohort)
-    if text := without_work(together, ready.block, ready.device, place.actors, given, resumed):
-        yield text
-
-
-def _gpus(number: int) -> str:
-    return f"{number} GPUs" if number > 1 else "GPU"
+# ---- GPUs at hand ----------------------------------------------------------------------------------------------------
 
 
 def shared_gpus(place: Placement, form: str = "") -> str:

@@ -14,7 +14,7 @@ from raysim.report.events import STOP, Event, Listener, Warned
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from raysim.result import Result
+    from raysim.report.ended_run import EndedRun
 
 Watch = Callable[[Event], object]
 """A function that is called with each event; it may return ``STOP``."""
@@ -92,7 +92,7 @@ class Listeners(Listener):
                 stop = STOP
         return stop
 
-    def on_result(self, result: Result) -> None:
+    def on_result(self, result: EndedRun) -> None:
         """Pass the result to every listener."""
         for listener in self._all:
             listener.on_result(result)
@@ -135,7 +135,7 @@ class Hook(Listener):
                 self._error = error
         return STOP if self._error else None
 
-    def on_result(self, result: Result) -> None:
+    def on_result(self, result: EndedRun) -> None:
         """Raise the function's error, if there was one."""
         if self._error:
             raise self._error

@@ -17,6 +17,7 @@ from raysim.core.placement import IN_JOB, Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine.personal_layers import whole_model
 from raysim.engine.torch_defaults import torch_defaults
+from raysim.experiment_file import read_file
 from raysim.files.file_paths import absolute, matching, paths
 from raysim.files.folder_names import command, expanded
 from raysim.report.progress import Progress
@@ -27,7 +28,6 @@ from raysim.runtime.folder import run_folder
 from raysim.runtime.logged_runs import Loggers, RunLogging
 from raysim.runtime.outcome import Outcome
 from raysim.simulation import Simulation
-from raysim.spec.reading import read_file
 from raysim.stored import origin, owner, reading, same_experiment, storage
 
 
@@ -43,7 +43,7 @@ def run(
 
     Args:
         experiment: the experiment. A string with several lines is read as YAML, any other string as a file path.
-        folder: see ``Simulation.run``, as for ``progress`` and ``on_event``.
+        folder: as for ``Simulation.run``.
         overrides: changes of a file or YAML, as ``dotted.path=value``.
         progress: show a progress bar and a closing table.
         on_event: called with each event of the run.
@@ -137,10 +137,11 @@ def resume(
         simulation: the experiment, if parts of it exist in Python only, or to change its rounds, stop rules or loggers.
         overrides: such changes of the experiment in the folder, as ``["rounds=200", "stop=[]"]``.
         progress: show a progress bar and a closing table.
-        on_ray: see ``drive``.
-        watch: see ``drive``.
+        on_ray: run the coordinator in a Ray actor even without client actors. None does so in a Ray job, and if the
+            placement has an address.
+        watch: for raysim's own use; it receives events and warnings in place of the user.
         on_event: see ``Simulation.run``.
-        group: see ``drive``.
+        group: for raysim's own use; the loggers of the study that the run belongs to.
 
     Raises:
         ConfigError: the folder holds no run, or one that has ended or began with another experiment, other data or

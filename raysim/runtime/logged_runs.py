@@ -21,9 +21,10 @@ from typing import TYPE_CHECKING, Any
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo
+from raysim.report.ended_run import EndedRun
 from raysim.report.events import Evaluated, Event, Listener, Resumed, Warned
 from raysim.report.plots import overview
-from raysim.result import Result, run_name
+from raysim.result import run_name
 from raysim.runtime.events import Watch
 from raysim.spec.fields import flat
 from raysim.spec.yaml_text import read_yaml
@@ -80,7 +81,7 @@ class RunLogging(Listener):
         if self._at_once:
             self._warn()
 
-    def on_result(self, result: Result) -> None:
+    def on_result(self, result: EndedRun) -> None:
         """Forward the status and the learning curves, and wait for the run's own loggers."""
         figures = {}
         if len(result.metrics) > 1:

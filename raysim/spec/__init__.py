@@ -1,4 +1,6 @@
-"""Experiments as YAML files and back. Start with ``reading.py``: it has the whole way from a file to an object.
+"""Experiments as YAML files and back. Start with ``reading.py``: it has the whole way from a text to an object.
+
+To this package an experiment is a part like any other, so it stands below ``Simulation``.
 
 Names are imported when they are first used. Waiting jobs and the web server read YAML and apply overrides, and must
 not load torch for it.
@@ -9,10 +11,12 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from raysim import old_names
+
 if TYPE_CHECKING:
     from raysim.spec.differences import Difference, changes_since, defaults
     from raysim.spec.fields import admits, hint, known, plugins_in
-    from raysim.spec.reading import build, changed, examples, load, name_it, read, read_value
+    from raysim.spec.reading import build, build_experiment, changed, examples, name_it, read, read_value
     from raysim.spec.registry import classes, kinds
     from raysim.spec.writing import OwnPart, dump, name_of, opaque, own_parts, picture, to_plain
     from raysim.spec.yaml_text import read_yaml, write_yaml
@@ -22,6 +26,7 @@ __all__ = [
     "OwnPart",
     "admits",
     "build",
+    "build_experiment",
     "changed",
     "changes_since",
     "classes",
@@ -31,7 +36,6 @@ __all__ = [
     "hint",
     "kinds",
     "known",
-    "load",
     "name_it",
     "name_of",
     "opaque",
@@ -53,4 +57,4 @@ def __getattr__(name: str) -> Any:
         names = vars(import_module(f"{__name__}.{module}"))
         if name in names:
             return globals().setdefault(name, names[name])
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return old_names.names(__name__)(name)

@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 from raysim.core.plugin import Plugin, fields_of, rebuilt_by_name, shown
 from raysim.files.file_paths import absolute, moved
-from raysim.simulation import Simulation
 from raysim.spec.writing import name_of, own_parts
 from raysim.user_code.callable_parts import Called
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, same_prints
@@ -32,7 +31,7 @@ class Difference(NamedTuple):
         return f"{self.path} was {_brief(self.was)}, and is {_brief(self.now)} now"
 
 
-def changes_since(record: Simulation | dict[str, Any] | None, simulation: Simulation) -> list[Difference]:
+def changes_since(record: Plugin | dict[str, Any] | None, simulation: Plugin) -> list[Difference]:
     """Return the fields that differ from a recorded experiment. Moved data files and modules do not count.
 
     Args:
@@ -41,7 +40,7 @@ def changes_since(record: Simulation | dict[str, Any] | None, simulation: Simula
         simulation: the current experiment.
     """
     now = absolute(simulation)
-    was = absolute(moved(record, now)) if isinstance(record, Simulation) else record
+    was = absolute(moved(record, now)) if isinstance(record, Plugin) else record
     own = (part.thing for part in own_parts(now))
     return but_for_module_names(lambda: list(differences(was, now)), own) if was else []
 

@@ -1,4 +1,4 @@
-"""The way from a YAML file to an experiment.
+"""The way from YAML to an experiment, which ``Simulation.from_yaml`` and ``experiment_file.py`` take.
 
 With the override ``local.optimizer.lr=0.5``, a field takes three steps:
 
@@ -19,19 +19,18 @@ from __future__ import annotations
 import dataclasses
 import typing
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, TypeVar
 
+from raysim import old_names
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, fields_of, shown
-from raysim.files.file_paths import anchored
-from raysim.files.folder_names import command, expanded
-from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import Edit, merged, override
 from raysim.spec.fields import plugins_in
 from raysim.spec.registry import look_up, suggestion
-from raysim.spec.yaml_text import read_text, read_yaml
+from raysim.spec.yaml_text import read_yaml
 from raysim.user_code.header import code_folders, missing
 from raysim.user_code.import_paths import imported, is_import_path, looked_for_in, path_of
+
+__getattr__ = old_names.names(__name__)
 
 P = TypeVar("P", bound=Plugin)
 
@@ -47,37 +46,7 @@ SEVERAL = {
 """Blocks of files with more than one experiment: what such a file is, and the command that runs it."""
 
 
-# ---- files and text --------------------------------------------------------------------------------------------------
-
-
-def read_file(
-    path: Path, overrides: Sequence[str] = (), *, here: bool = True, code: Path | None = None
-) -> Simulation:
-    """Return the experiment in a file, named after the file unless it has a name.
-
-    Args:
-        path: the file.
-        overrides: changes as ``dotted.path=value``.
-        here: the experiment runs on this machine, so that relative paths may lead to files beside its own.
-        code: a folder to import the user's modules from, before the file's folder.
-
-    Raises:
-        ConfigError: the file cannot be read, or holds several experiments.
-    """
-    text, folder = read_text(expanded(path), "The experiment"), expanded(path).parent
-    tree = read(text)
-    for block, (kind, advice, name) in SEVERAL.items():
-        if block in tree:
-            raise ConfigError(f"{path} is {kind}. {advice} with: {command(name, path)}")
-    override(tree, overrides)
-    with looked_for_in(*([code] if code else []), folder):
-        simulation = _experiment(text, tree, path.stem)
-    return anchored(simulation, folder) if here else simulation
-
-
-def load(text: str, overrides: Sequence[str] = (), name: str = "") -> Simulation:
-    """Return the experiment in a YAML text; arguments and errors as for ``Simulation.from_yaml``."""
-    return _experiment(text, read(text, overrides), name)
+# ---- text ------------------------------------------------------------------------------------------------------------
 
 
 def read(text: str, overrides: Sequence[str] = ()) -> dict[str, Any]:
@@ -95,8 +64,18 @@ def read(text: str, overrides: Sequence[str] = ()) -> dict[str, Any]:
     return tree
 
 
-def _experiment(text: str, tree: dict[str, Any], name: str) -> Simulation:
-    """Build the fields of a text. If a run stored the text, its header says what is missing and where its code is."""
+def build_experiment(cls: type[P], text: str, tree: dict[str, Any], name: str) -> P:
+    """Return the experiment built from the fields of a text.
+
+    Args:
+        cls: ``Simulation``.
+        text: YAML. If a run stored it, its header says what is missing and where its code is.
+        tree: its fields, with overrides applied.
+        name: name of the experiment, if the fields have none.
+
+    Raises:
+        ConfigError: parts exist in Python only, or a field is unknown, missing or refuses its value.
+    """
     if python_only := missing(text):
         raise ConfigError(
             f"This experiment is not complete: {python_only} exists in Python only, and the file has no more than a "
@@ -104,7 +83,7 @@ def _experiment(text: str, tree: dict[str, Any], name: str) -> Simulation:
         )
     name_it(tree, name)
     with looked_for_in(*code_folders(text)):
-        return build(Simulation, tree, "experiment", named=False)
+        return build(cls, tree, "experiment", named=False)
 
 
 def name_it(tree: dict[str, Any], *names: str) -> None:

@@ -10,14 +10,13 @@ from typing import Any
 from raysim.core.losses import OwnLoss
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.metrics import OwnMetric
-from raysim.simulation import Simulation
 from raysim.spec.registry import classes, kinds
 from raysim.spec.yaml_text import write_yaml
 from raysim.user_code.callable_parts import code_of
 from raysim.user_code.import_paths import path_of
 
 
-def dump(simulation: Simulation) -> str:
+def dump(simulation: Plugin) -> str:
     """Return the experiment as YAML with every field.
 
     Raises:
@@ -26,7 +25,7 @@ def dump(simulation: Simulation) -> str:
     return write_yaml(picture(simulation))
 
 
-def picture(simulation: Simulation) -> dict[str, Any]:
+def picture(simulation: Plugin) -> dict[str, Any]:
     """Return the experiment as the mapping that ``dump`` writes."""
     hidden = opaque(simulation)
     if hidden:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
+from typing import cast
 
 import numpy as np
 import torch
@@ -12,6 +13,7 @@ from safetensors import safe_open
 from torch import Tensor
 
 from raysim.core.plugin import ConfigError
+from raysim.engine.cohort import Cohort
 from raysim.engine.personal_layers import ROWS, whole_model
 from raysim.rule import Rule
 from raysim.stored import checkpoint, storage
@@ -56,7 +58,8 @@ def read_client_model(place: Path | str, round: int, client: int, rule: Rule | N
             f"Client {client} has no model of its own after round {round}: it does not exist, or has not taken part. "
             "Clients are numbered from 0; client='server' gives the server's model."
         )
-    shared_S = server.x_P if rule is None else rule.personal_models(_Alone(client, kept), server).reshape(-1)
+    alone = cast(Cohort, _Alone(client, kept))
+    shared_S = server.x_P if rule is None else rule.personal_models(alone, server).reshape(-1)
     x_P, layers = whole_model(server.at(shared_S)), server.state.personal
     if layers is not None and ROWS in kept:
         x_P[layers.columns_K] = kept[ROWS]

@@ -9,7 +9,7 @@ import pytest
 
 import raysim as rs
 from raysim.data.tokenizers import Bytes
-from raysim.spec.reading import read_file
+from raysim.experiment_file import read_file
 
 SAVED = {
     "byte order mark": lambda text: text.encode("utf-8-sig"),

@@ -12,7 +12,7 @@ from torch import nn
 import raysim as rs
 from raysim.doctor import machine
 from raysim.engine.kernels import kernels, unlike
-from raysim.runtime import device
+from raysim.runtime import device, device_advice
 from raysim.runtime.prepare import prepare
 from tests.commands import call
 from tests.experiments import digits, same
@@ -74,7 +74,7 @@ def test_a_resumed_run_stays_on_its_kind_of_device(gpu):
 def test_advice_for_gpus_and_actors_without_work(gpu, monkeypatch, tmp_path):
     several(gpu, 2)
     advice = lambda **place: " ".join(
-        device.advice(prepare(digits(**LARGE, placement=rs.Placement(**place))))
+        device_advice.advice(prepare(digits(**LARGE, placement=rs.Placement(**place))))
     )
     assert "placement.actors=2" in advice()
     assert "gpus_per_actor=1" in advice(actors=2)

@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 import raysim as rs
 from raysim.cli import app
-from raysim.spec.reading import read_file
+from raysim.experiment_file import read_file
 
 N = 200
 rng = np.random.default_rng(0)

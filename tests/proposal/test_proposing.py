@@ -9,8 +9,8 @@ from typer.testing import CliRunner
 
 import raysim as rs
 from raysim.cli import app
+from raysim.experiment_file import read_file
 from raysim.proposal.proposing import propose
-from raysim.spec.reading import read_file
 from tests.data.tables.sales_data import sales
 
 

@@ -4,7 +4,7 @@ import pytest
 from torch import nn
 
 import raysim as rs
-from raysim.runtime import device
+from raysim.runtime import device_advice
 from raysim.runtime.prepare import prepare
 from tests.experiments import digits
 
@@ -42,7 +42,7 @@ def test_the_layers_of_a_network_decide_how_much_work_it_is():
 )
 def test_what_computes(place, words):
     ready = prepare(digits(placement=rs.Placement(**place)))
-    assert device.computes(ready, []) == words
+    assert device_advice.computes(ready, []) == words
 
 
 def test_a_buffer_that_leaves_actors_without_work_is_told():
@@ -51,7 +51,7 @@ def test_a_buffer_that_leaves_actors_without_work_is_told():
         "execution": rs.Execution(block=5),
         "placement": rs.Placement(actors=4, device="cpu"),
     }
-    advice = lambda rule: " ".join(device.advice(prepare(digits(rule=rule, **fields))))
+    advice = lambda rule: " ".join(device_advice.advice(prepare(digits(rule=rule, **fields))))
     assert "2 of 4 actors have no work: a round has 2 blocks" in advice(rs.rules.FedBuff(buffer=8))
     assert "or more clients in a round" in advice(rs.rules.FedBuff(buffer=2))
     assert advice(rs.rules.FedBuff(buffer=20)) == advice(rs.rules.FedAsync()) == ""

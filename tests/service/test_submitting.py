@@ -5,10 +5,10 @@ import json
 import pytest
 
 import raysim as rs
+from raysim.experiment_file import read_file
 from raysim.report.events import Ended
 from raysim.runtime import log_lines
 from raysim.service import submitting
-from raysim.spec.reading import read_file
 from tests.experiments import arrays, digits
 from tests.runtime.config_errors import refused
 from tests.service.fakes import FakeCluster, line

@@ -7,7 +7,7 @@ import torch
 
 import raysim as rs
 from raysim import spec
-from raysim.spec.reading import read_file
+from raysim.experiment_file import read_file
 from tests.experiments import digits, same
 from tests.runtime.folder.runs import refused
 from tests.spec.own import as_new_process, project

@@ -26,7 +26,7 @@ import shutil
 import warnings
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from pyarrow import ArrowException
 
@@ -38,7 +38,7 @@ from raysim.files.file_systems import StorageError, advice, reason
 from raysim.files.folder_names import command
 from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
 from raysim.runtime.folder import corrections, resuming
-from raysim.stopping import written
+from raysim.stopping import Ending, written
 from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import (
@@ -58,7 +58,9 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from pandas import DataFrame
 
-    from raysim.runtime.coordinator import Coordinator
+    from raysim.runtime.actors.local_fleet import RunFleet
+    from raysim.runtime.events import EventLog
+    from raysim.runtime.outcome import Tally
     from raysim.runtime.prepare import Prepared
     from raysim.simulation import Simulation
 
@@ -135,20 +137,35 @@ def _not_created(path: Path, error: OSError) -> ConfigError:
 # ---- a run in progress -----------------------------------------------------------------------------------------------
 
 
+class Run(Protocol):
+    """The state of a run that its record reads. The ``Coordinator`` has it, and describes it."""
+
+    simulation: Simulation
+    ready: Prepared
+    fleet: RunFleet
+    log: EventLog
+    server: Server
+    tally: Tally
+    ending: Ending
+    measured: dict[str, float]
+    tables: list[DataFrame]
+    cohorts: list[DataFrame]
+
+
 class RunRecord(Listener):
     """The first listener of a run, which knows its last checkpoint. This one writes nothing; ``RunFolder`` does."""
 
     def __init__(self) -> None:
         self.last: Checkpoint | None = None
 
-    def begin(self, run: Coordinator) -> tuple[list[Row], list[DataFrame]]:
+    def begin(self, run: Run) -> tuple[list[Row], list[DataFrame]]:
         """Drop everything after the server's round; return the metrics and the results by client up to it."""
         kept = lambda tables: [t for t in tables if self.last and t["round"].iloc[0] <= run.server.round]
         run.cohorts = kept(run.cohorts)
         # A checkpoint without a folder holds the metrics itself.
         return list(self.last.manifest.get("rows", [])) if self.last else [], kept(run.tables)
 
-    def update_experiment(self, run: Coordinator) -> None:
+    def update_experiment(self, run: Run) -> None:
         """Record the rounds and stop rules of a run that has rounds left."""
 
     def needs_checkpoint(self, server: Server) -> bool:
@@ -251,7 +268,7 @@ class RunFolder(RunRecord):
         if self.last:
             self.last = corrections.corrected(self.last, ready, self.place)
 
-    def begin(self, run: Coordinator) -> tuple[list[Row], list[DataFrame]]:
+    def begin(self, run: Run) -> tuple[list[Row], list[DataFrame]]:
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
         gpus = kernels.on_gpus(run.fleet.kernels, run.simulation.execution)
         if self.resume:
@@ -299,7 +316,7 @@ class RunFolder(RunRecord):
         if kept < rows:
             self._rewrite_cohorts([], last)
 
-    def update_experiment(self, run: Coordinator) -> None:
+    def update_experiment(self, run: Run) -> None:
         """Write a resumed run's rounds and stop rules into experiment.yaml, so that the file reproduces the run."""
         stored = storage.text(self.path, EXPERIMENT) if self.resume else None
         if stored is not None and (text := origin.with_end_of(stored, run.simulation)) != stored:
@@ -338,7 +355,7 @@ class RunFolder(RunRecord):
         """Return whether a checkpoint of this server is still to be written."""
         return not (self.last and self.last.manifest["round"] == server.round)
 
-    def _write_checkpoint(self, run: Coordinator) -> None:
+    def _write_checkpoint(self, run: Run) -> None:
         self._write_clients(run)  # first, since the checkpoint refers to them
         self._write_cohorts(run)
         with self._writing(METRICS) as file, contextlib.suppress(FileNotFoundError):
@@ -368,7 +385,7 @@ class RunFolder(RunRecord):
             )
         self.last = last
 
-    def _write_clients(self, run: Coordinator) -> None:
+    def _write_clients(self, run: Run) -> None:
         if len(run.tables) > self._client_tables:
             import pandas as pd  # here, because it takes half a second
 
@@ -377,7 +394,7 @@ class RunFolder(RunRecord):
             self._write_listed(CLIENTS, buffer.getvalue())
             self._client_tables = len(run.tables)
 
-    def _write_cohorts(self, run: Coordinator) -> None:
+    def _write_cohorts(self, run: Run) -> None:
         if run.cohorts:
             self._rewrite_cohorts(run.cohorts, None)
             self._cohort_rows, run.cohorts = self._cohort_rows + sum(map(len, run.cohorts)), []
@@ -406,7 +423,7 @@ class RunFolder(RunRecord):
         if self.upload:
             self.upload.file("metrics.parquet", age=storage.OWNER_TTL)
 
-    def _set_status(self, status: str, run: Coordinator, **details: Any) -> None:
+    def _set_status(self, status: str, run: Run, **details: Any) -> None:
         self.running = True
         self._status = {
             "status": status,

@@ -1,0 +1,40 @@
+"""Reads an experiment from its file, with the user's code and data that lie beside it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from raysim.core.plugin import ConfigError
+from raysim.files.file_paths import anchored
+from raysim.files.folder_names import command, expanded
+from raysim.simulation import Simulation
+from raysim.spec.dotted_paths import override
+from raysim.spec.reading import SEVERAL, build_experiment, read
+from raysim.spec.yaml_text import read_text
+from raysim.user_code.import_paths import looked_for_in
+
+
+def read_file(
+    path: Path, overrides: Sequence[str] = (), *, here: bool = True, code: Path | None = None
+) -> Simulation:
+    """Return the experiment in a file, named after the file unless it has a name.
+
+    Args:
+        path: the file.
+        overrides: changes as ``dotted.path=value``.
+        here: the experiment runs on this machine, so that relative paths may lead to files beside its own.
+        code: a folder to import the user's modules from, before the file's folder.
+
+    Raises:
+        ConfigError: the file cannot be read, or holds several experiments.
+    """
+    text, folder = read_text(expanded(path), "The experiment"), expanded(path).parent
+    tree = read(text)
+    for block, (kind, advice, name) in SEVERAL.items():
+        if block in tree:
+            raise ConfigError(f"{path} is {kind}. {advice} with: {command(name, path)}")
+    override(tree, overrides)
+    with looked_for_in(*([code] if code else []), folder):
+        simulation = build_experiment(Simulation, text, tree, path.stem)
+    return anchored(simulation, folder) if here else simulation

@@ -1,0 +1,31 @@
+"""The readers of experiments and of run folders work from their earlier places."""
+
+from importlib import import_module
+
+import pytest
+
+from raysim.old_names import OldName
+from tests.experiments import digits
+
+
+@pytest.mark.parametrize("module", ["raysim.spec", "raysim.spec.reading"])
+def test_load_reads_a_text(module):
+    with pytest.warns(OldName, match="Simulation.from_yaml"):
+        load = import_module(module).load
+    assert load(digits().to_yaml(), ["rounds=7"], "named") == digits(rounds=7, name="named")
+
+
+def test_read_file_reads_a_file(tmp_path):
+    (tmp_path / "named.yaml").write_text(digits().to_yaml())
+    with pytest.warns(OldName, match="raysim.experiment_file.read_file"):
+        from raysim.spec.reading import read_file
+    assert read_file(tmp_path / "named.yaml") == digits(name="named")
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")  # a module warns at its first import only
+def test_a_folder_is_read(tmp_path):
+    from raysim.runtime.folder import reading, resuming
+
+    digits(rounds=1).run(tmp_path)
+    assert reading.read_status(tmp_path)["status"] == "finished"
+    assert resuming.experiment(tmp_path, None) == digits(rounds=1)
