@@ -1,6 +1,6 @@
 # ray up -y cluster/aws.yaml
 #
-# Run this in the repository's root. First follow "Set up once" in cluster/README.md and edit the lines marked YOURS.
+# Run this in the repository's root. First follow "Set up once" in docs/clusters.md and edit the lines marked YOURS.
 #
 # Cost if left on: about 5 USD a day for the head (m7i.xlarge 0.20/h, disk 0.01/h, address 0.005/h). Workers stop after
 # 10 idle minutes; per hour of work: g6.xlarge (one L4) 0.80 on demand, 0.3-0.5 spot; c7i.4xlarge 0.71, 0.3 spot.

@@ -1,6 +1,6 @@
 # ray up -y cluster/azure.yaml
 #
-# Run this in the repository's root. First follow "Set up once" in cluster/README.md and edit the lines marked YOURS.
+# Run this in the repository's root. First follow "Set up once" in docs/clusters.md and edit the lines marked YOURS.
 #
 # Cost if left on: about 5 USD a day for the head (Standard_D4s_v5 0.19/h, disk 0.01/h, address 0.005/h). Workers stop
 # after 10 idle minutes; per hour of work: Standard_NC4as_T4_v3 (one T4) 0.53 on demand, 0.1-0.2 spot;

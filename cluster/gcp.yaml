@@ -1,6 +1,6 @@
 # ray up -y cluster/gcp.yaml
 #
-# Run this in the repository's root. First follow "Set up once" in cluster/README.md and edit the lines marked YOURS.
+# Run this in the repository's root. First follow "Set up once" in docs/clusters.md and edit the lines marked YOURS.
 #
 # Cost if left on: about 4 USD a day for the head (e2-standard-4 0.13/h, disk 0.014/h, address 0.005/h). Workers stop
 # after 10 idle minutes; per hour of work: g2-standard-4 (one L4) 0.71 on demand, about 0.3 spot;

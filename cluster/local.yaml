@@ -1,6 +1,6 @@
 # ray up -y cluster/local.yaml
 #
-# Run this in the repository's root. First follow "Set up once" in cluster/README.md and edit the lines marked YOURS.
+# Run this in the repository's root. First follow "Set up once" in docs/clusters.md and edit the lines marked YOURS.
 #
 # Machines of your own, reached by ssh: one is the head, the others are workers. The cluster does not grow.
 # Cost if left on: electricity. Without runs, Ray takes about 1 GB of memory on the head and 0.5 GB on a worker.

@@ -1,6 +1,7 @@
-"""Print the predicted table of cluster/README.md: ``python -m raysim.predict.table``.
+"""Predict one experiment on 1 to 1,000 GPUs with a thousand to ten million clients: ``python -m raysim.predict.table``.
 
-One experiment, measured here, on 1 to 1,000 GPUs with a thousand to ten million clients.
+Earlier releases offered this command. Its times say something about GPUs only if it runs on one, or with a known
+``--speed``. For your own experiment, use ``raysim plan``.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ def main(arguments: list[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--calibration", type=Path, help="read it from here if it exists, else write it here")
     parser.add_argument("--no-ray", action="store_true", help="assume the cost of calls to actors")
-    parser.add_argument("--speed", type=float, default=1.0, help="of a GPU; what is measured here has 1")
+    parser.add_argument("--speed", type=float, default=1.0, help="speed of a GPU, relative to this machine")
     options = parser.parse_args(arguments)
     simulation = Simulation.from_yaml(EXPERIMENT)
     if options.calibration and options.calibration.exists():

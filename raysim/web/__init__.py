@@ -10,7 +10,8 @@ cluster_routes.py   jobs and nodes of a Ray cluster, through dashboard.py and cl
 helper_process.py   such a process
 root_paths.py       paths from browsers, which must stay below the served folder
 report_file.py      the page as one file
-assets/             the page: JavaScript modules without a build step; vendor/ has its libraries
+assets/             the page: JavaScript modules without a build step, served as written
+assets/vendor/      its libraries preact, htm and uPlot, fetched by ``python -m tests.web.vendored``
 
 To add a column to the table of runs, see ``columns`` in assets/table.js.
 """

@@ -1,4 +1,4 @@
-"""The files for `ray up`, against Ray's own schema, Ray's own scheduler, and what README.md promises of them."""
+"""The files for `ray up`, against Ray's own schema, Ray's own scheduler, and what the manual promises of them."""
 
 import re
 import shlex
@@ -9,6 +9,7 @@ import pytest
 from tests.cluster.launchers import CLOUDS, FOLDER, RAY_UP, STARTS, comment, launcher, prepared, text, workers
 
 MARKET = "ray.io/market-type"
+MANUAL = FOLDER.parent / "docs" / "clusters.md"
 
 
 @pytest.mark.parametrize("name", RAY_UP)
@@ -23,7 +24,7 @@ def test_ray_accepts_it_and_refuses_what_is_wrong(name):
 
 
 @pytest.mark.parametrize("name", RAY_UP)
-def test_it_begins_with_its_command_its_costs_and_how_it_is_taken_down(name):
+def test_header_has_up_down_and_costs(name):
     said = comment(text(f"{name}.yaml"))
     assert said.startswith(f"ray up -y cluster/{name}.yaml\n")
     assert f"ray down -y cluster/{name}.yaml" in said
@@ -161,15 +162,19 @@ def test_readme_names_every_file_and_only_those():
     assert not missing
     for name in re.findall(r"`(?:cluster/)?([\w/.-]+\.(?:yaml|sh|py|json|yml))`", said):
         assert any((root / name).exists() for root in (FOLDER, FOLDER / "kuberay", FOLDER.parent)), name
-    for heading in ("Five commands", "Which file", "Costs and safety", "Predicted scale"):
-        assert f"## {heading}" in said
 
 
-def test_readme_installs_on_the_laptop_what_setup_installs_on_the_head():
+@pytest.mark.parametrize("name", RAY_UP)
+def test_it_points_to_a_section_of_the_manual(name):
+    (heading,) = re.findall(r'"(.+)" in docs/clusters.md', text(f"{name}.yaml"))
+    assert f"## {heading}\n" in MANUAL.read_text()
+
+
+def test_the_manual_installs_on_the_laptop_what_setup_installs_on_the_head():
     """`ray up` runs the same code on the laptop as the autoscaler does on the head."""
     wanted = re.findall(r"packages\+=\((.+?)\)", text("setup.sh"), re.DOTALL)
     assert len(wanted) == 3
-    said = text("README.md").replace(
+    said = MANUAL.read_text().replace(
         "azure-mgmt-compute \\\n  azure-mgmt-network", "azure-mgmt-{compute,network}"
     )
     for name in shlex.split(" ".join(wanted)):
@@ -178,10 +183,10 @@ def test_readme_installs_on_the_laptop_what_setup_installs_on_the_head():
     assert said.count(f'"ray[default,tune]=={ray}"') == 3
 
 
-def test_readme_s_commands_exist():
+def test_the_manuals_commands_exist():
     from raysim.cli import jobs
 
-    block = text("README.md").split("## Five commands")[1].split("```sh")[1].split("```")[0]
+    block = MANUAL.read_text().split("## Five commands")[1].split("```sh")[1].split("```")[0]
     used = {shlex.split(line, comments=True)[1] for line in block.splitlines() if line.startswith("raysim ")}
     assert used == {"submit", "logs", "fetch"}
     assert all(callable(getattr(jobs, name)) for name in used)

@@ -1,4 +1,4 @@
-"""The pictures of the page in README.md, of runs that these commands make:
+"""The screenshots in README.md and docs/browser.md, of runs that these commands make:
 
 raysim compare --rules --seeds 3 --folder runs/rules
 raysim sweep examples/sweep.yaml --folder runs/step-sizes
@@ -11,10 +11,12 @@ from pathlib import Path
 from raysim.web.page_server import Server
 from tests.web.browser import Watched, opened_browser
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+ROOT = Path(__file__).parents[2]
 VIEWS = {
-    "page.png": "#folder=rules&group=1&sort=best&charts=accuracy&charts=loss&logx=1",
-    "page_sweep.png": "#folder=step-sizes&group=1&sort=best&charts=accuracy&charts=loss&colour=local.steps",
+    "examples/page.png": "#folder=rules&group=1&sort=best&charts=accuracy&charts=loss&logx=1",
+    "docs/figures/page_sweep.png": (
+        "#folder=step-sizes&group=1&sort=best&charts=accuracy&charts=loss&colour=local.steps"
+    ),
 }
 
 
@@ -26,7 +28,7 @@ def main(folder):
                 scheme = "dark" if "sweep" in name else "light"
                 watched = Watched(browser, server.url, size=(1280, 1040), color_scheme=scheme)
                 watched.open(view).wait_for_timeout(12_000)  # for pictures to be drawn
-                watched.page.screenshot(path=EXAMPLES / name)
+                watched.page.screenshot(path=ROOT / name)
                 watched.close()
     finally:
         server.close()

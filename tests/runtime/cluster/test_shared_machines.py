@@ -145,9 +145,10 @@ class TestInAUsersOwnTrial:
         alone = digits(rounds=1).replaced({"local.optimizer.lr": 0.3}).run(None)
         assert trial.metrics["loss"] == alone.metrics["loss"].iloc[-1]
 
-    def test_the_example_on_the_page_of_sweeps(self):
-        (code,) = re.findall(r"```python\n(.*?)```", (ROOT / "tuning/README.md").read_text(), re.S)
-        exec(code, scope := {})
+    def test_the_example_on_the_page_of_sweeps(self, tmp_path, monkeypatch):
+        monkeypatch.chdir(tmp_path)
+        blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/sweeps.md").read_text(), re.S)
+        exec("\n".join(blocks), scope := {})
         assert scope["best"] == {"local.optimizer.lr": 0.3}
 
     def test_a_group_that_is_too_small_is_named(self, tmp_path):
