@@ -1,0 +1,18 @@
+"""The old names on docs/upgrading.md give the same objects as the new ones."""
+
+import pkgutil
+import re
+import warnings
+
+from tests.docs import DOCS
+
+
+def check(namespace, folder):
+    section = (DOCS / "upgrading.md").read_text(encoding="utf-8").split("## Old names")[1].split("\n## ")[0]
+    pairs = re.findall(r"^\| `(\S+)` \| `(\S+)` \|$", section, re.M)
+    assert pairs
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)
+        for names in pairs:
+            old, new = (pkgutil.resolve_name(":".join(name.rsplit(".", 1))) for name in names)
+            assert old is new, names
