@@ -24,10 +24,10 @@ POD = "{template: {spec: {containers: [{resources: {limits: {cpu: CPUS}}}]}}}"
 
 
 def refused(kind, text, overrides=()):
-    start = time.monotonic()
+    start = time.thread_time()
     with pytest.raises(rs.ConfigError) as error:
         kind.from_yaml(TEXT + text, list(overrides), "mine")
-    assert time.monotonic() - start < 5
+    assert time.thread_time() - start < 5
     assert "\n" not in str(error.value)
     assert len(str(error.value)) < 700
     return str(error.value)

@@ -94,7 +94,7 @@ def test_a_sweep_over_data_files(here, field):
         again()
 
 
-def test_a_sweep_of_a_version_that_kept_no_digest_goes_on(here, tmp_path):
+def test_a_sweep_without_a_stored_digest_resumes(here, tmp_path):
     Sweep(SweepDefinition.from_yaml(SWEEP, name="w"), "w").run()
     file = tmp_path / "w/sweep.yaml"
     file.write_text(
@@ -140,7 +140,7 @@ class Says(rs.probes.Drift):
 @pytest.mark.parametrize(
     "value", [None, True, "word", 3, np.float32(2), np.int64(3), np.array([4.0]), 10**40]
 )
-def test_what_a_probe_says_is_read_back(tmp_path, value):
+def test_probe_values_are_read_back(tmp_path, value):
     Says.value = value
     sim = rs.Simulation.from_yaml(EXPERIMENT).replaced(probes=(Says(),), checkpoint_every=1)
     result = sim.run(tmp_path / "run")
@@ -148,14 +148,14 @@ def test_what_a_probe_says_is_read_back(tmp_path, value):
     assert there.metrics["said"].astype(str).tolist() == result.metrics["said"].astype(str).tolist()
 
 
-def test_a_probe_that_says_words_and_numbers_costs_the_table_alone(tmp_path, monkeypatch):
+def test_mixed_probe_types_skip_parquet(tmp_path, monkeypatch):
     monkeypatch.setattr(Says, "measure", lambda self, clients, *_: {"said": [1, "word"][clients.round]})
     sim = rs.Simulation.from_yaml(EXPERIMENT).replaced(probes=(Says(),))
     with pytest.warns(UserWarning, match=r"metrics\.parquet cannot be written"):
         assert sim.run(tmp_path / "run").status == "finished"
 
 
-def test_what_is_no_number_is_refused_with_its_name(tmp_path):
+def test_a_list_from_a_probe_is_refused_by_name(tmp_path):
     Says.value = [1, 2]
     sim = rs.Simulation.from_yaml(EXPERIMENT).replaced(probes=(Says(),))
     with pytest.raises(rs.ConfigError, match=r"Says\.measure must return a number.*'said'"):
@@ -163,6 +163,6 @@ def test_what_is_no_number_is_refused_with_its_name(tmp_path):
 
 
 @pytest.mark.parametrize("folder", ["s3://", "file://", "file:///", "a" * 300])
-def test_folders_that_lead_nowhere_are_refused(folder):
+def test_invalid_folders_are_refused(folder):
     with pytest.raises(rs.ConfigError, match=r"names no folder|too long"):
         rs.Simulation.from_yaml(EXPERIMENT).run(folder)

@@ -33,7 +33,7 @@ def pods(name):
 
 
 @pytest.mark.parametrize("name", [*RUNS, "access"])
-def test_it_begins_with_its_command_and_how_it_is_taken_back(name):
+def test_header_has_apply_and_delete(name):
     said = comment(text(f"kuberay/{name}.yaml"))
     assert said.startswith("kubectl apply -f cluster/kuberay/access.yaml")
     assert f"kubectl delete -f cluster/kuberay/{name}.yaml" in said
@@ -102,7 +102,7 @@ def test_every_ray_pod_is_probed_and_labelled(name):
 
 
 @pytest.mark.parametrize("name", RUNS)
-def test_gpu_pods_go_to_gpu_nodes_and_the_head_to_none_that_is_taken_away(name):
+def test_gpu_pods_go_to_gpu_nodes_and_the_head_to_no_spot_node(name):
     gpu, head = (groups(name)[g]["template"]["spec"] for g in ("gpu", "head"))
     assert gpu["nodeSelector"]
     assert "nvidia.com/gpu" in {t["key"] for t in gpu["tolerations"]}

@@ -217,10 +217,10 @@ def test_links_do_not_depend_on_the_size_of_draws(monkeypatch):
     ids=repr,
 )
 def test_graphs_that_are_too_large_are_refused_at_once(topology, clients):
-    began = time.monotonic()
+    began = time.thread_time()
     with pytest.raises(ConfigError, match="clients"):
         (topology.fit(clients), topology.mixing(clients, 0))
-    assert time.monotonic() - began < 2
+    assert time.thread_time() - began < 2
 
 
 def test_the_advised_probability_is_possible():

@@ -72,11 +72,33 @@ def test_nothing_got_there(definition):
     assert "85" in line(sweep.runs[-1], definition)
 
 
-@pytest.mark.parametrize("draw", [figures.figure, figures.parallel_coordinates])
-@pytest.mark.parametrize("trials", [(0, 1, 2, 3, 4, 5), (0, 3), (3, 5)])
-def test_figures(definition, draw, trials):
+def drawn(draw, trials, definition):
     figure = draw([run for run in RUNS if run.trial in trials], definition)
     figure.canvas.draw()
+    return figure
+
+
+@pytest.mark.parametrize(
+    ("trials", "means", "crosses", "words"),
+    [
+        ((0, 1, 2, 3, 4, 5), {2: 10, 3: 30, 5: 10}, [1, 4, 6], "diverged or target missed"),
+        ((0, 3), {}, [1, 4], "target missed"),
+        ((3, 5), {}, [4, 6], "diverged or target missed"),
+    ],
+)
+def test_the_figure_has_crosses_for_missed_targets(definition, trials, means, crosses, words):
+    (panel,) = drawn(figures.figure, trials, definition).axes
+    assert dict(panel.lines[0].get_xydata()) == means
+    assert [x for line in panel.lines if line.get_marker() == "X" for x in line.get_xdata()] == crosses
+    assert words in [text.get_text() for text in panel.texts]
+
+
+@pytest.mark.parametrize(("trials", "grey"), [((0, 1, 2, 3, 4, 5), 3), ((0, 3), 2), ((3, 5), 2)])
+def test_parallel_coordinates_have_grey_lines_for_missed_targets(definition, trials, grey):
+    figure = drawn(figures.parallel_coordinates, trials, definition)
+    (lost,) = [lines for lines in figure.axes[0].collections if "target missed" in lines.get_label()]
+    assert len(lost.get_paths()) == grey
+    assert lost.get_label() in [text.get_text() for text in figure.legends[0].get_texts()]
 
 
 def test_by_command(tmp_path, monkeypatch, capsys):

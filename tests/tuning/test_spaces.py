@@ -64,7 +64,7 @@ def test_whole_numbers_stay_whole_and_reach_both_ends():
     assert isinstance(values({"cohort": {"uniform": [0.1, 0.9]}}, samples=1)[0], float)  # a fraction of them
 
 
-def test_whole_numbers_stay_in_a_range_with_broken_ends():
+def test_integers_stay_within_fractional_bounds():
     assert set(values({"local.steps": {"uniform": [1.5, 4.5]}}, samples=50)) == {2, 3, 4}
     assert set(values({"local.steps": {"log_uniform": [1.5, 3.9]}}, samples=50)) == {2, 3}
     assert values({"local.steps": {"log_grid": [1.5, 8.5, 3]}}) == [2, 4, 8]
@@ -90,7 +90,7 @@ def test_draws_repeat_and_more_samples_add_to_fewer():
     assert defined(over, samples=4).points == few
 
 
-def test_every_combination_of_grids_gets_the_same_draws_and_twins_run_once():
+def test_grid_combinations_share_draws_and_duplicates_run_once():
     got = defined({"local.batch_size": [4, 8], LR: {"uniform": [0.1, 1]}}, samples=3).points
     first, second = ([p[LR] for p in got if p["local.batch_size"] == b] for b in (4, 8))
     assert first == second
@@ -127,7 +127,7 @@ def test_plug_ins_are_values():
         ({"uniform": [0, math.inf]}, "needs its low end below"),
     ],
 )
-def test_a_space_that_is_none(written, said):
+def test_invalid_spaces_are_refused(written, said):
     with refused(re.escape(said)):
         read(written)
 
@@ -193,7 +193,7 @@ def test_spaces_on_the_command_line(overrides, over):
     assert read_tree(TEXT, overrides)["sweep"]["over"] == over
 
 
-def test_an_override_that_leads_nowhere_is_named():
+def test_an_override_with_an_invalid_path_is_named():
     with refused(r"local/optimizer/lr.log_grid.7: '7' .* list of 3"):
         read_tree(TEXT, ["sweep.over.local.optimizer.lr.log_grid.7=1"])
 
@@ -209,7 +209,7 @@ def test_a_varied_field_need_not_be_given_and_misspelt_ones_are_named():
         SweepDefinition.from_yaml(TEXT.replace("name: Digits", "name: Digitz"))
 
 
-def test_optuna_that_is_missing_is_named(monkeypatch):
+def test_missing_optuna_is_named(monkeypatch):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     with refused("pip install optuna"):
         defined({LR: {"uniform": [0.1, 1]}}, search="optuna")

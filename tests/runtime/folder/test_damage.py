@@ -1,7 +1,10 @@
 """Damaged run folders: refused with a reason, or resumed with the same result. See damage.py."""
 
 import os
+import re
 import shutil
+import subprocess
+import sys
 
 import pytest
 import torch
@@ -195,11 +198,17 @@ def test_metrics_behind_a_url_after_damage(run, bench):
     assert len(read_metrics(url)) == 7
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may read everything")
-def test_an_unreadable_checkpoint(run):
+def test_an_unreadable_checkpoint(run, bench):
+    """Root may read everything, so its child process gives up that right."""
+    rights = "-dac_override,-dac_read_search"
+    limited = ["setpriv", f"--bounding-set={rights}", f"--inh-caps={rights}"] if os.geteuid() == 0 else []
+    command = [*limited, sys.executable, "-c", "import raysim, sys; raysim.resume(sys.argv[1])", run]
     (run / LAST).chmod(0)
     try:
-        with pytest.warns(UserWarning, match="round 4"):
-            rs.resume(run)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=280)
     finally:
-        (run / LAST).chmod(0o700)
+        for folder in (run / "checkpoints").iterdir():
+            folder.chmod(0o700)
+    assert done.returncode == 0, done.stderr[-3000:]
+    assert re.search(r"round 2, .* round 4 ", done.stderr)
+    assert same(rs.Result.read(run), bench.ends["late"])

@@ -1,7 +1,6 @@
 """Sweeps through Ray Tune: trials stopped early, populations, and room for actors."""
 
 import re
-import time
 
 import numpy as np
 import pytest
@@ -83,8 +82,7 @@ ROOM = [
 
 
 @pytest.mark.parametrize(("place", "options", "needs"), ROOM)
-def test_too_little_room_is_said_at_once(ray_session, place, options, needs):
-    begin = time.monotonic()
+def test_too_little_room_is_said_at_once(ray_session, monkeypatch, place, options, needs):
+    monkeypatch.setattr("ray.tune.Tuner.fit", lambda _: pytest.fail("The trials would wait forever."))
     with refused(re.escape(f"A trial of this sweep needs {needs}")):
         tuning.sweep(tiny(placement=rs.Placement(**place)), {LR: [0.1, 0.2]}, folder=None, **options)
-    assert time.monotonic() - begin < 20
