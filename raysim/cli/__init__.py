@@ -24,8 +24,8 @@ from raysim.cli.jobs import fetch, logs, runs, status, stop, submit
 from raysim.cli.machine import bench, describe, doctor
 from raysim.cli.new import new
 from raysim.cli.papers import papers
+from raysim.cli.plan import plan
 from raysim.cli.plotting import compare, plot
-from raysim.cli.predict import plan
 from raysim.cli.predictions import predict
 from raysim.cli.running import resume, run
 from raysim.cli.tuning import regimes, sweep

@@ -53,11 +53,14 @@ def submit(
         bool, typer.Option("--again", help="Start a new run even if this experiment was submitted before.")
     ] = False,
     resume: Annotated[
-        str | None, typer.Option(metavar="ID|FOLDER", help="Resume a run that was stopped, failed or lost.")
+        str | None,
+        typer.Option(
+            metavar="ID|FOLDER", help="Id or folder URL of a stopped, failed or lost run to resume."
+        ),
     ] = None,
     watch: Annotated[bool, typer.Option("--watch", help="Print the run's log until it ends.")] = False,
 ) -> None:
-    """Submit an experiment or study, or resume a run.
+    """Submit an experiment or study to a cluster, or resume a run.
 
     Prints the id of each run.
     """

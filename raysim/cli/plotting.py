@@ -27,19 +27,23 @@ Metric = Annotated[str, typer.Option(help="Metric to plot, such as loss, accurac
 Width = Annotated[
     str | None, typer.Option(help="Width of the figure, such as 3.3in for a column of a paper, or 84mm.")
 ]
-Scale = Annotated[str | None, typer.Option(help="Scale of this axis: linear or log.")]
+Scale = Annotated[str | None, typer.Option(help="Scale of the axis: linear or log.")]
 Limits = Annotated[
     str | None,
     typer.Option(
         metavar="LOW,HIGH",
-        help="Limits of this axis as values of its column (0.9 for 90 %); either may be left out.",
+        help="Range of the axis, in the column's own unit (0.9 for 90 %); either end may be left out.",
     ),
 ]
-AxisLabel = Annotated[str | None, typer.Option(help="Label of this axis, with its unit.")]
+AxisLabel = Annotated[str | None, typer.Option(help="Label of the axis, with its unit.")]
 Title = Annotated[str | None, typer.Option(help="Title of the figure.")]
 Labels = Annotated[
     list[str] | None,
-    typer.Option("--label", metavar="TEXT", help="Name of a line; give it once for each, in order."),
+    typer.Option(
+        "--label",
+        metavar="TEXT",
+        help="Name of a line in the legend; repeat the option for each line, in order.",
+    ),
 ]
 
 
@@ -49,7 +53,8 @@ def plot(
     ] = None,
     metric: Metric = "loss",
     against: Annotated[
-        str, typer.Option(help="Columns for the horizontal axes, such as round,bits_up,seconds.")
+        str,
+        typer.Option(help="Columns for the horizontal axis, one panel each, such as round,bits_up,seconds."),
     ] = "round",
     partition: Annotated[
         Path | None,
@@ -69,12 +74,12 @@ def plot(
     ] = None,
     clients: Annotated[
         str | None,
-        typer.Option(help="Draw --metric for each client of a run instead."),
+        typer.Option(help="Draw --metric for each client of this run (a folder) instead."),
     ] = None,
     out: Out = None,
     round: Annotated[
         int | None,
-        typer.Option(help="Draw the clients of this round of a run instead; it needs record: clients."),
+        typer.Option(help="Draw the clients of this round instead; the run must have `record: clients`."),
     ] = None,
     width: Width = None,
     no_title: Annotated[bool, typer.Option("--no-title", help="Leave out the title.")] = False,
@@ -283,27 +288,35 @@ def _of_round(runs: list[str], round: int, out: Path | None) -> tuple[Figure, Pa
 def compare(
     runs: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[RUN]... | STUDY.yaml [PATH=VALUE]...", help="Run folders, or a study."),
+        typer.Argument(
+            metavar="[RUN]... | STUDY.yaml [PATH=VALUE]...", help="Run folders, or a study (YAML)."
+        ),
     ] = None,
     metric: Annotated[str | None, typer.Option(help="Metric to compare; default: loss.")] = None,
-    against: Annotated[str, typer.Option(help="Columns for the horizontal axes.")] = "round,bits_up",
+    against: Annotated[
+        str, typer.Option(help="Columns for the horizontal axis, one panel each.")
+    ] = "round,bits_up",
     mode: Annotated[
         str | None,
         typer.Option(help="For metrics of your own: max if larger values are better, min if smaller ones."),
     ] = None,
     out: Out = None,
-    rules: Annotated[bool, typer.Option("--rules", help="Run the built-in study of all rules.")] = False,
+    rules: Annotated[
+        bool, typer.Option("--rules", help="Run the built-in study that compares all rules.")
+    ] = False,
     attacks: Annotated[
         bool, typer.Option("--attacks", help="Run the built-in study of robust rules under attack.")
     ] = False,
-    seeds: Annotated[int | None, typer.Option(min=1, help="Study: number of runs per variant.")] = None,
+    seeds: Annotated[int | None, typer.Option(min=1, help="For a study: number of runs per variant.")] = None,
     folder: Annotated[
         str | None,
-        typer.Option(help="Study: folder of its runs, a path or a URL; default: runs/NAME."),
+        typer.Option(help="For a study: folder of its runs, a path or a URL; default: runs/NAME."),
     ] = None,
-    fresh: Annotated[bool, typer.Option("--fresh", help="Study: repeat runs that have finished.")] = False,
+    fresh: Annotated[
+        bool, typer.Option("--fresh", help="For a study: repeat runs that have finished.")
+    ] = False,
     ended: Annotated[
-        bool, typer.Option("--ended", help="Study: compare the finished runs without starting any.")
+        bool, typer.Option("--ended", help="For a study: compare the finished runs without starting any.")
     ] = False,
     width: Width = None,
     xscale: Scale = None,

@@ -21,7 +21,7 @@ def predict(
         Path | None, typer.Option(help="CSV file to write; default: print the predictions.")
     ] = None,
 ) -> None:
-    """Predict new rows with a run's model, in its table's format."""
+    """Predict new rows with a model that was trained on a table."""
     from raysim.data.tables import new_rows, prediction_rows
     from raysim.result import Result
 

@@ -21,10 +21,11 @@ Quiet = Annotated[bool, typer.Option("--quiet", help="Print only the run's folde
 def run(
     experiment: Experiment,
     overrides: Annotated[
-        list[str] | None, typer.Argument(metavar="[PATH=VALUE]...", help="Changes: local.optimizer.lr=0.05")
+        list[str] | None,
+        typer.Argument(metavar="[PATH=VALUE]...", help="Overrides, such as local.optimizer.lr=0.05."),
     ] = None,
     folder: Annotated[
-        str | None, typer.Option(help="Folder to write, a path or a URL (s3://...); runs/NAME-N by default.")
+        str | None, typer.Option(help="Folder to write, a path or a URL (s3://...); default: runs/NAME-N.")
     ] = None,
     code: Annotated[
         Path | None,
@@ -41,11 +42,15 @@ def run(
 def resume(
     folder: Annotated[str, typer.Argument(help="Folder of the run, a path or a URL (s3://...).")],
     overrides: Annotated[
-        list[str] | None, typer.Argument(metavar="[PATH=VALUE]...", help="Changes: rounds=200 stop=[]")
+        list[str] | None,
+        typer.Argument(metavar="[PATH=VALUE]...", help="Overrides, such as rounds=200 stop=[]."),
     ] = None,
     quiet: Quiet = False,
 ) -> None:
-    """Continue a run from its last checkpoint, optionally to more rounds or with other stop rules."""
+    """Continue a run from its last checkpoint.
+
+    Overrides can add rounds or change the stop rules.
+    """
     from raysim.runtime import launch
 
     _finish(launch.resume(folder, overrides=overrides or [], progress=not quiet), quiet)

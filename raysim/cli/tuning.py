@@ -40,7 +40,7 @@ def sweep(
     fresh: Annotated[bool, typer.Option("--fresh", help="Remove the sweep in the folder first.")] = False,
     quiet: Annotated[bool, typer.Option("--quiet", help="Print only the sweep's folder.")] = False,
 ) -> None:
-    """Run an experiment over field values, and save the best one."""
+    """Try many values of an experiment's fields, and save the best."""
     opened = _opened(source, list(overrides or []), _on_disk(folder), resume)
     try:
         opened.run(resume=resume, fresh=fresh, progress=not quiet)
@@ -68,7 +68,11 @@ def regimes(
     fresh: Annotated[bool, typer.Option("--fresh", help="Repeat runs that have already finished.")] = False,
     quiet: Annotated[bool, typer.Option("--quiet", help="Do not report each step-size search.")] = False,
 ) -> None:
-    """Find where larger batches, more clients or steps stop helping."""
+    """Find where larger batches, more clients or steps stop helping.
+
+    For each batch size, number of clients or number of local steps, it finds the best step size and counts the cost of
+    reaching a target.
+    """
     from rich.console import Console
 
     from raysim.report.written_table import csv

@@ -5,7 +5,7 @@ import json
 import pytest
 import typer
 
-from raysim.cli.predict import plan
+from raysim.cli.plan import plan
 from raysim.core.plugin import ConfigError
 from tests.cli.small import FOUR_OF_TWELVE, work_in
 

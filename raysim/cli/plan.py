@@ -15,36 +15,47 @@ from raysim.cli.common import config_error, expanded, read
 def plan(
     experiment: Annotated[Path, typer.Argument(help="Experiment as YAML; `raysim new` writes one.")],
     overrides: Annotated[
-        list[str] | None, typer.Argument(metavar="[PATH=VALUE]...", help="Changes: partition.clients=200")
+        list[str] | None,
+        typer.Argument(metavar="[PATH=VALUE]...", help="Overrides, such as partition.clients=200."),
     ] = None,
     cluster: Annotated[
-        Path | None, typer.Option(help="File for `ray up`, or a RayCluster; this machine if not given.")
+        Path | None,
+        typer.Option(help="The cluster's file for `ray up`, or a KubeRay RayCluster; default: this machine."),
     ] = None,
-    nodes: Annotated[int, typer.Option(min=1, help="Number of workers.")] = 1,
-    worker_type: Annotated[str | None, typer.Option(help="One of the file's worker types.")] = None,
-    actors_per_gpu: Annotated[int, typer.Option(min=1, help="Actors that share a GPU.")] = 1,
+    nodes: Annotated[int, typer.Option(min=1, help="Number of worker machines.")] = 1,
+    worker_type: Annotated[
+        str | None,
+        typer.Option(help="Worker type from the cluster's file; default: the one with the most GPUs."),
+    ] = None,
+    actors_per_gpu: Annotated[int, typer.Option(min=1, help="Number of actors that share a GPU.")] = 1,
     actors: Annotated[
-        int | None, typer.Option(min=1, help="Actors on each node; one per core or GPU if not given.")
+        int | None, typer.Option(min=1, help="Number of actors on each worker; default: one per core or GPU.")
     ] = None,
     clients: Annotated[
-        float | None, typer.Option(min=1, help="Clients, such as 1e6, each like the measured ones.")
+        float | None,
+        typer.Option(min=1, help="Predict for this many clients, such as 1e6, each like the measured ones."),
     ] = None,
     speed: Annotated[
-        float, typer.Option(min=1e-6, help="Speed of a core or GPU there, relative to one here.")
+        float, typer.Option(min=1e-6, help="Speed of a core or GPU on the cluster, relative to this machine.")
     ] = 1.0,
-    gbits: Annotated[float | None, typer.Option(min=1e-6, help="Network, Gbit/s each way.")] = None,
-    gpus: Annotated[int | None, typer.Option(min=0, help="GPUs of a worker.")] = None,
-    cpus: Annotated[float | None, typer.Option(min=0, help="CPUs of a worker.")] = None,
-    memory_gb: Annotated[float | None, typer.Option(min=1e-6, help="Memory of a worker.")] = None,
-    gpu_memory_gb: Annotated[float | None, typer.Option(min=1e-6, help="Memory of a GPU.")] = None,
+    gbits: Annotated[
+        float | None, typer.Option(min=1e-6, help="Network speed in Gbit/s, in each direction.")
+    ] = None,
+    gpus: Annotated[int | None, typer.Option(min=0, help="Number of GPUs of a worker.")] = None,
+    cpus: Annotated[float | None, typer.Option(min=0, help="Number of CPUs of a worker.")] = None,
+    memory_gb: Annotated[float | None, typer.Option(min=1e-6, help="Memory of a worker, in GB.")] = None,
+    gpu_memory_gb: Annotated[float | None, typer.Option(min=1e-6, help="Memory of a GPU, in GB.")] = None,
     calibration: Annotated[
         Path | None,
-        typer.Option(help="Read the calibration from here if it exists, else write it here (.json)."),
+        typer.Option(help="File of measurements (.json): read if it exists, and written otherwise."),
     ] = None,
-    ray: Annotated[bool, typer.Option(help="Also measure client actors, which starts Ray.")] = True,
+    ray: Annotated[bool, typer.Option(help="Also measure calls to actors, which starts Ray.")] = True,
     json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Predict an experiment's time, memory and traffic on a cluster, from a few rounds on this machine."""
+    """Predict an experiment's time, memory and traffic on a cluster.
+
+    It measures a few rounds on this machine, and scales them up.
+    """
     from rich.console import Console
     from rich.table import Table
 
