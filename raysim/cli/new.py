@@ -34,7 +34,10 @@ def new(
         ),
     ] = None,
 ) -> None:
-    """Write a commented first experiment for your data, or without data the quick start."""
+    """Write a first experiment for your data, with comments.
+
+    Without data, write the quick start.
+    """
     if data is None:
         if target is not None or clients is not None:
             raise config_error("--target and --clients need data: raysim new DATA --target COLUMN.")
@@ -45,9 +48,9 @@ def new(
         )
         typer.echo(f"1,000 clients learn to read digits. Run it: {command('run', file)}")
         return
+    from raysim.experiment_file import read_file
     from raysim.proposal.proposing import propose
     from raysim.runtime.prepare import prepare
-    from raysim.spec.reading import read_file
 
     data = expanded(data)
     file = _free(out, data.resolve().name.partition(".")[0] or "experiment")
