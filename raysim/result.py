@@ -51,8 +51,21 @@ if TYPE_CHECKING:
 class Result:
     """Metrics, final model and figures of a run.
 
-    ``metrics`` has a row for each evaluated round; ``metrics.attrs["units"]`` says which columns are bits, seconds or
-    fractions.
+    ``Simulation.run``, ``raysim.run``, ``raysim.resume`` and ``Result.read`` return one.
+
+    Attributes:
+        metrics: a DataFrame with a row for each evaluated round; ``raysim describe bits_up`` explains a column.
+            ``metrics.attrs["units"]`` says which columns are bits, seconds or fractions.
+        clients: a DataFrame with a row for each client and each round in which clients were measured; empty without
+            ``evaluation.test`` or ``unseen``.
+        status: "finished", "diverged" (a loss or the model is not finite) or "stopped" (it can be resumed).
+        reason: why the run finished before its last round, in words; "" if it did not.
+        totals: ``round``, ``bits_up``, ``bits_down`` and ``client_updates`` at the end, also if that is after the last
+            evaluation.
+        seconds: wall time spent in rounds, without start-up and evaluation.
+        x_P: the server's final parameters as one vector, [P]; ``weights`` gives them by layer.
+        folder: the run's folder, a path or a URL; None if it has none.
+        data_notes: how the data were encoded before the run, for data that report it, such as ``Table``.
 
     Args:
         simulation: the experiment; None if the run was read from a folder and has parts that exist in Python only.
@@ -166,16 +179,9 @@ class Result:
     def cohort(self, round: int | None = None) -> pd.DataFrame:
         """Return the clients of a round, from a run with ``record="clients"``.
 
-        ``round`` 1 is the first: it leads to the model and the metrics of round 1. For each client the table has its
-        number of ``examples``; whether it is ``hostile``; ``train_loss``, its mean loss over the batches of its local
-        steps; ``bits_up``, the bits it sent; ``update_norm``, the norm of its update as the server received it, after
-        attacks, clipping and compression; and ``cosine``, the cosine of the angle between this update and the change of
-        the server's model in the round. ``loss_before`` and ``loss_after`` are the loss of the server's model on the
-        client's training examples, in evaluation mode and with the layers that the client keeps.
-
-        With devices, ``sim_seconds`` is the simulated time from the start of the round until the client was done or
-        lost, and ``late`` says whether the server continued without it. Rules that do not wait have ``staleness``
-        instead. Rules whose clients keep models of their own have no updates.
+        The table has a row for each client that was selected: its losses, its bits, the length and direction of its
+        update and, with devices, its time and whether it was late. ``raysim describe cosine`` explains a column, and
+        docs/reference/metrics.md has all. Round 1 is the first: it leads to the model and the metrics of round 1.
 
         Args:
             round: the round number; None for all rounds.

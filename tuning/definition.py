@@ -64,7 +64,7 @@ _FIXED = {
 
 @dataclass(frozen=True)
 class SweepConfig(Plugin):
-    """The block ``sweep`` of a file.
+    """The block ``sweep`` of a file, which names the fields to vary and how to rank the runs.
 
     Args:
         over: search spaces by dotted field path.
@@ -76,8 +76,9 @@ class SweepConfig(Plugin):
         seeds: runs of each configuration, with seeds that count up from the experiment's.
         samples: draws for each combination of the grids; 16 if not given.
         seed: seed of the draws.
-        scheduler: scheduler that stops poor trials early.
-        search: source of the draws.
+        scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
+            such a ``name`` and the scheduler's fields.
+        search: values are drawn at "random", or chosen by "optuna" from the results so far.
         concurrent: maximum concurrent trials in Ray Tune; by default as many as fit.
         how: "population" in this process, "tune" through Ray Tune, "auto" whichever is faster.
         chunk: number of trials that train together in this process.

@@ -72,7 +72,7 @@ def sweep(
         fresh: remove the sweep in that folder first.
         progress: show a table of the best configurations, and the time left.
         tell: called with each line instead of printing it.
-        **options: the other fields of the block ``sweep`` (see ``SweepConfig``): metric, mode, seeds, ...
+        **options: the other fields of the block ``sweep``: metric, mode, seeds, ...
 
     Returns:
         The sweep, with its runs.
@@ -113,11 +113,16 @@ class NoBest(ConfigError):
 
 
 class Sweep:
-    """A sweep and its runs.
+    """A sweep and its runs, as ``sweep`` and ``Sweep.read`` return it.
 
     Args:
         definition: the sweep's definition.
         folder: "auto" is ``runs/sweeps/<name>``, None writes nothing.
+
+    Attributes:
+        folder: the sweep's folder; None if it has none.
+        runs: the runs that have ended, each with its ``trial``, ``seed``, ``values``, ``status`` and ``rows`` of
+            metrics.
     """
 
     plan = old_names.Attribute("definition")

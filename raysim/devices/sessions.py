@@ -83,7 +83,7 @@ class Diurnal(Recurring):
     In some hours nearly all devices are available, and in others none, so that the server has to wait.
 
     Paper: none; Bonawitz and others, 2019, https://arxiv.org/abs/1902.01046, report this of phones that charge at
-        night.
+    night.
 
     Args:
         on: length of a night in seconds.

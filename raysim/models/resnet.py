@@ -33,7 +33,7 @@ class ResNet(Model):
     Args:
         depth: layers with weights: 18 or 34, or 20, 32, 44 or 56 for a narrow network.
         norm: "group", which does not depend on the batch; or "batch", which normalises by each client's own batches in
-            training, and by running statistics, averaged like parameters, in tests.
+            training, and by running statistics, averaged like parameters, during evaluation.
         groups: groups of channels normalised together, a divisor of 64, or of 16 in a narrow network.
         stride: stride of the first convolution; 2 halves the image size and takes a quarter of the time.
     """

@@ -36,10 +36,10 @@ class MajorityVote(Rule):
     g_m / b)² / (2M)), and reversing its expected sum takes |Σ_m g_m| / b hostile clients. ``DPSign`` makes each
     client's message private.
 
-    With ``feedback`` the server, not the clients, keeps the error e of its replies: ĝ = (1/M) Σ_m v_m;  p = (||ĝ + e||₁
-    / P) sign(ĝ + e);  e ← ĝ + e - p;  x ← x - η p. A majority of few stochastic signs is biased and converges to a
-    point near the optimum, but not to it; the mean of the votes, which p follows, is not. Feedback does not restore
-    magnitudes that plain signs lose.
+    With ``feedback`` the server, not the clients, keeps the error e of its replies:
+    ĝ = (1/M) Σ_m v_m;  p = (||ĝ + e||₁ / P) sign(ĝ + e);  e ← ĝ + e - p;  x ← x - η p.
+    A majority of few stochastic signs is biased and converges to a point near the optimum, but not to it; the mean of
+    the votes, which p follows, is not. Feedback does not restore magnitudes that plain signs lose.
 
     If a client's gradient is exactly zero in a coordinate (an unused input, a word that it does not have):
 

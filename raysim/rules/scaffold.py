@@ -22,10 +22,12 @@ from raysim.rule import Rule
 class Scaffold(Rule):
     """SCAFFOLD: averaging with control variates, which correct the drift of clients with heterogeneous data.
 
-    Clients keep c_i and the server keeps their mean c, all zero at first. With S the cohort and N the number of
-    clients: y_i = local training from x with gradients g_i(y) - c_i + c; option I:  c_i⁺ = ∇f_i(x) over all of the
-    client's data; option II: c_i⁺ = c_i - c + (x - y_i) / (K_i η), the mean gradient during training with K_i steps of
-    size η; x ← x + η_g · mean over S of (y_i - x);  c ← c + (|S|/N) · mean over S of (c_i⁺ - c_i);  c_i ← c_i⁺.
+    Clients keep c_i and the server keeps their mean c, all zero at first. S is the cohort, and N the number of
+    all clients.
+    y_i = local training from x with gradients g_i(y) - c_i + c;
+    option I:  c_i⁺ = ∇f_i(x) over all of the client's data;
+    option II:  c_i⁺ = c_i - c + (x - y_i) / (K_i η), the mean gradient during training with K_i steps of size η;
+    x ← x + η_g · mean over S of (y_i - x);  c ← c + (|S|/N) · mean over S of (c_i⁺ - c_i);  c_i ← c_i⁺.
 
     All clients have the same weight, as in the paper. In a round with η = 0, which a schedule may reach, option II
     leaves all control variates unchanged.

@@ -59,6 +59,9 @@ class Study:
         grid: the variants and conditions that make up the labels, if any.
         target: a metric and its value; the table then counts costs up to that target. None for whole runs.
 
+    Attributes:
+        runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
+
     Raises:
         ConfigError: there is no variant, or a label or the name cannot name a folder.
     """

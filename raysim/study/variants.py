@@ -86,7 +86,18 @@ class Panel(Plugin):
 
 @dataclass(frozen=True)
 class StudyConfig(Plugin):
-    """The block ``study`` of a file."""
+    """The block ``study`` of a file, which names variants of the file's experiment to compare.
+
+    Args:
+        variants: for each label, changes to the experiment, such as ``{local.optimizer.lr: 0.05}``; ``{}`` for none.
+        conditions: changes of the same form. Every variant then runs under every condition, and the final values form a
+            two-way table and a heat map.
+        seeds: runs of each variant, with seeds that count up from the experiment's.
+        plot: the figure's ``Panel``, such as ``{metric: accuracy, against: [round, bits_up]}``, or a list of them.
+        columns: more columns of the metrics for the table, such as those of probes.
+        target: a metric and its value, such as ``{accuracy: 0.9}``; the table then counts costs until a run first
+            reaches it. None counts those of whole runs.
+    """
 
     variants: dict[str, Any]
     conditions: dict[str, Any] = field(default_factory=dict)

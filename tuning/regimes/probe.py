@@ -62,7 +62,7 @@ MARGIN = 1.15
 
 
 class Regimes:
-    """A probe of scaling.
+    """Finds where larger batches, more clients or more local steps stop helping; ``from_yaml`` makes one.
 
     Args:
         block: the ``regimes`` block.

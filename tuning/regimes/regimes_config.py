@@ -23,7 +23,7 @@ COSTS = {"iterations": "iterations", "rounds": "rounds", "sim_seconds": "simulat
 
 @dataclass(frozen=True)
 class RegimesConfig(Plugin):
-    """The block ``regimes``.
+    """The block ``regimes`` of a file, which names an axis, its values, and a target to reach with each.
 
     Args:
         along: the axis: "batch_size", "clients" or "local_steps".
