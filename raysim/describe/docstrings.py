@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 _FORMULA = re.compile(r"←| <- |;  \S")
-"""Marks a paragraph whose lines stay as they are: it assigns with an arrow, or sets steps apart by two spaces."""
+"""Marks a sentence that keeps its layout: it assigns with an arrow, or sets steps apart by two spaces."""
 _WITH_ENTRIES = ("Args", "Attributes", "Raises")
 _WITH_TEXT = ("Returns", "Yields", "Paper")
 
@@ -67,9 +67,23 @@ def _blocks(paragraph: str, summary: bool) -> list[Block]:
     if listed and (not before or before[-1].endswith(":")):
         items = tuple(item.removeprefix("- ") for item in _items("\n".join(listed)))
         return [*(_blocks("\n".join(before), summary) if before else []), Block("list", items)]
-    if not summary and (_FORMULA.search(paragraph) or "\n " in paragraph):
-        return [Block("verbatim", tuple(line.replace("``", "") for line in lines))]
-    return [Block("paragraph", (" ".join(" ".join(lines).split()),))]
+    if summary:
+        return [_paragraph(lines)]
+    if "\n " in paragraph:
+        return [_verbatim(lines)]
+    sentences = re.split(r"(?<=\.\s)|(?<=:\n)", "\n".join(lines))
+    pieces = itertools.groupby(sentences, lambda sentence: bool(_FORMULA.search(sentence)))
+    return [
+        (_verbatim if formula else _paragraph)("".join(same).strip().splitlines()) for formula, same in pieces
+    ]
+
+
+def _paragraph(lines: list[str]) -> Block:
+    return Block("paragraph", (" ".join(" ".join(lines).split()),))
+
+
+def _verbatim(lines: list[str]) -> Block:
+    return Block("verbatim", tuple(line.replace("``", "") for line in lines))
 
 
 def _items(text: str) -> list[str]:

@@ -165,7 +165,7 @@ def _yaml(value: Any) -> str:
         given = ((f.name, getattr(value, f.name), _default(f)) for f in dataclasses.fields(value))  # type: ignore[arg-type]
         changed = [f"{name}: {_yaml(part)}" for name, part, default in given if part != default]
         name = type(value).__name__
-        if isinstance(value, PARTS):
+        if not isinstance(value, tuple(spec.kinds())):
             return f"{{{', '.join(changed)}}}"
         return f"{{{', '.join([f'name: {name}', *changed])}}}" if changed else name
     if isinstance(value, tuple):

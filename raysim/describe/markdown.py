@@ -8,20 +8,23 @@ from collections.abc import Iterable
 from raysim.describe.docstrings import Block
 
 WIDTH = 120
-_CODE = re.compile(r"``(.+?)``|`(.+?)`")
+_KEPT = re.compile(r"``(.+?)``|`(.+?)`|(https?://\S+)")
+"""Code and addresses, in which a backslash would show."""
 _MARKUP = re.compile(
-    r"""\\(?=[!-/:-@\[-`{-~]|$)    # a backslash that would escape
+    r"""\\(?=[!-/:-@\[-`{-~]|$)            # a backslash that would escape
     | `
-    | \*(?=\S)                     # these may open emphasis or a strikethrough; without that, nothing closes
-    | (?<![^\W_])_(?=\S)
-    | ~(?=\S)
-    | <(?=[A-Za-z/!?])             # a tag
-    | &(?=\#?\w+;)                 # an entity
-    | (?<=\])[(:] | (?<=\[)\^      # a link or a footnote
-    | \$                           # GitHub's formulas
+    | \*(?!\s)                             # these may open emphasis; without that, nothing closes it
+    | (?<![^\W_])(?<![\u0300-\u036f])_(?!\s)
+    | (?<!\s)~                             # may close a strikethrough
+    | <(?=[/!?]|[A-Za-z](?!\w*,))          # a tag
+    | &(?=\#?\w+;)                         # an entity
+    | (?<=\])\( | ^\[(?=[^]]*\]:) | (?<=\[)\^     # a link, its definition or a footnote
+    | \$                                   # GitHub's formulas
     """,
     re.VERBOSE,
 )
+_OPERATORS = {"=", "+", "-", "/", "·", "~", "←", "<-", "->", "≤", "≥", "<=", ">"}
+"""No line ends before or after one of these."""
 _STARTS_BLOCK = re.compile(r"[>|]|(?:[-+*=_#]+|\d+[.)])$|~~~")
 """Matches a word that must not be the first of a line."""
 
@@ -29,9 +32,9 @@ _STARTS_BLOCK = re.compile(r"[>|]|(?:[-+*=_#]+|\d+[.)])$|~~~")
 def text(plain: str) -> str:
     """Return a docstring's text as Markdown: code stays code, and all else stays text."""
     pieces, end = [], 0
-    for code in _CODE.finditer(plain):
-        pieces += [_escaped(plain[end : code.start() + 1])[:-2], f"`{code[1] or code[2]}`"]
-        end = code.end()
+    for kept in _KEPT.finditer(plain):
+        pieces += [_escaped(plain[end : kept.start()]), kept[3] or f"`{kept[1] or kept[2]}`"]
+        end = kept.end()
     return "".join([*pieces, _escaped(plain[end:])])
 
 
@@ -48,12 +51,11 @@ def paragraph(markdown: str, first: str = "") -> str:
     """
     words: list[str] = []
     for word in re.findall(r"(?:`[^`]*`|\[[^]]*\]\(|\S)+", markdown):
-        if not _STARTS_BLOCK.match(word):
-            words.append(word)
-        elif words:
+        starts_block = _STARTS_BLOCK.match(word)
+        if words and (starts_block or {word, words[-1].rpartition(" ")[2]} & _OPERATORS):
             words[-1] += f" {word}"
         else:
-            words.append(re.sub(r"\D", lambda sign: "\\" + sign[0], word, count=1))
+            words.append(re.sub(r"\D", lambda sign: "\\" + sign[0], word, count=1) if starts_block else word)
     lines = [first + words[0]]
     for word in words[1:]:
         if len(lines[-1]) + 1 + len(word) <= WIDTH:

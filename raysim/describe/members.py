@@ -7,12 +7,12 @@ the version of Python.
 from __future__ import annotations
 
 import ast
-import copy
 import dataclasses
 import functools
 import importlib
 import inspect
 import itertools
+import re
 import sys
 import typing
 from collections.abc import Collection, Iterator
@@ -35,36 +35,41 @@ def _definition(thing: Any) -> Any:
 
 
 def sections(doc: docstrings.Docstring, without: Collection[str] = ()) -> list[str]:
-    """Return the body of a docstring and its sections, but for some."""
+    """Return the body of a docstring and its sections, but for some; ``members`` lists the attributes."""
     pieces = markdown.blocks(doc.body)
-    for section, title in (("Args", ""), ("Attributes", "Attributes:")):
-        if section in doc.entries and section not in without:
-            entries = (markdown.entry(name, (), text) for name, text in doc.entries[section].items())
-            pieces += [title, markdown.items(entries)]
+    if "Args" in doc.entries and "Args" not in without:
+        pieces.append(markdown.items(_entries(doc, "Args").values()))
     texts = [f"{section}: {text}" for section, text in doc.texts.items() if section not in without]
     texts += [f"Raises ``{error}``: {text}" for error, text in doc.entries.get("Raises", {}).items()]
-    return [*filter(None, pieces), *(markdown.paragraph(markdown.text(text)) for text in texts)]
+    return [*pieces, *(markdown.paragraph(markdown.text(text)) for text in texts)]
 
 
-def _signature(name: str, node: ast.FunctionDef, returns: bool = True) -> str:
-    """A function's head without ``self``, in one line or with a line for each argument."""
-    arguments = copy.deepcopy(node.args)
-    positional = arguments.posonlyargs or arguments.args
-    if positional and positional[0].arg in ("self", "cls"):
-        del positional[0]
+def _entries(doc: docstrings.Docstring, section: str) -> dict[str, str]:
+    return {name: markdown.entry(name, (), text) for name, text in doc.entries.get(section, {}).items()}
+
+
+def _call(name: str, words: list[str], end: str = "") -> str:
+    """A signature in one line, or with a line for each argument."""
+    line = f"{name}({', '.join(words)}){end}"
+    fits = len(line) <= markdown.WIDTH - 10
+    return markdown.fenced([line] if fits else [f"{name}(", *(f"    {word}," for word in words), f"){end}"])
+
+
+def _signature(name: str, node: ast.FunctionDef) -> str:
+    return _call(name, _arguments(node.args), f" -> {ast.unparse(node.returns)}" if node.returns else "")
+
+
+def _arguments(arguments: ast.arguments) -> list[str]:
+    """A function's arguments as they were written, without ``self``."""
     each = [*arguments.posonlyargs, *arguments.args]
-    defaults = [None] * (len(each) - len(arguments.defaults)) + arguments.defaults
-    words = list(map(_argument, each, defaults))
+    words = list(map(_argument, each, [None] * (len(each) - len(arguments.defaults)) + arguments.defaults))
     if arguments.posonlyargs:
         words.insert(len(arguments.posonlyargs), "/")
     if arguments.vararg or arguments.kwonlyargs:
-        words.append("*" + (_argument(arguments.vararg, None) if arguments.vararg else ""))
+        words.append("*" + (ast.unparse(arguments.vararg) if arguments.vararg else ""))
     words += map(_argument, arguments.kwonlyargs, arguments.kw_defaults)
-    words += [f"**{_argument(arguments.kwarg, None)}"] if arguments.kwarg else []
-    end = f" -> {ast.unparse(node.returns)}" if returns and node.returns else ""
-    line = f"{name}({', '.join(words)}){end}"
-    fits = len(line) <= markdown.WIDTH - 10
-    return markdown.fenced([line] if fits else [f"{name}(", *(f"    {w}," for w in words), f"){end}"])
+    words += [f"**{ast.unparse(arguments.kwarg)}"] if arguments.kwarg else []
+    return [word for word in words if word not in ("self", "cls")]
 
 
 def _argument(argument: ast.arg, default: ast.expr | None) -> str:
@@ -77,32 +82,17 @@ def function(name: str, thing: Any) -> list[str]:
 
 
 def constructor(cls: type) -> list[str]:
-    """Return how a class is called, and its docstring."""
-    doc, body = docstrings.read(_own_doc(cls)), _definition(cls).body
-    made = [_signature(cls.__name__, n, returns=False) for n in body if getattr(n, "name", "") == "__init__"]
-    if dataclasses.is_dataclass(cls) or issubclass(cls, tuple):
-        given = [_field(node) for node in body if isinstance(node, ast.AnnAssign)]
-        given = [field for field in given if "ClassVar" not in field]
-        line = f"{cls.__name__}({', '.join(given)})"
-        lines = (
-            [line]
-            if len(line) <= markdown.WIDTH - 10
-            else [f"{cls.__name__}(", *(f"    {f}," for f in given), ")"]
-        )
-        made = [markdown.fenced(lines)] if given else []
-    return [*made, *sections(doc)]
-
-
-def _field(node: ast.AnnAssign) -> str:
-    """A field of a dataclass; a default that is made by a call is not spelled out."""
-    default = (
-        ""
-        if node.value is None
-        else " = ..."
-        if isinstance(node.value, ast.Call)
-        else f" = {ast.unparse(node.value)}"
-    )
-    return f"{ast.unparse(node.target)}: {ast.unparse(node.annotation)}{default}"
+    """Return how a class is called, if it takes arguments, and its docstring."""
+    words: list[str] = []
+    has_fields = dataclasses.is_dataclass(cls) or issubclass(cls, tuple)
+    for node in _definition(cls).body:
+        if isinstance(node, ast.FunctionDef) and node.name == "__init__":
+            words = _arguments(node.args)
+        elif (
+            has_fields and isinstance(node, ast.AnnAssign) and "ClassVar" not in ast.unparse(node.annotation)
+        ):
+            words.append(re.sub(r"= (dataclasses\.)?field\(.*", "= ...", ast.unparse(node)))
+    return [*([_call(cls.__name__, words)] if words else []), *sections(docstrings.read(_own_doc(cls)))]
 
 
 def given(cls: type) -> list[str]:
@@ -122,7 +112,7 @@ def members(cls: type, bases: Collection[type], hidden: Collection[str]) -> list
         bases: its bases whose members count as its own.
         hidden: names to leave out, besides those with a leading underscore.
     """
-    attributes: dict[str, str] = {}
+    attributes = _entries(docstrings.read(_own_doc(cls)), "Attributes")
     methods: dict[str, ast.FunctionDef] = {}
     for owner in (cls, *bases):
         for name, node, doc in _documented(_definition(owner).body):
@@ -192,9 +182,7 @@ def constant(module: ModuleType, name: str) -> str:
     value, body = getattr(module, name), _source(module)
     doc = next((doc for known, _, doc in _documented(body) if known == name), "")
     written = next(node.value for node in body if name in _assigned(node))  # type: ignore[attr-defined]
-    is_checked = typing.get_origin(value) in (typing.Annotated, typing.Union) and "Tensor" not in ast.unparse(
-        written
-    )
+    is_checked = typing.get_origin(value) in (typing.Annotated, typing.Union)
     fact = markdown.text(in_words(value)) if is_checked else f"`{ast.unparse(written)}`"
     return markdown.entry(name, [fact], _in_one_line(doc))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
+from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -81,9 +82,8 @@ PLUMBING = {
     "skipped step stepped throw_away",
     "Cohort": "batches delivered held_out layers sums trains with_statistics",
     "Constants": "check",
-    "Local": "check work_of",
     "Pull": "rows",
-    "Regimes": "anchored printed",
+    "Regimes": "anchored at printed",
     "Sender": "of",
     "ServerState": "from_stored stored",
     "Shards": "of",
@@ -109,7 +109,7 @@ def pages(functions: Sequence[Callable[..., Any]]) -> dict[str, str]:
         bodies[page] += _kind(kind, heading, place, titled=heading != TITLES[page][0])
     bodies |= {
         "simulation.md": list(_experiments()),
-        "result.md": _thing("Result", raysim.Result)[1:],
+        "result.md": list(_result()),
         "metrics.md": list(_columns()),
         "studies.md": list(_studies()),
         "commands.md": list(_commands(functions)),
@@ -242,6 +242,7 @@ def _type(words: str) -> str:
         page, heading = places[word[0]]
         return f"[{word[0]}]({page}#{markdown.anchor(heading)})"
 
+    words = re.sub(r"list of \[(\w+(?:, or \w+)*|[^],]*)\]", r"list of \1", words)
     return re.sub(rf"\b({'|'.join(places)})\b", linked, markdown.text(words))
 
 
@@ -291,9 +292,15 @@ def _experiments() -> Iterator[str]:
             yield from (f"#### events.{name}", *members.constructor(thing))
 
 
-def _studies() -> Iterator[str]:
-    from importlib import import_module
+def _result() -> Iterator[str]:
+    yield markdown.paragraph(
+        "[Columns](metrics.md) explains the tables of a result. The results of [studies](studies.md#study), "
+        "[sweeps](studies.md#sweep) and [regimes](studies.md#regimes) are on their own page."
+    )
+    yield from _thing("Result", raysim.Result)
 
+
+def _studies() -> Iterator[str]:
     inner = lambda module: import_module(f"raysim.tuning.{module}")
     schedulers = inner("tune.schedulers")
     yield markdown.paragraph(
@@ -314,8 +321,9 @@ def _studies() -> Iterator[str]:
     yield from _thing("Sweep", tuning.Sweep)
     yield "## Probes of regimes"
     yield from _part("The block regimes", inner("regimes.regimes_config").RegimesConfig)
-    yield from _part("Grid", inner("regimes.stepsize").Grid)
+    yield from _part("The field steps", inner("regimes.stepsize").Grid)
     yield from _thing("Regimes", tuning.Regimes)
+    yield from ("### Finding", *members.sections(docstrings.read(inner("regimes.result").Finding.__doc__)))
 
 
 def _own_parts() -> Iterator[str]:

@@ -76,15 +76,17 @@ def column_card(name: str) -> Any:
     """Return the meaning of a column in each table that has it, for rich to print; None if no table has."""
     from rich.text import Text
 
-    found = explaining(name)
-    found = [pair for pair in found if pair[1].name != "COLUMN"]  # they repeat the metrics
+    found = [
+        pair for pair in explaining(name) if pair[1].name not in ("COLUMN", "FIELD")
+    ]  # too general to help
     cards = []
     for group, column in found:
         lines = [column.meaning[0].upper() + column.meaning[1:]]
         lines += [f"Unit: {column.unit}."] if column.unit else []
         lines += [f"Appears {column.when or 'always'}.", group.about]
-        lines += [f"{word}: {PLACEHOLDERS[word]}" for word in placeholders(column.name)]
-        head = (column.name, "bold cyan"), f"  (column of {group.table})\n"
+        lines += [f"{word} is {PLACEHOLDERS[word]}" for word in placeholders(column.name)]
+        family = "" if column.name == name else f", of the form {column.name}"
+        head = (name, "bold cyan"), f"  (column of {group.table}{family})\n"
         cards.append(Text.assemble(*head, _plain("\n".join(lines))))
     return Text("\n\n").join(cards) if cards else None
 

@@ -6,6 +6,7 @@ adds its column here, for ``raysim describe`` and the reference.
 
 from __future__ import annotations
 
+import functools
 import re
 from dataclasses import dataclass
 from typing import Literal
@@ -56,7 +57,7 @@ RESULT_METRICS = "result.metrics"
 TOTALS = Group(
     RESULT_METRICS,
     "Totals of a run",
-    "Each counts from the start of the run.",
+    "Totals count from the start of the run.",
     (
         Column(
             "round",
@@ -99,7 +100,7 @@ TOTALS = Group(
             "sim_seconds",
             "simulated time: how long the rounds would have taken on the clients' devices.",
             unit="s",
-            when="with ``devices``",
+            when="with ``devices`` or an asynchronous rule",
             label="simulated time",
             better="min",
         ),
@@ -109,7 +110,7 @@ TOTALS = Group(
 OF_MODELS = Group(
     RESULT_METRICS,
     "The server's model",
-    "Each is measured after the round, on the data set's whole test set.",
+    "The model is measured after the round, on the data set's whole test set.",
     (
         Column(
             "loss",
@@ -183,8 +184,8 @@ _SPREAD = "with ``evaluation.test`` or ``unseen``"
 _HELD_OUT = Group(
     RESULT_METRICS,
     "Held-out examples",
-    "These have the unit of their METRIC. Those of clients are measured as often as ``evaluation.every`` "
-    "says, and on the clients that ``evaluation.clients`` selects. For example, "
+    "A column has the unit of its METRIC. Clients are measured as often as ``evaluation.every`` "
+    "says, and only those that ``evaluation.clients`` selects. For example, "
     "``client_accuracy_worst`` is the mean accuracy of the worst tenth of the clients.",
     (
         Column(
@@ -220,7 +221,7 @@ _HELD_OUT = Group(
     ),
 )
 
-_OF_THE_ROUND = "These describe the row's own round, not the rounds since the row before."
+_OF_THE_ROUND = "Unless it is a total so far, a value is that of the row's own round alone."
 _SEARCH = "with the optimiser ``Armijo``"
 _TRAINING = Group(
     RESULT_METRICS,
@@ -284,7 +285,7 @@ _TRAINING = Group(
 _MESSAGES = Group(
     RESULT_METRICS,
     "Messages and privacy",
-    f"{_OF_THE_ROUND} Only ``epsilon`` is a total.",
+    _OF_THE_ROUND,
     (
         Column(
             "message_bits",
@@ -320,7 +321,7 @@ _MAY_FAIL = "``Devices.availability`` or ``dropout``"
 _TIME = Group(
     RESULT_METRICS,
     "Simulated time",
-    f"{_OF_THE_ROUND} Only ``skipped_bits`` is a total.",
+    _OF_THE_ROUND,
     (
         Column(
             "idle",
@@ -342,7 +343,7 @@ _TIME = Group(
         ),
         Column(
             "skipped_bits",
-            "the part of ``bits_up`` that was sent in vain, in rounds that were skipped because too few "
+            "the part of ``bits_up`` so far that was sent in vain, in rounds that were skipped because too few "
             "clients answered.",
             unit="bits",
             when="after a skipped round in which some client answered",
@@ -515,7 +516,7 @@ _COHORT = Group(
             "simulated time until it was done or lost, from the start of the round or, with an "
             "asynchronous rule, of its task.",
             unit="s",
-            when="with ``devices``",
+            when="with ``devices`` or an asynchronous rule",
         ),
         Column(
             "late",
@@ -676,10 +677,12 @@ PLACEHOLDERS = {
 
 
 def placeholders(name: str) -> list[str]:
-    """Return the placeholders in a column's name."""
-    return re.findall("[A-Z]+", name)
+    """Return the placeholders in a column's name, and those that explain them."""
+    words = re.findall("[A-Z]+", name)
+    return [*words, "MODEL", "METRIC"] if "CLIENTS" in words else words
 
 
+@functools.cache
 def _pattern(name: str) -> str:
     """A regular expression for the built-in columns that a name stands for."""
     choices = {

@@ -1,0 +1,137 @@
+"""Every column of raysim's tables has a description, and every description a column."""
+
+import dataclasses
+import re
+import warnings
+
+import pytest
+import torch
+
+import raysim as rs
+from raysim import describe, spec
+from raysim.parts import Attack, Compressor, Metric, Objective, Optimizer, Privacy, Probe, Rule
+from raysim.report import columns, units
+from raysim.tuning import Regimes, sweep
+from tests.laws import local_for
+
+DIGITS = rs.data.Digits().load()
+X, Y = torch.as_tensor(DIGITS.x_train[:120]), torch.as_tensor(DIGITS.y_train[:120])
+LOCAL = rs.Local(rs.optimizers.SGD(0.1), steps=2, batch_size=8)
+
+
+def writers():
+    """A few digits, of six clients with names."""
+    few = rs.data.Arrays(X, Y, X[:40], Y[:40], groups=torch.arange(120) % 6).load()
+    return dataclasses.replace(few, owners=tuple("abcdef"))
+
+
+BASE = rs.Simulation(
+    data=writers,
+    partition=rs.partitions.ByGroup(),
+    model=rs.models.Linear(),
+    local=LOCAL,
+    rounds=2,
+)
+FAILING = rs.Devices(speed=rs.devices.Chosen((0,), 0.01, 1.0), dropout=0.3)
+
+
+@dataclasses.dataclass(frozen=True)
+class Overflow(Objective):
+    """Makes the training of the first client diverge."""
+
+    def inputs(self, gradient, x_CB, key_C):
+        return torch.cat([x_CB[:1] * torch.nan, x_CB[1:]])
+
+
+def every(kind):
+    return [part for cls in spec.classes(kind).values() for part in spec.examples(cls)]
+
+
+def experiments():
+    """Every built-in part of the kinds that can report something, and the settings that add columns."""
+    for rule in every(Rule):
+        yield {"rule": rule, "local": local_for(rule)}
+    for optimizer in every(Optimizer):
+        yield {"local": rs.Local(optimizer, steps=2, batch_size=8)}
+    for transform in (*every(Attack), *every(Privacy), *every(Compressor)):
+        yield {"uplink": (transform,)}
+    yield {"uplink": (rs.privacy.GaussianMechanism(epsilon=5.0),)}
+    yield {"probes": tuple(every(Probe))}
+    overflowing = dataclasses.replace(LOCAL, objective=Overflow())
+    yield {"rule": rs.rules.Robust(rs.aggregators.Median()), "local": overflowing}
+
+    timed = {"record": "clients", "rounds": 6}
+    yield timed | {"devices": FAILING, "waiting": rs.devices.Deadline(10.0, at_least=6)}
+    yield timed | {"devices": FAILING, "rule": rs.rules.FedBuff(buffer=2)}
+    yield timed | {"devices": rs.Devices(), "rule": rs.rules.Gossip(rs.topologies.Ring())}
+
+    metrics = [cls() for cls in spec.classes(Metric).values() if cls is not rs.metrics.OwnMetric]
+    of_numbers = tuple(m for m in metrics if isinstance(m, (rs.metrics.R2, rs.metrics.MeanAbsoluteError)))
+    held = {"test": 0.2, "validation": 0.2, "unseen": 0.2}
+    yield {"evaluation": rs.Evaluation(**held, metrics=tuple(m for m in metrics if m not in of_numbers))}
+    yield {
+        "evaluation": rs.Evaluation(**held, models=("server", "own", "tuned")),
+        "rule": rs.rules.Ditto(0.1),
+    }
+    numbers = {"data": rs.data.Quadratic(clients=4), "model": rs.models.Linear(bias=False)}
+    yield numbers | {"evaluation": rs.Evaluation(metrics=of_numbers)}
+
+
+def tables():
+    """(name in the descriptions, table) of runs, a study, a sweep and a probe of regimes."""
+    for changes in experiments():
+        result = BASE.replaced(**changes).run(folder=None)
+        yield from (("result.metrics", result.metrics), ("result.clients", result.clients))
+        if "record" in changes:
+            yield "result.cohort()", result.cohort()
+    timed = BASE.replaced(devices=rs.Devices(), stop=(rs.Stop(patience=5),))
+    yield "study.table()", result.table()
+    yield "study.table()", rs.Study("study", {"one": timed}, 2, target={"accuracy": 0.2}).run(None).table()
+    over = {"local.optimizer.lr": [0.1, 0.2]}
+    swept = sweep(timed, over, folder=None, metric="bits_up", at={"accuracy": 0.2}, how="population")
+    yield from ((f"sweep.{name}()", getattr(swept, name)()) for name in ("table", "trials", "curves"))
+    one = timed.replaced(data=rs.data.Digits(), partition=rs.partitions.IID(1), stop=(), name="one")
+    block = (
+        "{values: [4, 8], target: 2, max_rounds: 20, seeds: 1, noise: false, steps: {log_grid: [0.5, 2, 2]}}"
+    )
+    yield "regimes.table()", Regimes.from_yaml(f"{one.to_yaml()}\nregimes: {block}").run().table()
+
+
+@pytest.fixture(scope="module")
+def seen():
+    pytest.importorskip("dp_accounting")
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # of skipped rounds, lost clients and metrics of few examples
+        return {(table, str(name)) for table, numbers in tables() for name in numbers.columns}
+
+
+def descriptions(table, name):
+    return [column for group, column in columns.explaining(name) if group.table == table]
+
+
+def test_every_column_has_one_description_and_every_description_a_column(seen):
+    unexplained = sorted(pair for pair in seen if len(descriptions(*pair)) != 1)
+    assert unexplained == [], "Describe each of these once in raysim/report/columns.py."
+    used = {(table, column.name) for table, name in seen for column in descriptions(table, name)}
+    assert {
+        (group.table, column.name) for group in columns.GROUPS for column in group.columns
+    } - used == set()
+
+
+def test_columns_without_a_condition_are_in_every_run():
+    always = {name for name, column in columns.METRICS.items() if not column.when}
+    assert set(BASE.run(folder=None).metrics.columns) == always | {"accuracy", "train_loss"}
+
+
+def test_conditions_name_parts_and_fields_that_exist():
+    for column in (column for group in columns.GROUPS for column in group.columns):
+        for part, field in re.findall(r"``([A-Z][a-z]\w+)(?:[.(](\w+))?", column.when + column.meaning):
+            assert not field or field in {card.name for card in describe.fields(describe.find(part))}
+            assert describe.find(part).__name__ == part
+
+
+def test_directions_are_those_of_the_metrics():
+    for metric in (cls() for cls in spec.classes(Metric).values() if cls is not rs.metrics.OwnMetric):
+        assert (
+            units.direction(metric.column) == units.direction(f"own_{metric.column}_worst") == metric.better
+        )
