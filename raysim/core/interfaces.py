@@ -7,18 +7,16 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
+from scipy.sparse import csr_array
 from torch import Tensor, nn
 
 from raysim import old_names
 from raysim.core.local import Local
 from raysim.core.optimizer import Accumulation, Coefficient, Objective, Optimizer, Rows
 from raysim.core.plugin import DataError, Plugin
-
-if TYPE_CHECKING:
-    from scipy.sparse import csr_array
 
 __all__ = [
     "Accumulation",

@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim.core.local import Local
@@ -22,6 +22,8 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.batches import Batches, whole
 from raysim.engine.client_state import ClientState
 from raysim.engine.exchange import Table, parts_of
+from raysim.engine.formulas import needs_loss
+from raysim.engine.global_generators import has_own_code
 from raysim.engine.local_training import LocalStep, LocalTraining, Models
 from raysim.engine.per_row import cut
 from raysim.engine.personal_layers import ClientLayers
@@ -31,7 +33,8 @@ from raysim.engine.terms import Pull, Term
 from raysim.engine.work import FORWARD, Work
 from raysim.engine.workspace import Workspace
 from raysim.network.batch import Batch
-from raysim.network.running_statistics import without_last
+from raysim.network.copying import copy_network, move
+from raysim.network.running_statistics import row_of, without_last
 
 
 class Cohort:
@@ -104,6 +107,31 @@ class Cohort:
         """Shapes of the shared parameters, in the order in which a row holds them."""
         layers = self.workspace.personal
         return self.workspace.network.shapes if layers is None else layers.shapes
+
+    @property
+    def names(self) -> list[str]:
+        """Names of the shared parameters, in the order of ``shapes``."""
+        layers = self.workspace.personal
+        return [name for name in self.workspace.network.names if layers is None or name in layers.names]
+
+    def split(self, rows: Tensor) -> dict[str, Tensor]:
+        """Views [..., *shape] of rows [..., P], by the names of the shared parameters."""
+        parts = rows.split([shape.numel() for shape in self.shapes], -1)
+        named = zip(self.names, parts, self.shapes, strict=True)
+        return {name: part.view((*rows.shape[:-1], *shape)) for name, part, shape in named}
+
+    def module(self, x_P: Tensor, client: int = 0) -> nn.Module:
+        """A new copy of the network with these parameters, in evaluation mode. Frozen parameters are not copied.
+
+        Args:
+            x_P: the shared parameters.
+            client: position in the block of the client whose own layers it has, with ``Simulation.keep``.
+        """
+        module = move(copy_network(self.workspace.module, share_frozen=True), self.device)
+        row, whole_P = row_of(module), self.layers.whole(x_P)[client] if self.layers else x_P
+        for name, value in self.workspace.network.named(whole_P).items():
+            row[name].detach().copy_(value)
+        return module.eval()
 
     @property
     def trained_shapes(self) -> list[torch.Size]:
@@ -268,10 +296,14 @@ class Cohort:
         workspace, local, optimizer = self.workspace, self.workspace.local, step.optimizer
         fill = self._initial_state() if local.keep_state else {}
         kept = {name: self.state.rows(f"optimizer.{name}", row) for name, row in fill.items()}
+        batches = self.batches(0, len(self))
+        if needs_loss(optimizer) and has_own_code(optimizer):  # it may call ``StepLoss.key``
+            batches.key_C = workspace.keys(self.round, self.ids_C, self.tasks)
+            batches.keys = batches.draws = True
         training = LocalTraining(
             x_CP=x_CP,
             start=start,
-            batches=self.batches(0, len(self)),
+            batches=batches,
             step=step,
             kept=kept if local.keep_state else None,
             change=change,

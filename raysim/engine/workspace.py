@@ -99,7 +99,7 @@ class Workspace:
 
     def __init__(self, setup: Setup, device: torch.device | str = "cpu", folds_columns: bool = False) -> None:
         self.device = torch.device(device)
-        self.seed, self.local = setup.seed, setup.local
+        self.seed, self.local, self.module = setup.seed, setup.local, setup.module
         few = as_tensor(setup.dataset.x_train[:FEW])
         self.network = NetworkFunction(setup.module, setup.dataset.loss, self.device, setup.facts, few)
         self.network.autocast = setup.precision != "float32"

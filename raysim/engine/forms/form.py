@@ -220,6 +220,11 @@ class BatchObjective:
         loss_C = self.form.value(x_CP, self.batch)
         return loss_C if self.term is None else loss_C + self._added(self.term, x_CP)
 
+    def key(self, purpose: str) -> Tensor:
+        """A random key for each client, [C], for one purpose in this step."""
+        assert self.batch.key_C is not None, "``Cohort`` gives keys to the steps of a user's own optimiser"
+        return streams.key(self.batch.key_C, "optimizer", purpose)
+
     def settle(self, x_CP: Tensor) -> None:
         """Set the rows' running statistics to those after the batch; the optimiser's step does not move them."""
         if self.after_CS is not None:

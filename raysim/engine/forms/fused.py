@@ -245,6 +245,7 @@ class Fused(Form):
         torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
         C, P = x_CP.shape
         formula = step.optimizer.formula(state, step.lr)
+        assert formula is not None  # see ``_supports``
         term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
         arguments = (
