@@ -1,5 +1,6 @@
 """What a release of raysim offers to programs: names, parameters, fields, methods, columns, command line options.
 
+Public is what ``raysim``, a package of parts, ``raysim.parts`` and ``raysim.tuning`` export, with what that returns.
 ``python -m tests.promise.surface FILE`` writes it down, for the state of the code that Python imports. The records of
 released states lie beside this file, and ``test_surface.py`` holds today's code to them.
 """
@@ -15,37 +16,28 @@ import re
 import sys
 import typing
 from collections.abc import Iterator
+from importlib.util import resolve_name
 from pathlib import Path
 
 PACKAGES = ("raysim", "tuning")
-SIGNED = re.compile(
-    r"raysim|tuning|tuning\.(sweep|regimes|plan)|raysim\.(simulation|result|study|stopping|clock\.kinds|losses|metrics)"
-    r"|raysim\.(core|channel)\.(interfaces|plugin|local|optimizer|placement|streams|server|terms|columns|code|encoding"
-    r"|clients|cohort|transforms|sending|sender)|raysim\.(data\.tokenizers|loggers)(\.\w+)?"
-    r"|raysim\.(rules|topologies|aggregators|compressors|attacks|privacy|optimizers|objectives|probes|data|models|devices)"
-    r"|raysim\.data\.partitions"
-)
-"""Modules that users write programs and parts with: what these offer is recorded. Of others, see ``met``."""
 
 SPECIAL = ("__call__", "__contains__", "__enter__", "__getitem__", "__iter__", "__len__", "_repr_html_")
 
 
-def documented(root: Path) -> list[str]:
-    """Modules that a state's pages and docstrings name, that have ``__all__``, or that hold contracts."""
-    files = [file for file in root.rglob("*") if file.suffix in (".md", ".py", ".ipynb")]
-    pages = [file for file in files if file.suffix != ".py" or "examples" in file.parts]
-    said = "\n".join(file.read_text("utf-8") for file in pages if "tests" not in file.parts)
-    known: dict[str, str] = {}
-    for file in (file for package in PACKAGES for file in (root / package).rglob("*.py")):
-        name = ".".join(file.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
-        known[name] = file.read_text("utf-8")
-        said += "\n".join(re.findall(r'"""(?s:.*?)"""', known[name]))
-    offered = {name for name, text in known.items() if "\n__all__" in text or SIGNED.fullmatch(name)}
-    named = {
-        name for name in known if re.search(rf"(?<![\w.]){re.escape(name)}(?![\w/]|\.[a-z_]+\b(?!\())", said)
-    }
-    paths = {name for name in known if "." in name and f"{name.replace('.', '/')}.py" in said}
-    return sorted({*PACKAGES, *offered, *named, *paths} - {"raysim.cli.__main__"})
+@functools.cache
+def public_modules() -> list[str]:
+    """``raysim``, ``raysim.parts``, ``raysim.tuning``, the packages of parts, and the modules that these export."""
+    from raysim.spec.registry import KINDS
+
+    named = {"raysim", "raysim.parts", "raysim.tuning", *(package.__name__ for package in KINDS.values())}
+    exported = (thing for module in named for thing in names(module).values())
+    return sorted(named | {thing.__name__ for thing in exported if inspect.ismodule(thing)})
+
+
+@functools.cache
+def public_things() -> list[object]:
+    """What the public modules export. That, with what it returns and raises, is what a release promises."""
+    return [thing for module in public_modules() for thing in names(module).values()]
 
 
 def call(thing: object) -> list[list[str]] | None:
@@ -124,7 +116,7 @@ def members(cls: type) -> dict[str, object]:
 
 
 def _offered(cls: type) -> bool:
-    return bool(SIGNED.fullmatch(cls.__module__)) and cls in names(cls.__module__).values()
+    return any(cls is thing for thing in public_things())
 
 
 def own_members(cls: type) -> dict[str, object]:
@@ -201,49 +193,43 @@ def modules_of(root: Path) -> list[str]:
     """Every module of a state, but those that run when they are imported."""
     files = [file for package in PACKAGES for file in sorted((root / package).rglob("*.py"))]
     found = [".".join(f.relative_to(root).with_suffix("").parts) for f in files if f.stem != "__main__"]
-    return [name.removesuffix(".__init__") for name in found]
+    return [re.sub("^tuning", "raysim.tuning", name).removesuffix(".__init__") for name in found]
 
 
-def imported_on_pages(root: Path) -> Iterator[tuple[str, str]]:
-    """Module and name of what pages, examples and docstrings import."""
-    for file in (file for file in root.rglob("*") if file.suffix in (".md", ".py", ".ipynb")):
-        if "tests" in file.relative_to(root).parts:
-            continue
-        prompt = ">>> " if file.suffix == ".py" and "examples" not in file.parts else ""
-        lines = re.findall(
-            rf"{prompt}from ((?:raysim|tuning)[\w.]*) import ([\w, ]+)", file.read_text("utf-8")
-        )
-        yield from (
-            (module, name.split()[0]) for module, text in lines for name in text.split(",") if name.strip()
-        )
+def imported_on_pages(root: Path) -> Iterator[tuple[Path, str, str]]:
+    """File, module and name of what pages, examples and notebooks import; "" as the name of a whole module."""
+    pages = [*root.glob("*.md"), *root.glob("docs/**/*.md"), *root.glob("*/README.md")]
+    for file in sorted({*pages, *root.glob("examples/**/*.py"), *root.glob("examples/**/*.ipynb")}):
+        text = file.read_text("utf-8").replace("\\n", "\n")  # as in a notebook
+        for module, listed in re.findall(r"from ((?:raysim|tuning)\b[\w.]*) import (\([^)]*|[\w, ]+)", text):
+            yield from ((file, module, name) for name in re.findall(r"(\w+)(?: as \w+)?", listed))
+        yield from ((file, module, "") for module in re.findall(r"\bimport (raysim\.[\w.]*\w)", text))
 
 
-def met(root: Path, offered: list[object]) -> Iterator[tuple[str, str]]:
-    """Module and name of what programs meet outside the modules that are recorded whole.
-
-    That is every error and warning, what pages import, each offered class or function in the module that defines it,
-    and the classes that offered ones return or hold.
-    """
-    everything = [
-        (module, name, thing)
-        for module in modules_of(root)
-        for name, thing in vars(importlib.import_module(module)).items()
-        if name[0] != "_" and callable(thing) and getattr(thing, "__module__", None) == module
-    ]
-    known = set(map(id, offered))
-    returned = {(_home(name, thing.__module__), name) for thing in offered for name in _returned(thing)}
-    for module, name, thing in everything:
-        error = inspect.isclass(thing) and issubclass(thing, BaseException)
-        if error or id(thing) in known or (inspect.isclass(thing) and (module, name) in returned):
-            yield module, name
-    yield from imported_on_pages(root)
+def met(root: Path) -> Iterator[tuple[str, str]]:
+    """Module and name of what is met without an export: errors, and classes that public things return or hold."""
+    returned = {
+        (_home(name, thing.__module__), name) for thing in public_things() for name in _returned(thing)
+    }
+    for module in modules_of(root):
+        for name, thing in vars(importlib.import_module(module)).items():
+            own = name[0] != "_" and inspect.isclass(thing) and thing.__module__ == module
+            if (
+                own
+                and not _offered(thing)
+                and (issubclass(thing, BaseException) or (module, name) in returned)
+            ):
+                yield module, name
 
 
 @functools.cache
 def _home(name: str, module: str) -> str:
-    """The module that another one imports a name from, if only for the type checker; else that one itself."""
+    """The module that defines what another one calls by this name, also if only the type checker imports it."""
+    if hasattr(sys.modules[module], name):
+        return getattr(getattr(sys.modules[module], name), "__module__", module)
     imports = re.findall(r"from ([\w.]+) import (\([^)]*|.*)", inspect.getsource(sys.modules[module]))
-    return next((home for home, listed in imports if name in re.findall(r"\w+", listed)), module)
+    home = next((home for home, listed in imports if name in re.findall(r"\w+", listed)), module)
+    return resolve_name(home, sys.modules[module].__package__)
 
 
 def _returned(thing: object) -> list[str]:
@@ -258,23 +244,25 @@ def _returned(thing: object) -> list[str]:
     return [*re.findall(r"\w+", fields), *(name for value in inner for name in _returned(value))]
 
 
-def surface(root: Path) -> dict[str, object]:
-    """All of it; what several modules offer is described in the first."""
-    modules, offers, seen = documented(root), {}, {}
-
-    def record(module: str, found: dict[str, object]) -> None:
-        for name, thing in found.items():
+def offered(root: Path) -> dict[str, dict[str, object]]:
+    """Names by module; what several modules offer is described in the first. What examples import counts too."""
+    exported = [(module, name) for module in public_modules() for name in names(module)]
+    imported = {(module, name) for _, module, name in imported_on_pages(root) if name}
+    offers, seen = {}, {}
+    for module, name in [*exported, *sorted({*met(root), *imported})]:
+        thing = getattr(importlib.import_module(module), name, None)
+        if (module, name) in exported or not (thing is None or inspect.ismodule(thing)):
             offers.setdefault(module, {}).setdefault(name, {} if id(thing) in seen else described(thing))
             seen[id(thing)] = thing
+    return offers
 
-    for module in filter(SIGNED.fullmatch, modules):
-        record(module, names(module))
-    for module, name in sorted(set(met(root, list(seen.values())))):
-        if name in vars(found := importlib.import_module(module)) and not inspect.ismodule(vars(found)[name]):
-            record(module, {name: vars(found)[name]})
+
+def surface(root: Path) -> dict[str, object]:
+    """All of it."""
+    offers = offered(root)
     version = re.findall(r'^version = "(.+)"', (root / "pyproject.toml").read_text(), re.M)[0]
     tables = {"columns": columns(), "commands": commands()}
-    return {"version": version, "modules": modules, "names": offers, **tables}
+    return {"version": version, "modules": sorted(offers), "names": offers, **tables}
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raysim.core.plugin import Plugin
-from tests.promise.surface import PACKAGES, call, choices, columns, commands, own_members
+from tests.promise.surface import PACKAGES, call, choices, columns, commands, offered, own_members
 
 RELEASES = sorted(Path(__file__).parent.glob("offered_*.json"))
 
@@ -120,6 +120,15 @@ def test_its_commands_take_the_same_options(release):
     for command, options in json.loads(release.read_text())["commands"].items():
         taken = {name for names in now[command].values() for name in names}
         assert {name for names in options.values() for name in names} <= taken, command
+
+
+def test_the_next_record_holds_what_is_exported_and_returned_and_no_insides():
+    record = offered(Path(__file__).parents[2])
+    names = {name for listed in record.values() for name in listed}
+    assert {"Simulation", "Scaffold", "Cohort", "Sweep", "Evaluated", "normal", "CheckpointError"} <= names
+    assert names.isdisjoint({"Coordinator", "RayFleet", "Stacked", "hostile_ids"})
+    assert "mean" in record["raysim.parts"]["Clients"]["members"]
+    assert list(missing({"names": record})) == []
 
 
 def test_tables_have_the_columns_of_all_releases():
