@@ -6,22 +6,24 @@ length, so that all clients have equal influence on the direction.
 
 from dataclasses import dataclass
 
+from torch import Tensor
+
 import raysim as rs
-from raysim.core.interfaces import Rule
+from raysim.parts import Clients, Cohort, Rule, Server
 
 
 @dataclass(frozen=True)
 class EqualSay(Rule):
     """FedAvg with updates of equal length."""
 
-    def round(self, clients, server):  # noqa: ANN001, ANN201
+    def round(self, clients: Clients, server: Server) -> Server:
         """Send the model to the clients and receive one row from each."""
         delta_CP = clients.rows(local_update, server.x_P)  # C clients, P parameters
         length_C = delta_CP.norm(dim=1, keepdim=True)
         return server.at(server.x_P + (delta_CP / length_C * length_C.median()).mean(0))
 
 
-def local_update(cohort, x_P):  # noqa: ANN001, ANN201
+def local_update(cohort: Cohort, x_P: Tensor) -> Tensor:
     """Return the local update from the shared model, for all clients of the cohort at once."""
     return cohort.update(x_P)
 

@@ -15,7 +15,7 @@ DAMPED = '''
 from dataclasses import dataclass
 from typing import ClassVar
 
-from raysim.core.interfaces import Rule
+from raysim.rule import Rule
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,7 @@
+"""The page's file; ``tests/test_extending.py`` tries each of its parts."""
+
+from tests.docs.own_code import code_of
+
+
+def prepare(folder):
+    (folder / "my_parts.py").write_text(code_of("parts.md"), "utf-8")

@@ -1,0 +1,12 @@
+"""The page's file; ``tests/test_extending.py`` tries each of its rules."""
+
+from tests.docs.own_code import code_of
+
+
+def prepare(folder):
+    (folder / "my_rules.py").write_text(code_of("rules.md"), "utf-8")
+
+
+def check(namespace, folder):
+    assert namespace["result"].metrics["loss"].is_monotonic_decreasing
+    namespace["test_extrapolated"]()
