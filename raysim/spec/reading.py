@@ -150,7 +150,7 @@ def read_value(hint: Any, value: Any, where: str) -> Any:
     if typing.get_origin(hint) is tuple:
         hint = typing.Union[tuple(a for a in typing.get_args(hint) if a is not ...)]  # noqa: UP007 (at run time)
         # A single entry needs no list.
-        value = value if isinstance(value, list) else [] if value is None else [value]
+        value = list(value) if isinstance(value, (list, tuple)) else [] if value is None else [value]
     if isinstance(value, list):
         return [read_value(hint, entry, f"{where}[{i}]") for i, entry in enumerate(value)]
     return _part(hint, value, where)
