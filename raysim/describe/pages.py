@@ -28,9 +28,12 @@ TITLES = {
     "simulation.md": ("Experiments", "`Simulation` and its settings; running and resuming"),
     "data.md": ("Data", "data sets, partitions over clients, tokenizers and augmentations"),
     "models.md": ("Models and losses", "networks, losses and objectives"),
-    "optimizers.md": ("Optimisers", "optimisers of clients and server, and schedules of their step sizes"),
+    "optimizers.md": (
+        "Optimisers and schedules",
+        "optimisers of clients and server, and schedules of their step sizes",
+    ),
     "rules.md": (
-        "Rules",
+        "Rules, topologies and aggregators",
         "aggregation rules, names of published methods, graphs for gossip, robust aggregators",
     ),
     "compressors.md": ("Compressors", "compression of messages"),

@@ -20,8 +20,6 @@ _CLIENTS = {
     "max": "largest of clients",
 }
 """Summaries over clients by their labels."""
-_OF_MODELS: dict[str, Mode | None] = {column.name: column.better for column in OF_MODELS.columns}
-"""Directions of the metrics of a model, which also stand at the end of other columns' names."""
 Units = Sequence[tuple[float, float, str]]
 """Units, largest first: the smallest value that uses the unit, the divisor and the name."""
 
@@ -55,8 +53,9 @@ def direction(metric: str) -> Mode | None:
     parts = metric.split("_")
     while len(parts) > 1 and parts[-1] in _OVER_CLIENTS:
         parts.pop()
-    named, own = f"_{'_'.join(parts)}", KNOWN[metric].better if metric in KNOWN else None
-    return next((mode for name, mode in _OF_MODELS.items() if named.endswith(f"_{name}")), own)
+    named = f"_{'_'.join(parts)}"
+    column = next((c for c in OF_MODELS.columns if named.endswith(f"_{c.name}")), KNOWN.get(metric))
+    return column.better if column else None
 
 
 def direction_over_rounds(metric: str) -> Mode | None:
@@ -64,7 +63,7 @@ def direction_over_rounds(metric: str) -> Mode | None:
 
     None for costs and for distances between models, which are 0 before the first round.
     """
-    is_cost = metric in KNOWN and metric not in _OF_MODELS and not metric.endswith("_loss")
+    is_cost = metric in KNOWN and KNOWN[metric] not in OF_MODELS.columns and not metric.endswith("_loss")
     return None if is_cost else direction(metric)
 
 
