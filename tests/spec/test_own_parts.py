@@ -121,7 +121,7 @@ def test_a_part_of_the_running_script_cannot_be_written():
         ("model={name}:limit", "model: .*:limit .*int.*nn.Module"),
         ("model={name}.Damped", "model: .*colon.*:Damped"),
         ("model={name}:Damped", "model: .*:Damped .*Rule"),
-        ("rule={name}:twice", "rule: .*:twice .*function.*interfaces.Rule"),
+        ("rule={name}:twice", "rule: .*:twice .*function.*parts.Rule"),
         (
             "rule={{name: '{name}:Plain', share: 1}}",
             r"rule: .*@dataclass\(frozen=True\)",
