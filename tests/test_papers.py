@@ -1,12 +1,14 @@
-"""Papers: claims that RESULTS.md calls supported hold in short runs with fixed seeds, and it speaks of all of them."""
+"""Papers: claims that docs/papers.md calls supported hold in short runs with fixed seeds."""
 
 import math
-import re
 from pathlib import Path
 
 import pandas as pd
 import pytest
 
+from raysim.bench import reference, workloads
+from raysim.bench.one import measure
+from tests.docs.papers import answers
 from tuning.papers import Results, Size, paper_files
 
 pytestmark = pytest.mark.slow
@@ -19,23 +21,19 @@ NOISY = ("gossip_pga", "local_sgd_relu", "stochastic_sign")
 """Papers with a claim that holds in the mean of three short runs, but barely or not in the first."""
 
 
-def answers(name):
-    """The answer to each claim of a paper, as written."""
-    text = (ROOT / "examples/RESULTS.md").read_text()
-    section = text.split(f"\n## {name}\n")[1].split("\n## ")[0]
-    rows = re.findall(r"^\| (.*?) \|.*\| (supported|refuted|inconclusive) \|$", section, re.M)
-    return {claim.replace("\\", ""): answer for claim, answer in rows}
-
-
 @pytest.mark.ray
 @pytest.mark.parametrize("file", PAPERS, ids=lambda file: file.stem)
 def test_supported_claims_hold_in_short_runs(file, ray_session):
     paper, written = paper_files.read(file), answers(file.stem)
-    assert list(written) == [claim.text for claim in paper.claims], "raysim papers"
-    assert f"## {file.stem}\n\n**{paper.summary}**" in (ROOT / "examples/RESULTS.md").read_text()
     for found in paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings:
         if written[found.claim.text] == "supported":
             assert found.claim.holds(found.value), (found.claim.text, found.measured)
+
+
+def test_thousands_of_clients_train_far_faster_than_one_after_the_other():
+    """Both on one thread. The usual factor is several times this bound, which leaves room for a busy machine."""
+    loop = reference.rate(workloads.WORKLOADS["many"], rounds=2)
+    assert measure("many", actors=0)["updates_per_s"] > 5 * loop
 
 
 @pytest.mark.parametrize("file", [*PAPERS, *PUBLISHED], ids=lambda file: file.stem)

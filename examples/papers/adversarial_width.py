@@ -3,9 +3,9 @@
 Zhang, Plevrakis, Du, Li, Song and Arora, Over-parameterized Adversarial Training: An Analysis Overcoming the Curse of
 Dimensionality, 2020, https://arxiv.org/abs/2002.06668
 
-A two-layer ReLU network learns 100 digits on the unit sphere. At every step projected gradient ascent moves each of
-them by up to 0.1 on the sphere; the nearest two of different classes are about 0.4 apart. The robust loss is that of
-these attacks on the training examples. A network that always answers 0 has the loss ½.
+A two-layer ReLU network with 16 to 1,024 neurons learns 100 digits, scaled to length 1. In every step an attacker
+moves each digit by up to 0.1, by projected gradient ascent; digits of different classes are at least about 0.4
+apart. The robust loss is the training loss under this attack. Always predicting 0 has the loss ½.
 """
 
 from dataclasses import dataclass
@@ -57,13 +57,13 @@ paper = Paper(
     claims=(
         Claim(
             "Wide networks reach a low robust loss",
-            "the widest network's, over that of the answer 0",
+            "robust loss of the widest / loss of predicting 0",
             lambda runs: robust_losses(runs)[-1] / 0.5,
             below=0.1,
         ),
         Claim(
-            "Narrow ones do not",
-            "the narrowest network's, over that of the answer 0",
+            "Narrow networks do not",
+            "robust loss of the narrowest / loss of predicting 0",
             lambda runs: robust_losses(runs)[0] / 0.5,
             above=0.5,
         ),

@@ -1,24 +1,15 @@
-"""Compressed SGD can find its step sizes by a line search, if it then takes shorter steps than the search finds.
+"""Compressed SGD can find its step sizes by a line search, if it scales the steps down.
 
 Subramaniam, Magesh and Veeravalli, Adaptive Step-Size Methods for Compressed SGD, 2022,
 https://arxiv.org/abs/2207.10046
 
-Clients send 1, 5 or 10 % of the numbers of each update, and the rest later. Step sizes are constant, as Armijo's line
-search finds them, or scaled down from these. First least squares with all examples in each step, then small networks
-that read digits in batches, on one worker and on four. With a folder that holds CIFAR-10 (--data), the networks are a
-ResNet-18 whose first layer has stride 2 and a narrow DenseNet, which see 2,048 photographs once; the only constant
-step size is then 0.1, and steps as found are left out on four workers.
+Workers send the largest 1, 5 or 10 % of each update, and keep the rest for later. The step size is constant, or
+found by Armijo's line search, with or without scaling. The tasks are least squares with full gradients (scale: twice
+the share sent), and a small network on digits with one or four workers (scale: 0.3). Least squares counts the share
+least favourable to the claim, and the network the geometric mean of all settings.
 
-At the scale of the paper (--scale paper --data DIR) a ResNet-18, a ResNet-34 and a DenseNet learn all of CIFAR-10 and
-CIFAR-100, as its authors' do. The 121 layers of the DenseNet, 25 epochs, batches of 32 or four times 16, normalisation
-in groups and the constant step size 0.1 were chosen here.
-
-On least squares the scaled search beats the best of six constant step sizes; the 20 seeds were fixed in advance.
-Networks on digits neither need the scaling nor gain from it. Steps as found train them to half the loss of steps scaled
-by 0.3, and the best constant step size does better still. Most likely that is because in a batch of few examples the
-search stops at shorter steps than those that the delay makes unstable. The larger networks on CIFAR-10 lean the other
-way, but with one seed, which decides nothing: scaled steps end at 0.86 times the loss of steps as found, and at 0.94
-times that of the constant step size 0.1.
+Result: The network does best with a constant step size, and worst with scaling. A likely cause is that on small
+batches the search already finds steps short enough to be stable.
 """
 
 import functools
@@ -74,13 +65,13 @@ def experiments(size):
     return {
         label: run
         for label, run in found.items()
-        if not (left_out and "on 4" in label and "as found" in label)
+        if not (left_out and "on 4" in label and "no scaling" in label)
     }
 
 
 def methods(name, simulation, share, scale, constant):
     """The search with its steps as they are or scaled, and constant step sizes, where only a share is sent."""
-    steps = {"as found": rs.optimizers.Armijo(lr=0.1), "scaled": rs.optimizers.Armijo(lr=0.1, scale=scale)}
+    steps = {"no scaling": rs.optimizers.Armijo(lr=0.1), "scaled": rs.optimizers.Armijo(lr=0.1, scale=scale)}
     steps |= {f"constant {lr:g}": rs.optimizers.SGD(lr) for lr in constant}
     uplink = (rs.compressors.Feedback(rs.compressors.TopK(share)),)
     return {
@@ -113,7 +104,16 @@ def networks(size):
 
 
 def photographs(size):
-    """Networks with the photographs that they learn."""
+    """Networks and their images, if --data names a folder with CIFAR.
+
+    At the usual scale, a ResNet-18 whose first layer has stride 2 and a narrow DenseNet see 2,048 images once. The
+    only constant step size is 0.1, and the unscaled search is left out on four workers. With one seed, which decides
+    nothing, the scaled search ends at 0.86 times the loss of the unscaled one, and 0.94 times that of the constant.
+
+    With --scale paper, a ResNet-18, a ResNet-34 and a DenseNet learn all of CIFAR-10 and CIFAR-100, as in the paper.
+    Chosen here are the DenseNet's 121 layers, 25 epochs, batches of 32 or four times 16, group normalisation and the
+    constant step size 0.1.
+    """
     some = lambda data: First(size.images(data), *size.pick((64, 32), (2048, 256), (50_000, 5000)))
     if size.name != "full":
         models = {"ResNet-18": rs.models.ResNet(stride=2), "DenseNet": rs.models.DenseNet()}
@@ -153,7 +153,7 @@ def on_average(factors):
 
 def drawn(seeds):
     name = "least squares, 5% sent, "
-    labels = [name + "as found", name + "scaled", best(seeds[0], name + "constant", "loss")]
+    labels = [name + "no scaling", name + "scaled", best(seeds[0], name + "constant", "loss")]
     figure = curves(seeds, [("loss", "round")], labels)
     figure.axes[0].set_ylim(1e-12, 1e3)
     return figure
@@ -164,38 +164,37 @@ paper = Paper(
     experiments,
     claims=(
         Claim(
-            "On least squares the steps that the search finds are too long, whatever share is sent",
-            "least growth of the loss",
-            lambda runs: min(growth(runs, "as found")),
+            "Least squares: the unscaled search diverges",
+            "final loss / initial loss",
+            lambda runs: min(growth(runs, "no scaling")),
             above=1,
         ),
         Claim(
-            "Scaled down to twice the share that is sent they converge",
-            "largest last loss over the first",
+            "Least squares: the scaled search converges",
+            "final loss / initial loss",
             lambda runs: max(growth(runs, "scaled")),
             below=0.01,
         ),
         Claim(
-            "Scaled, they converge faster than the best constant step size",
-            "largest last loss over that of the constant",
+            "Least squares: it beats the best constant step size",
+            "final loss, scaled / constant",
             lambda runs: max(ratios(runs, "scaled", "constant", least_squares=True)),
             below=1,
         ),
         Claim(
-            "In networks, too, the steps as found are worse than scaled ones",
-            "their training loss over that of scaled ones",
-            lambda runs: on_average(ratios(runs, "as found", "scaled", least_squares=False)),
+            "Network: scaling improves the search",
+            "training loss, unscaled / scaled",
+            lambda runs: on_average(ratios(runs, "no scaling", "scaled", least_squares=False)),
             above=1,
         ),
         Claim(
-            "Scaled, they train networks faster than the best constant step size",
-            "their training loss over that of the constant",
+            "Network: the scaled search beats the best constant step size",
+            "training loss, scaled / constant",
             lambda runs: on_average(ratios(runs, "scaled", "constant", least_squares=False)),
             below=1,
         ),
     ),
     draws=drawn,
-    seeds=lambda size: 5 if size.data else 20,
-    summary="The scaled line search is needed and fastest on least squares, but slows small networks down, on "
-    "digits and [on CIFAR-10](PUBLISHED.md#small_cifar).",
+    seeds=lambda size: 5 if size.data else 20,  # fixed before any result was known
+    summary="A scaled line search is best for compressed SGD on least squares, but slows small networks down.",
 )

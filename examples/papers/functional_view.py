@@ -3,11 +3,11 @@
 Su and Yang, On Learning Over-parameterized Neural Networks: A Functional Approximation Perspective, 2019,
 https://arxiv.org/abs/1905.10826
 
-Each target is one zonal spherical harmonic of degree l on the sphere in three dimensions, an eigenfunction of the
-network's kernel. Each full gradient step of size η should multiply its error by 1 - η λ_l, with the eigenvalue λ_l of
-the kernel's integral operator, for 500 examples as for 2000. Degree 3 has the eigenvalue 0: it should not be learnt.
+A network with 3,000 neurons learns a spherical harmonic of degree 1 to 4 from 500 or 2,000 points on a sphere. These
+functions are eigenfunctions of the network's kernel. So in an infinitely wide network, a gradient step of size η
+multiplies the error by 1 - ηλ, where λ is the eigenvalue. For degree 3 it is 0.
 
-The theory is that of infinitely wide networks. With 500 neurons, degree 4 is learnt ever more slowly than it says.
+Result: The theory needs the width. With only 500 neurons, degree 4 is learnt at 0.7 times the predicted rate.
 """
 
 from dataclasses import dataclass
@@ -112,26 +112,26 @@ paper = Paper(
     experiments,
     claims=(
         Claim(
-            "Harmonics are learnt at the rates that their eigenvalues give, whatever the number of examples",
-            "largest factor between a measured rate and the theory's",
+            "The error falls at the predicted rates",
+            "largest factor between measured and predicted rate",
             largest_factor,
             below=1.25,
             of_means=True,
         ),
         Claim(
             "The rate of degree 4 hardly depends on the number of examples",
-            "rate with the most examples over that with the fewest",
+            "rate, most examples / fewest",
             with_more_examples,
             above=0.8,
             below=1.25,
         ),
         Claim(
             "Degree 3 is not learnt",
-            "share of its error that is left",
+            "share of the error that remains",
             lambda runs: min(run["error"].iloc[-1] for label, run in runs.items() if "degree 3" in label),
             above=0.9,
         ),
     ),
     draws=figure,
-    summary="Wide networks learn each harmonic at the rate that the theory gives.",
+    summary="Wide networks learn each frequency at the rate that the theory predicts.",
 )

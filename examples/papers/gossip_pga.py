@@ -1,17 +1,17 @@
-"""Averaging all models now and then shortens the transient stage of gossip, and gossip that of Local SGD.
+"""Gossip with periodic global averages (Gossip-PGA) catches up with parallel SGD sooner than gossip or Local SGD.
 
 Chen, Yuan, Zhang, Pan, Xu, Yin, Accelerating Gossip SGD with Periodic Global Averaging, 2021,
 https://arxiv.org/abs/2105.09080
 
-The transient stage lasts until a method's error stays within 1.5 times that of parallel SGD. Clients around a ring
-have least squares problems that change slowly from one to the next, the worst case for gossip. All begin near the
-optimum of the mean, and the step size falls as √(n / steps), for which the orders are proved; there are 200 coordinates
-alike, so that one run has a smooth curve.
+n = 16 clients on a ring have least squares problems that change slowly from one client to the next, the worst case
+for gossip. Gossip-PGA and Local SGD average all models every H = 8 steps; parallel SGD does so in every step. A
+method's transient stage lasts until its error stays within 1.5 times that of parallel SGD. For Local SGD, the theory
+bounds it by n³H⁴. All runs start near the optimum, and step sizes fall as √(n / steps), as in the proofs. The
+adaptive variant, Gossip-AGA, is not tested.
 
-The stage of Local SGD grows about as its order n³H⁴ says, though five seeds do not quite rule out H³. That of gossip,
-n³β⁴/(1-β)⁴, grows some 2,000 times from 8 to 16 clients on a ring, and its stage outlasts the run. Gossip-PGA at H =
-8 is but a little ahead of Local SGD: in 8 steps gossip on this ring takes away a third of the slowest difference (β⁸
-= 0.66). Gossip-AGA is left out. With --seeds 20 the exponent of H is 3.95 (3.5 to 4.43), which supports the claim.
+Result: Plain gossip does not catch up within the run, so the first ratio is an upper bound. The gain over Local SGD
+is small, because eight steps of gossip on this ring remove only a third of the slowest difference between clients.
+With `--seeds 20` the exponent of H is 3.95 (3.5 to 4.43), which supports the third claim.
 """
 
 from dataclasses import dataclass
@@ -25,7 +25,7 @@ from raysim.core import streams
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.losses import SquaredError
 
-COORDINATES, EXAMPLES = 200, 256
+COORDINATES, EXAMPLES = 200, 256  # many equal coordinates make the curve of one run smooth
 PERIODS = (4, 6, 8)  # steps between two averages of all models, H
 
 
@@ -84,7 +84,10 @@ def in_steps(runs, label):
 
 
 def stage(runs, label, parallel="parallel SGD"):
-    """Steps of the transient stage; all of the run's if it does not end there."""
+    """Steps of the transient stage; all of the run's if it does not end there.
+
+    The bound for gossip, n³β⁴/(1-β)⁴, grows 2,000 times from 8 to 16 clients on a ring: too fast to be tested here.
+    """
     ends = np.geomspace(16, runs["gossip"]["round"].iloc[-1] + 1, 12)  # errors are means between these
     tables = [in_steps(runs, name) for name in (label, parallel)]
     error, least = (t["loss"].groupby(np.digitize(t["steps"], ends)).mean().loc[1:] for t in tables)
@@ -94,7 +97,7 @@ def stage(runs, label, parallel="parallel SGD"):
 def drawn(seeds):
     labels = [label for label in seeds[0] if "8 clients" not in label]
     figure = curves([{x: in_steps(runs, x) for x in labels} for runs in seeds], [("loss", "steps")])
-    figure.axes[0].set(xscale="log", xlim=16, ylabel="squared distance from optimum / 2")
+    figure.axes[0].set(xscale="log", xlim=16, ylabel="squared error / 2")
     return figure
 
 
@@ -103,26 +106,26 @@ paper = Paper(
     experiments,
     claims=(
         Claim(
-            "Averaging all models every 8 steps shortens the stage of gossip",
-            "its steps over those of gossip alone",
+            "Gossip-PGA has a shorter transient stage than gossip",
+            "steps, Gossip-PGA / gossip",
             lambda runs: stage(runs, "gossip and averages, H = 8") / stage(runs, "gossip"),
             below=1,
         ),
         Claim(
-            "Gossip between two averages shortens the stage of Local SGD",
-            "its steps over those of Local SGD",
+            "Gossip-PGA has a shorter one than Local SGD",
+            "steps, Gossip-PGA / Local SGD",
             lambda runs: stage(runs, "gossip and averages, H = 8") / stage(runs, "Local SGD, H = 8"),
             below=1,
         ),
         Claim(
-            "Where clients differ, that of Local SGD grows with H rather as H⁴ than as H²",
-            "exponent of H",
+            "The stage of Local SGD grows like H⁴ rather than H²",
+            "exponent of H, from 4 to 8",
             lambda runs: slope(PERIODS, [stage(runs, f"Local SGD, H = {H}") for H in PERIODS]),
             above=3,
         ),
         Claim(
-            "It grows faster than the number of clients, at most as n³",
-            "exponent of n from 8 to 16",
+            "It grows faster than the number of clients",
+            "exponent of n, from 8 to 16",
             lambda runs: slope(
                 (8, 16),
                 (
@@ -134,6 +137,5 @@ paper = Paper(
         ),
     ),
     draws=drawn,
-    summary="Periodic global averages shorten the transient stage; that of Local SGD grows as the theory says, "
-    "which takes 20 seeds to show.",
+    summary="Periodic global averages help gossip to catch up with parallel SGD.",
 )

@@ -3,13 +3,14 @@
 Dandi, Barba, Jaggi, Implicit Gradient Alignment in Distributed and Federated Learning, 2022,
 https://arxiv.org/abs/2106.13897
 
-A small network learns 797 digits and is tested on 1,000. Large batches are all of them, small ones 32. Clients hold one
-digit each and take 10 local steps on all of their data. Every method stands at the best of its step sizes, FedGA also
-of its β, by the training loss.
+A small network learns 797 digits and is tested on 1,000. GradAlign is compared with SGD on large batches (all
+digits) and small ones (32). FedGA, its federated form, runs on ten clients that hold one class each and take 10
+local steps. Unless a claim names one, each method uses its best step size by the training loss, and FedGA its best
+strength of alignment, β. The third claim and the figure use 20 clients with two classes each.
 
-Gradients align, and FedGA is ahead of FedAvg where steps are small, as in the authors' example. At
-their best step sizes both reach the same accuracy, and SCAFFOLD one 0.7 points higher. Large batches are no worse than
-small ones on so easy a task, which leaves GradAlign nothing to make up for.
+Result: FedGA leads FedAvg at a small step size, as in the authors' example, but not once both are tuned. Large
+batches do no harm on this easy task, so GradAlign has nothing to repair. [On CIFAR-10](#small_cifar) both methods
+lead.
 """
 
 from dataclasses import replace
@@ -90,25 +91,25 @@ paper = Paper(
     claims=(
         Claim(
             "Large batches learn worse than small ones",
-            "accuracy of small ones above theirs",
+            "accuracy, small − large",
             ahead("small batches", "large batches"),
             above=0,
         ),
         Claim(
             "GradAlign improves large batches",
-            "its accuracy above theirs",
+            "accuracy, GradAlign − large",
             ahead("GradAlign", "large batches"),
             above=0,
         ),
         Claim(
             "FedGA aligns the gradients of clients",
-            "their mean cosine above that with FedAvg",
+            "mean cosine of gradients, FedGA − FedAvg",
             aligned,
             above=0,
         ),
         Claim(
-            "It learns more than FedAvg at the same small step size, 0.1",
-            "its accuracy above FedAvg's",
+            "FedGA beats FedAvg at the step size 0.1",
+            "accuracy, FedGA − FedAvg",
             lambda runs: (
                 final(runs["FedGA, β 0.1, 0.1"], "accuracy") - final(runs["FedAvg, 0.1"], "accuracy")
             ),
@@ -116,8 +117,8 @@ paper = Paper(
         ),
         *(
             Claim(
-                f"It learns more than {other}, each at its best step size",
-                f"its accuracy above {other}'s",
+                f"FedGA beats {other}",
+                f"accuracy, FedGA − {other}",
                 ahead("FedGA", other),
                 above=0,
             )
@@ -129,6 +130,5 @@ paper = Paper(
         [("accuracy", "round"), ("gradient_cosine", "round")],
         [x for x in seeds[0] if x.startswith("two")],
     ),
-    summary="GradAlign and FedGA gain nothing over tuned rivals on digits, but are ahead [on "
-    "CIFAR-10](PUBLISHED.md#small_cifar); that large batches learn worse shows on neither.",
+    summary="FedGA aligns gradients, but on digits neither it nor GradAlign beats tuned rivals.",
 )

@@ -1,15 +1,16 @@
-"""Workers pulled to the best of them learn sooner than workers pulled to a centre, where optima are many.
+"""If there are many optima, pulling workers to the best worker (the leader) beats pulling them to their centre.
 
 Teng, Gao, Chalus, Choromanska, Goldfarb, Weller, Leader Stochastic Gradient Descent for Distributed Training of Deep
 Learning Models, 2019, https://arxiv.org/abs/1905.10395
 
-M = XXᵀ is to be completed from single entries by 8 workers that begin apart: X and -X are both optima, their mean is
-none. Measured are the mean of LGD's workers and the centre of EAGD, each at the best of its pulls. Then 16 workers
-of unequal speed learn digits, with the step sizes of examples/leader_async.yaml: those of LSGD take steps for equal
-times, those of EASGD and DOWNPOUR meet the server one by one.
+First, 8 workers start far apart and recover a matrix XXᵀ from its entries. X and -X are both optimal, but their mean
+is not. LGD pulls the workers to the leader and is measured at their mean. EAGD pulls them to a centre and is
+measured there. Each uses its best strength of pull. Second, 16 workers of unequal speed train a network on digits,
+with LSGD (a leader), asynchronous EASGD (a centre) or DOWNPOUR (a parameter server). The step sizes are those of
+`examples/leader_async.yaml`.
 
-On digits DOWNPOUR is last by far, but LSGD is not ahead of EASGD, most likely because its workers begin at one point
-and so hardly meet different optima. Groups of workers are in examples/leader.yaml.
+Result: On digits LSGD does not beat EASGD, probably because all workers start at one point and rarely find different
+optima. [On CIFAR-10](#small_cifar) it does.
 """
 
 from dataclasses import dataclass
@@ -26,6 +27,7 @@ from raysim.core.losses import SquaredError
 
 WORKERS, SIZE = 8, 30
 PULLS = (0.03, 0.1, 0.3)
+ROUNDS = "rounds to a tenth of the loss, LGD / EAGD"
 
 
 @dataclass(frozen=True)
@@ -150,28 +152,27 @@ paper = Paper(
     __doc__,
     experiments,
     claims=(
-        Claim("LGD completes a matrix of rank 1 sooner", "rounds over EAGD's", sooner(1), below=1),
-        Claim("and one of rank 5", "rounds over EAGD's", sooner(5), below=1),
+        Claim("LGD recovers a matrix of rank 1 sooner", ROUNDS, sooner(1), below=1),
+        Claim("LGD recovers a matrix of rank 5 sooner", ROUNDS, sooner(5), below=1),
         Claim(
-            "A weak pull to a centre holds it between optima, one to a leader does not",
-            "last loss of LGD over EAGD's, rank 1",
+            "With a weak pull, only EAGD stays between the optima",
+            "final loss at rank 1, LGD / EAGD",
             lambda runs: final(runs["LGD, rank 1, pull 0.03"]) / final(runs["EAGD, rank 1, pull 0.03"]),
             below=1,
         ),
         Claim(
             "LSGD trains a network sooner than EASGD",
-            "its simulated time to 90 % accuracy over EASGD's",
+            "simulated time to 90 %, LSGD / EASGD",
             lambda runs: seconds(runs, "EASGD"),
             below=1,
         ),
         Claim(
-            "and sooner than DOWNPOUR",
-            "its simulated time to 90 % accuracy over DOWNPOUR's",
+            "LSGD trains a network sooner than DOWNPOUR",
+            "simulated time to 90 %, LSGD / DOWNPOUR",
             lambda runs: seconds(runs, "DOWNPOUR"),
             below=1,
         ),
     ),
     draws=lambda seeds: curves(seeds, [("loss", "round")], [x for x in seeds[0] if "rank 1" in x]),
-    summary="A leader beats a centre in matrix completion and [on CIFAR-10](PUBLISHED.md#small_cifar); digits do "
-    "not tell LSGD from EASGD.",
+    summary="Following the best worker beats following the centre in matrix completion, but not on digits.",
 )

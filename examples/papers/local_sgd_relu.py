@@ -1,15 +1,16 @@
-"""Local SGD trains wide deep ReLU networks at a linear rate, although their gradients jump at the kinks of ReLU.
+"""Local SGD trains wide, deep ReLU networks at a linear rate, although ReLU is not smooth.
 
 Deng, Kamani and Mahdavi, Local SGD Optimizes Overparameterized Neural Networks in Polynomial Time, 2022,
 https://arxiv.org/abs/2107.10868
 
-Ten clients, each with one or two of ten labels, learn 100 random points on the unit sphere by heart. Step sizes are
-proportional to 1 / width, as the curvature grows with the width. D is the distance between a client's gradients at its
-own model and at the averaged one, Δ the squared distance between these models and L the loss; a and b are fitted to
-runs with 1, 3 and 10 local steps together.
+Ten clients with one or two labels each memorise 100 random points. Networks have 32 to 512 neurons a layer, and step
+sizes proportional to 1 / width. Let D be the distance between a client's gradients at its own model and at the
+averaged model, Δ the squared distance between these models, and L the loss. The theory bounds D² by aΔ + bL, where b
+comes from the kinks of ReLU. Here a and b are fitted to runs with 1, 3 and 10 local steps.
 
-With 100 digits, some of which are much alike, the rate sinks further: by a quarter where it should stay. The bound fits
-narrow networks less well: with 32 neurons it leaves a fifth of D². a grows faster than the width.
+Result: The first ratio would be 1 for exponential decay and 0.58 for a power law. On 100 digits, some of which are
+very similar, it is only about 0.7. The bound fits narrow networks less well: with 32 neurons it leaves a fifth of
+D² unexplained. The factor a grows faster than the width.
 """
 
 from dataclasses import dataclass
@@ -104,26 +105,26 @@ paper = Paper(
     experiments,
     claims=(
         Claim(
-            "The training loss falls exponentially with the rounds",
-            "its rate in the last third over that in the second: 1, or 0.58 for a power of the rounds",
+            "The training loss falls exponentially",
+            "rate of decay, last third of the run / second third",
             lambda runs: min(slowdown(run) for label, run in runs.items() if "layers" in label),
             above=0.8,
         ),
         Claim(
-            "Clients' gradients at their own models are the nearer to those at the averaged one, the wider the network",
-            "exponent over the width of the relative distance after 10 local steps",
+            "Local and global gradients are closer in wider networks",
+            "exponent of the width in their relative distance",
             deviation_exponent,
             below=0,
         ),
         Claim(
-            "The distance is bounded as theory has it, D² = a Δ + b L",
-            "share of D² that the fit leaves, at the greatest width",
+            "D² follows aΔ + bL",
+            "unexplained share of D² in the widest network",
             lambda runs: list(fits(runs).values())[-1].residual,
             below=0.2,
         ),
         Claim(
-            "The price b of the kinks of ReLU falls with the width",
-            "exponent of b / width over the width",
+            "The kinks matter less in wider networks",
+            "exponent of the width in b / width",
             kinks_exponent,
             below=0,
         ),

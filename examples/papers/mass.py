@@ -1,15 +1,15 @@
-"""MaSS accelerates stochastic gradient descent where Nesterov's momentum does not, or diverges.
+"""MaSS, Nesterov's momentum with a compensation term, accelerates SGD where Nesterov's momentum alone does not.
 
 Liu and Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
 https://arxiv.org/abs/1810.13395
 
-First least squares with two coordinates, one of them in each example: all methods take single examples and the step
-size 1 / L1 of the theory. Then a small network reads digits in batches of 64, each method at the best of its step
-sizes by the training loss. SGD is MaSS without momentum, Nesterov's method MaSS without its compensation term.
+First, least squares in two dimensions, with batches of one example and the theory's step size for all methods.
+Second, a small network on digits, with batches of 64. There each method uses its best step size by the training
+loss.
 
-MaSS stands twice the step size of Nesterov's momentum, but at the best step size of each it is not ahead: 40 seeds, a
-number fixed in advance, put its loss at 0.98 to 1.39 times Nesterov's. This network fits all digits within a few
-epochs. The authors' comparison takes a ResNet-32 and 300 epochs: see [the time that it needs](AT_SCALE.md).
+Result: On the network MaSS tolerates twice the step size of Nesterov's momentum, but is no faster once both are
+tuned. This network fits all digits within a few epochs; the authors train a ResNet-32 for 300, as the experiments
+[at full scale](#at-full-scale) do.
 """
 
 import math
@@ -84,30 +84,28 @@ paper = Paper(
     __doc__,
     experiments,
     claims=(
+        Claim("Least squares: Nesterov's momentum diverges", "final loss / initial loss", growth, above=1),
         Claim(
-            "Nesterov's momentum diverges with single examples", "last loss over the first", growth, above=1
-        ),
-        Claim(
-            "MaSS with the same step size and momentum converges faster than SGD",
-            "its steps to the same loss over SGD's",
+            "Least squares: MaSS is faster than SGD",
+            "steps to the same loss, MaSS / SGD",
             time_over_sgds,
             below=1,
         ),
         Claim(
-            "MaSS trains a network faster than SGD, each at its best step size",
-            "its training loss over SGD's",
+            "Network: MaSS is faster than SGD",
+            "training loss, MaSS / SGD",
             lambda runs: loss(runs, "MaSS") / loss(runs, "SGD"),
             below=1,
         ),
         Claim(
-            "MaSS trains a network faster than Nesterov's momentum, each at its best step size",
-            "log₂ of its training loss over Nesterov's",  # a mean of noisy ratios would exceed 1 for equal methods
+            "Network: MaSS is faster than Nesterov's momentum",
+            "log₂ of training loss, MaSS / Nesterov",  # a mean of noisy ratios would exceed 1 for equal methods
             lambda runs: math.log2(loss(runs, "MaSS") / loss(runs, "Nesterov")),
             below=0,
         ),
     ),
     draws=drawn,
-    seeds=lambda size: 5 if size.data else 40,
-    summary="MaSS beats SGD, and converges where Nesterov's momentum diverges; in small networks it shows no gain "
-    "over Nesterov's, on digits or [on CIFAR-10](PUBLISHED.md#small_cifar).",
+    seeds=lambda size: 5 if size.data else 40,  # fixed before any result was known
+    summary="MaSS beats SGD, and converges where Nesterov's momentum diverges. On a small network it does not "
+    "beat Nesterov's.",
 )

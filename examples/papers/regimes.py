@@ -1,16 +1,16 @@
-"""Larger batches pay in full up to a critical size, and beyond it little or nothing.
+"""Larger batches save steps in proportion up to a critical batch size, and little or nothing beyond it.
 
 Liu and Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
 https://arxiv.org/abs/1810.13395, and for SGD Ma, Bassily and Belkin, The Power of Interpolation, 2017 (ICML 2018),
 https://arxiv.org/abs/1712.06559
 
-Least squares on Gaussian inputs of known spectrum: steps until the loss is a thousandth, with the best step size for
-each batch size unless a claim names the theory's. By the theory SGD gains linearly up to L1/L = 16 examples; MaSS too,
-and then like the square root up to κ̃ = 256.
+SGD and [MaSS](#mass) solve least squares with Gaussian inputs until the loss has fallen to a thousandth. The theory
+predicts that the steps fall like 1 / batch size up to 16 examples. Beyond that SGD gains nothing, while MaSS gains
+like the square root up to 256. Slopes are those of log steps against log batch size, with the best step size for
+each batch size.
 
-These critical sizes come from bounds for the step size 1 / L_m, where L_m falls from L1 to L as the batch grows. At
-that step size both hold within a factor of two. The last two claims go beyond the bounds, and fail: large batches do
-best with a step size of nearly 2 / L, which moves the critical sizes.
+Result: The last two claims go beyond the theory, which assumes its own step size. Large batches do best with nearly
+twice that step size, and this moves the critical sizes.
 """
 
 import numpy as np
@@ -25,7 +25,7 @@ from raysim.report.notebook_figure import Figure
 
 OTHERS = 253  # coordinates beside the one with variance 1: together they have variance 13, so that
 THEORY = Constants(L=1.0, L1=2 + 1 + 13, mu=13 / OTHERS, kappa_tilde=OTHERS + 3)
-CRITICAL = {"SGD": (16,), "MaSS": (16, 256)}
+CRITICAL = {"SGD": (16,), "MaSS": (16, 256)}  # L1 / L, and kappa_tilde
 LINEAR, BETWEEN, BEYOND = (1, 4), (32, 128), (1024, 2048)  # sizes well within each regime
 SIZES = LINEAR + BETWEEN + BEYOND
 
@@ -81,7 +81,7 @@ def critical(text, method, step):
             / sizes[-1]
         )
 
-    return Claim(text, "the measured one over it", ratio, above=0.5, below=2)
+    return Claim(text, "critical size, measured / predicted", ratio, above=0.5, below=2)
 
 
 def drawn(seeds):
@@ -110,27 +110,26 @@ paper = Paper(
     experiments,
     claims=(
         Claim(
-            "SGD gains linearly from batches below L1/L",
+            "SGD gains in proportion below 16",
             "slope",
             slopes("SGD", LINEAR),
             above=-1.2,
             below=-0.8,
         ),
-        Claim("SGD gains nothing far above L1/L", "slope", slopes("SGD", BEYOND), above=-0.2, below=0.2),
+        Claim("SGD gains nothing far above 16", "slope", slopes("SGD", BEYOND), above=-0.2, below=0.2),
         Claim(
-            "MaSS gains like the square root between L1/L and κ̃",
+            "MaSS gains like the square root from 16 to 256",
             "slope",
             slopes("MaSS", BETWEEN),
             above=-0.7,
             below=-0.3,
         ),
-        Claim("MaSS gains nothing far above κ̃", "slope", slopes("MaSS", BEYOND), above=-0.2, below=0.2),
-        critical("At the theory's step size, SGD's critical size is L1/L", "SGD", "1 / L"),
-        critical("At the theory's step size, MaSS's larger critical size is κ̃", "MaSS", "1 / L"),
-        critical("At the best step size, SGD's is L1/L too", "SGD", ""),
-        critical("At the best step size, MaSS's is κ̃ too", "MaSS", ""),
+        Claim("MaSS gains nothing far above 256", "slope", slopes("MaSS", BEYOND), above=-0.2, below=0.2),
+        critical("Theory's step size: SGD stops gaining at 16", "SGD", "1 / L"),
+        critical("Theory's step size: MaSS stops gaining at 256", "MaSS", "1 / L"),
+        critical("Best step size: SGD stops gaining at 16", "SGD", ""),
+        critical("Best step size: MaSS stops gaining at 256", "MaSS", ""),
     ),
     draws=drawn,
-    summary="The regimes are as predicted, and so are the critical batch sizes at the theory's step size, but not "
-    "at a tuned one.",
+    summary="Larger batches stop helping where the theory says, if the step size is the theory's too.",
 )

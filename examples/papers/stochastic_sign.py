@@ -1,12 +1,14 @@
-"""A majority of stochastic signs learns from clients who disagree, where a majority of plain signs does not.
+"""A majority vote on stochastic signs of gradients learns from clients that disagree; one on plain signs does not.
 
 Jin, Huang, He, Dai, Wu, Stochastic-Sign SGD for Federated Learning with Theoretical Guarantees, 2020,
 https://arxiv.org/abs/2002.10940
 
-First three clients with one number to learn, whose gradients are -1, -1 and 5 at the start. Then softmax regression on
-digits: 20 clients with about one digit each send the signs of their full gradients, each method at the better of its
-step sizes by the training loss. The step sizes and the bound b of stochastic signs were looked for on another seed. A
-network with a hidden layer is more forgiving: there plain signs lose only some points of accuracy.
+A stochastic sign is +1 with a probability that grows with the gradient. First, three clients learn one number; their
+gradients start at -1, -1 and 5. Second, 20 clients with about one class each train softmax regression on digits with
+full gradients. Each method uses the better of two step sizes by the training loss. These two, and the scale of the
+stochastic signs, were tuned on a separate seed.
+
+Result: A hidden layer of 32 neurons narrows the gap between plain and stochastic signs to 18 points (one seed).
 """
 
 import math
@@ -107,39 +109,39 @@ paper = Paper(
     experiments,
     claims=(
         Claim(
-            "Two small gradients outvote a large one: plain signs climb the mean loss",
-            "three clients' last loss over the first",
+            "Three clients: plain signs raise the loss",
+            "final loss / initial loss",
             lambda runs: change(runs, "three clients, plain"),
             above=1,
             exact=True,
         ),
         Claim(
-            "Stochastic signs descend it",
-            "three clients' last loss over the first",
+            "Three clients: stochastic signs lower it",
+            "final loss / initial loss",
             lambda runs: change(runs, "three clients, stochastic"),
             below=1,
         ),
         Claim(
-            "With a digit each, clients learn more by stochastic signs",
-            "accuracy above that of plain signs",
+            "Digits: stochastic signs beat plain signs",
+            "accuracy, stochastic − plain",
             lambda runs: accuracy(runs, "stochastic signs") - accuracy(runs, "plain signs"),
             above=0,
         ),
         Claim(
-            "They do so even with a fifth of the clients hostile",
-            "accuracy above that of plain signs, where nobody is",
+            "They do so even if a fifth of the clients attack",
+            "accuracy, attacked − plain without attackers",
             lambda runs: accuracy(runs, "stochastic signs, 20 % hostile") - accuracy(runs, "plain signs"),
             above=0,
         ),
         Claim(
-            "So do signs with enough noise for privacy, ε = 0.9 for each message",
-            "accuracy above that of plain signs",
+            "Private signs (ε = 0.9 a message) beat plain signs",
+            "accuracy, private − plain",
             lambda runs: accuracy(runs, "private signs") - accuracy(runs, "plain signs"),
             above=0,
         ),
         Claim(
             "Error feedback at the server lowers the loss further",
-            "test loss over that without",
+            "test loss, with / without feedback",
             lambda runs: loss(runs, "stochastic signs and feedback") / loss(runs, "stochastic signs"),
             below=1,
         ),

@@ -1,12 +1,14 @@
-"""Two-layer networks wider than the one that they learn from recover all of its neurons, however wide they are.
+"""A two-layer network (the student) recovers the neurons of a narrower one (the teacher) whose outputs it learns.
 
 Zhou, Ge and Jin, A Local Convergence Theory for Mildly Over-Parameterized Two-Layer Neural Network, 2021,
 https://arxiv.org/abs/2102.02410
 
-Students with 1, 4 and 32 times the five neurons of a ReLU teacher see Gaussian inputs; only their hidden layer learns.
-The theory begins where the loss is small: each neuron starts near one of the teacher's. Others start at random, of
-which it says nothing. The loss of students as wide as the teacher falls exponentially, that of wider ones like a power
-of the number of steps, so that speed is compared among the latter.
+The teacher has five ReLU neurons and Gaussian inputs. Students are 1, 4 or 32 times as wide, and train only their
+hidden layer. Their neurons start near the teacher's, as the theory assumes, or at random. Angles are those between a
+student's neuron and the nearest one of the teacher. Angles and losses are those of the worst width.
+
+Result: The loss falls exponentially at the teacher's width, but by a power law in wider students. So the third claim
+compares only the wider ones.
 """
 
 from dataclasses import dataclass
@@ -85,29 +87,29 @@ paper = Paper(
     experiments,
     claims=(
         Claim(
-            "Every neuron of a student that starts near the teacher turns to one of the teacher's",
-            "mean angle in degrees, of the width where it is largest",
+            "Neurons that start near the teacher's converge to them",
+            "mean angle in degrees",
             lambda runs: largest(runs, "near", angle),
             below=10,
         ),
         Claim(
             "The loss goes to zero",
-            "last test loss over the first, of the width where it is largest",
+            "final test loss / initial test loss",
             lambda runs: largest(runs, "near", lambda run: final(run) / run["loss"].iloc[0]),
             below=1e-3,
         ),
         Claim(
-            "It does so as fast for wide students as for narrow ones",
-            "steps to a loss of 3e-6 with 32 times the teacher's width over those with 4 times",
+            "More width hardly slows learning",
+            "steps to a loss of 3e-6, 32 times / 4 times as wide",
             slowdown,
             below=2,
         ),
         Claim(
-            "Students that start at random find the teacher's neurons too",
-            "mean angle in degrees, of the width where it is largest",
+            "Neurons that start at random converge too",
+            "mean angle in degrees",
             lambda runs: largest(runs, "random", angle),
             below=10,
         ),
     ),
-    summary="Students of every width recover the teacher's neurons, at about the same speed.",
+    summary="Student networks of every width recover their teacher's neurons, at about the same speed.",
 )

@@ -1,9 +1,7 @@
-"""Ten thousand clients fit on one machine, with the same bits on any number of actors.
+"""Ten thousand clients train on one machine, with the same result on any number of actors.
 
-This is raysim's own claim, and no paper's.
-
-Ten thousand clients of digits, a thousand of them in each round: trained in this process and on two Ray actors, and
-beside the loop that one would write by hand in PyTorch (`raysim bench many`).
+This is raysim's own claim, not a paper's. A thousand of the clients train a small network on digits in each round.
+Five rounds are repeated on two Ray actors. See [Speed](speed.md) for how fast such runs are.
 """
 
 import functools
@@ -11,8 +9,6 @@ import functools
 from raysim.tuning.papers import Claim, Paper, Size, final
 
 import raysim as rs
-from raysim.bench import reference, workloads
-from raysim.bench.one import measure
 
 
 def experiments(size):
@@ -36,34 +32,23 @@ def differing():
     return int((here != there).sum())
 
 
-def times_faster():
-    """Client updates per second over those of the loop, both on one thread."""
-    return measure("many", actors=0)["updates_per_s"] / reference.rate(workloads.WORKLOADS["many"], rounds=2)
-
-
 paper = Paper(
     __doc__,
     experiments,
     claims=(
         Claim(
-            "ten thousand clients learn",
+            "Ten thousand clients learn",
             "test accuracy",
             lambda runs: final(runs["10,000 clients"], "accuracy"),
             above=0.9,
         ),
         Claim(
-            "two actors end in the bits of one process",
+            "Two actors give the same model as one process, bit for bit",
             "parameters that differ",
             lambda _: differing(),
             below=1,
         ),
-        Claim(
-            "clients train faster than one after the other in PyTorch",
-            "times",
-            lambda _: times_faster(),
-            above=5,
-        ),
     ),
     draws=(("accuracy", "round"),),
-    summary="Ten thousand clients train on one machine, with the same bits in one process and on two actors.",
+    summary="Ten thousand clients train on one machine, and one process and two actors agree to the last bit.",
 )

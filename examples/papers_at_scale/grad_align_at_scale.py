@@ -5,9 +5,8 @@ https://arxiv.org/abs/2106.13897
 
 A convolutional network with the layers of the authors' code learns CIFAR-10. Ten clients hold the 5,000 photographs of
 one class each and take 10 local steps on all of them, in 2,001 rounds with weight decay 0.001. Then the photographs are
-dealt at random, and there is no weight decay: large batches are all of them, and small ones a tenth. Chosen here are
-the step sizes and β, around those of the authors' examples; each method stands at the best of its own by the training
-loss.
+split at random, and there is no weight decay: large batches are all of them, and small ones a tenth. Chosen here are
+the step sizes and β, around those of the authors' examples; each method uses its best ones by the training loss.
 """
 
 from raysim.tuning.papers import Claim, Paper, best, curves, final
@@ -78,8 +77,8 @@ paper = Paper(
     claims=(
         *(
             Claim(
-                f"FedGA learns more than {other}",
-                f"its accuracy above {other}'s",
+                f"FedGA beats {other}",
+                f"accuracy, FedGA − {other}",
                 ahead("FedGA", other),
                 above=0,
             )
@@ -87,13 +86,13 @@ paper = Paper(
         ),
         Claim(
             "Large batches learn worse than small ones",
-            "accuracy of small ones above theirs",
+            "accuracy, small − large",
             ahead("small batches", "large batches"),
             above=0,
         ),
         Claim(
             "GradAlign improves large batches",
-            "its accuracy above theirs",
+            "accuracy, GradAlign − large",
             ahead("GradAlign", "large batches"),
             above=0,
         ),

@@ -7,7 +7,7 @@ Learning Models, 2019, https://arxiv.org/abs/1905.10395
 momentum, weight decay, step sizes, pulls and the period of 16 steps are from the authors' code,
 https://github.com/yunfei-teng/LSGD. Chosen here are the simulated devices, crops of 32 pixels, constant step sizes, and
 pulls at communication only. Workers of LSGD train for equal times; those of DOWNPOUR and of asynchronous EASGD do not
-wait. Each method counts with its best step size, by the test accuracy.
+wait. Each method uses its best step size, by the test accuracy.
 """
 
 from raysim.tuning.papers import Claim, Paper, curves
@@ -72,9 +72,7 @@ def ahead(one, other, workers):
         )
 
     difference = lambda runs: accuracy(runs, one) - accuracy(runs, other)
-    return Claim(
-        f"On {workers} workers, {one} ahead of {other}", "difference in accuracy", difference, above=0
-    )
+    return Claim(f"On {workers} workers, {one} beats {other}", "difference in accuracy", difference, above=0)
 
 
 paper = Paper(

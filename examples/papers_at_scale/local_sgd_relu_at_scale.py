@@ -32,7 +32,7 @@ def experiments(size):
 
 def falls(text, metric):
     exponent = lambda runs: slope(WIDTHS, [final(runs[f"{width} neurons"], metric) for width in WIDTHS])
-    return Claim(text, "exponent over the width", exponent, below=0)
+    return Claim(text, "exponent of the width", exponent, below=0)
 
 
 paper = Paper(
@@ -40,9 +40,7 @@ paper = Paper(
     experiments,
     claims=(
         falls("The test loss falls with the width", "loss"),
-        falls(
-            "So does the relative distance between gradients at own and averaged models", "deviation_relative"
-        ),
+        falls("Local and global gradients are closer in wider networks", "deviation_relative"),
     ),
     draws=(("loss", "round"), ("deviation_relative", "round")),
     seeds=3,

@@ -3,7 +3,7 @@
 Liu and Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
 https://arxiv.org/abs/1810.13395
 
-A ResNet-32 and a convolutional network learn CIFAR-10 for 300 epochs. The ResNet, its batches, the changes of images,
+A ResNet-32 and a convolutional network learn CIFAR-10 for 300 epochs. The ResNet, its batches, the augmentation,
 and the step sizes and coefficients of MaSS are those of the authors' code, https://github.com/ts66395/MaSS. Chosen here
 are the convolutional network and the settings of the other methods: the same step sizes, momentum 0.9, and a first step
 size of 0.001 for Adam.
@@ -62,7 +62,7 @@ paper = Paper(
     claims=tuple(
         Claim(
             f"MaSS trains a {network} to a higher accuracy than {other}",
-            "test accuracy above the other's",
+            f"test accuracy, MaSS − {other}",
             ahead(network, other),
             above=0,
         )

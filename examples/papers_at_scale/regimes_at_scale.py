@@ -1,4 +1,4 @@
-"""In deep networks, too, larger batches pay in full at first and little later.
+"""In deep networks, too, larger batches save steps in proportion at first, and little later.
 
 Liu and Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
 https://arxiv.org/abs/1810.13395

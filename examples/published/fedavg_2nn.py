@@ -3,16 +3,15 @@
 McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learning of Deep Networks from Decentralized
 Data, 2017, https://arxiv.org/abs/1602.05629, table 1. The numbers come from copies of that table, which agree.
 
-Ten of 100 clients train in each round, for one epoch in batches of 10. They hold random images, or two shards of one
-digit each. The network has two hidden layers of 200; pixels are divided by 255. As in the paper, step sizes differ by a
-factor of 10^(1/3), the best one counts, and a run has reached the target when it first touches it. Further rows change
-one choice each: the step size, the initial weights, and how often the model is tested.
+Ten of 100 clients train in each round, for one epoch in batches of 10. They hold random images (IID), or two digits
+each. Both hidden layers have 200 neurons, and pixels are divided by 255. As in the paper, step sizes are a factor of
+10^(1/3) apart, the best one counts, and so does the first round that reaches 97 %. The other rows look for the cause
+of the difference.
 
-At its best step size raysim needs less than half the published rounds. Other initial weights change little, and rare
-tests add 12 to 15 %. Only the step size moves the result far enough: 87 rounds lie between those of 0.046 and 0.1, and
-664 would take a step below 0.046. The paper reports a search over step sizes, so this bounds the difference but does
-not settle its cause. A loss summed over the batch cannot explain it either: that multiplies the step size by 10, which
-is a point of the same grid. All runs take 19 minutes of one core.
+Result: Other initial weights change little, and rarer tests add 12 to 15 %. Only a smaller step size gives the
+published rounds: between 0.046 and 0.1 for IID, and below 0.046 for two digits. But the paper reports a search over
+step sizes, so the cause remains open. Summing the loss over the batch cannot be the cause: it multiplies the step
+size by 10, another point of the same grid. All runs take 19 minutes of one core.
 """
 
 from raysim.tuning.papers import Claim, Paper, curves, reached
@@ -75,5 +74,5 @@ paper = Paper(
     (*rows("IID"), *rows("two digits")),
     drawn,
     seeds=3,
-    summary="raysim needs less than half the published rounds at its best step size, for a cause that is not settled.",
+    summary="FedAvg on MNIST needs less than half the published rounds with an MLP. The cause is unknown.",
 )

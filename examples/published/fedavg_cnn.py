@@ -3,11 +3,10 @@
 McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learning of Deep Networks from Decentralized
 Data, 2017, https://arxiv.org/abs/1602.05629, table 2. The number comes from a copy of that table.
 
-Ten of 100 clients with random images train in each round, for one epoch in batches of 10. This is the table's cheapest
-entry; the others take 2 to 400 times as many passes over the data. The step size is 0.215, without a search, and the
-model is tested every second round.
-
-A search and a test in every round could only lower the number here. Both runs take 15 minutes of one core.
+Ten of 100 clients with random images train in each round, for one epoch in batches of 10. This is the table's
+cheapest entry; the others take 2 to 400 times as many passes over the data. The step size, 0.215, is not tuned, and
+the model is tested every second round. Tuning and more tests could only lower the number. Both runs together take 15
+minutes of one core.
 """
 
 from raysim.tuning.papers import Claim, Paper, reached
@@ -40,5 +39,5 @@ paper = Paper(
     (row,),
     (("accuracy", "round"),),
     seeds=2,
-    summary="Without a search over step sizes raysim needs 41 rounds, against the published 34.",
+    summary="FedAvg on MNIST needs 41 rounds with an untuned CNN, against the published 34.",
 )

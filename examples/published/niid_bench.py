@@ -1,17 +1,15 @@
 """Accuracy of FedAvg on MNIST when ten clients have unequal shares of each digit.
 
 Li, Diao, Chen, He, Federated Learning on Non-IID Data Silos: An Experimental Study, 2021,
-https://arxiv.org/abs/2102.02079. Settings are those of the authors' code, https://github.com/Xtra-Computing/NIID-Bench.
-The number, 98.89 ± 0.07 %, is from Flower's reproduction of their table 3,
-https://github.com/adap/flower/tree/main/baselines/niid_bench. The leader board in the authors' repository lists
-CIFAR-10 only.
+https://arxiv.org/abs/2102.02079. Settings are from the authors' code, https://github.com/Xtra-Computing/NIID-Bench,
+which lists results for CIFAR-10 only. The number, 98.89 ± 0.07 %, is from Flower's reproduction of their table 3,
+https://github.com/adap/flower/tree/main/baselines/niid_bench.
 
-All clients train LeNet in each of 50 rounds, for ten epochs in batches of 64, with step size 0.01 and momentum 0.9. The
-best accuracy of any round counts. The authors' partition gives no further digits to a client that has a tenth of all
-images, so their clients differ less in size than those here. An entry takes 30 million gradients of single images,
-which is why there is only one, with one seed; --seeds adds more.
+All clients train LeNet in each of 50 rounds, for ten epochs in batches of 64, with step size 0.01 and momentum 0.9.
+The best accuracy of any round counts. The authors stop giving images to a client that has a tenth of them, so their
+clients differ less in size than those here. A run takes 21 minutes of one core.
 
-It takes 21 minutes of one core. One seed cannot tell whether the 0.2 points come from the partition or from chance.
+Result: One seed cannot tell whether the 0.2 points come from the partition or from chance. `--seeds` adds more.
 """
 
 from raysim.tuning.papers import Claim, Paper
@@ -50,5 +48,5 @@ paper = Paper(
     (row,),
     (("accuracy", "round"),),
     seeds=1,
-    summary="One seed reaches 99.07 %, against the published 98.89 %.",
+    summary="FedAvg on MNIST with label skew reaches 99.07 % with one seed, against the published 98.89 %.",
 )

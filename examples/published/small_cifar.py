@@ -1,17 +1,15 @@
-"""Nine claims about networks that digits refute or leave open, tested on photographs.
+"""Nine claims that digits refute or leave open, tested again on CIFAR-10.
 
-They are those of grad_align, mass, compressed_adaptive and leader in [RESULTS.md](RESULTS.md), which names the papers.
+They come from [grad_align](#grad_align), [mass](#mass), [compressed_adaptive](#compressed_adaptive) and
+[leader](#leader).
 
-A network with two convolutions learns 1,000 photographs of CIFAR-10 at 16 x 16 pixels. Accuracy is the best that any
-setting of a method reaches on 4,000 test photographs; losses are those on the training set, at the best setting.
-Large batches are all photographs, small ones 20. Clients of FedGA and its rivals hold one class each.
+A network with two convolutions learns 1,000 images at 16 x 16 pixels. Accuracy is the best that any setting of a
+method reaches on 4,000 test images. Losses are training losses at the best setting. The candidate step sizes were
+chosen on the first seed, and the line search is scaled by 0.3 or 0.6. Large batches are all images, small ones 20.
+Clients of FedGA and its rivals hold one class each. All runs take about 18 minutes of one core.
 
-Alignment helps here, unlike on digits. In favour of the scaled line search, 0.6 was tried beside 0.3; steps as found
-are stable in this small network, so scaling only slows them. Step sizes were chosen on the first seed. All runs take
-about 18 minutes of one core.
-
-Small batches lead large ones by 0.7 points, and seeds differ by about 1.2, so that about 25 seeds would be needed to
-decide a gap of this size. The paper's own comparison has 50 times as many photographs: see [AT_SCALE.md](AT_SCALE.md).
+Result: The unscaled search is stable in this small network, so scaling only slows it down. Small batches lead large
+ones by 0.7 points while seeds differ by about 1.2, so deciding that claim would take about 25 seeds.
 """
 
 import functools
@@ -101,7 +99,7 @@ def momentum(run):
 
 def line_search(run):
     steps = {
-        "as found, 1": rs.optimizers.Armijo(lr=0.1),
+        "unscaled, 1": rs.optimizers.Armijo(lr=0.1),
         "scaled, 0.3": rs.optimizers.Armijo(lr=0.1, scale=0.3),
         "scaled, 0.6": rs.optimizers.Armijo(lr=0.1, scale=0.6),
     }
@@ -131,12 +129,14 @@ def of(runs, method):
 def ahead(text, one, other):
     accuracy = lambda runs, method: max(run["accuracy"].max() for run in of(runs, method))
     difference = lambda runs: accuracy(runs, one) - accuracy(runs, other)
-    return Claim(text, f"accuracy above that of {other}", difference, above=0)
+    return Claim(text, f"accuracy, {one} − {other}", difference, above=0)
 
 
-def less(text, one, other, number="ratio of losses", cost=final):
+def less(text, one, other, number="loss", cost=final):
     least = lambda runs, method: min(map(cost, of(runs, method)))
-    return Claim(text, number, lambda runs: least(runs, one) / least(runs, other), below=1)
+    return Claim(
+        text, f"{number}, {one} / {other}", lambda runs: least(runs, one) / least(runs, other), below=1
+    )
 
 
 paper = Paper(
@@ -145,21 +145,21 @@ paper = Paper(
     claims=(
         ahead("Small batches learn better than large ones", "small batches", "large batches"),
         ahead("GradAlign improves large batches", "GradAlign", "large batches"),
-        *(ahead(f"FedGA learns more than {rival}", "FedGA", rival) for rival in RIVALS),
+        *(ahead(f"FedGA beats {rival}", "FedGA", rival) for rival in RIVALS),
         less("MaSS trains faster than Nesterov's momentum", "MaSS", "Nesterov"),
-        less("With 1 % sent, scaled steps beat those that the search finds", "scaled", "as found"),
-        less("They also beat the best constant step size", "scaled", "constant"),
+        less("With 1 % sent, scaling improves the line search", "scaled", "unscaled"),
+        less("The scaled search beats the best constant step size", "scaled", "constant"),
         less(
             "LSGD trains sooner than EASGD",
             "LSGD",
             "EASGD",
-            "ratio of simulated times to 50 % training accuracy",
+            "simulated time to 50 % training accuracy",
             lambda run: reached(run, {"accuracy": 0.5}, "sim_seconds"),
         ),
     ),
     draws=lambda seeds: curves(
         seeds, [("accuracy", "round")], ["FedAvg, 0.1", "FedProx, 0.1", "SCAFFOLD, 0.006", "FedGA, 0.1"]
     ),
-    summary="GradAlign, FedGA and LSGD are ahead on photographs, the scaled line search is not, and five seeds "
-    "decide neither large batches nor MaSS.",
+    summary="On 1,000 images of CIFAR-10, GradAlign, FedGA and LSGD beat their rivals. The scaled line search "
+    "does not.",
 )

@@ -30,22 +30,28 @@ def papers(
     full: Annotated[bool, typer.Option("--full", help="The same as --scale paper.", hidden=True)] = False,
     short: Annotated[bool, typer.Option("--short", help="The same as --scale short.", hidden=True)] = False,
     seeds: Annotated[
-        int | None, typer.Option(min=1, help="Seeds for each experiment. Default: the number in the paper's file.")
+        int | None,
+        typer.Option(min=1, help="Seeds for each experiment. Default: the number in the paper's file."),
     ] = None,
     write: Annotated[
         Path | None,
         typer.Option(help="Run nothing; write the experiments to this folder as YAML files."),
     ] = None,
-    folder: Annotated[Path, typer.Option(help="Folder that keeps finished runs, so that the command can continue.")] = Path("runs/papers"),
+    folder: Annotated[
+        Path, typer.Option(help="Folder that keeps finished runs, so that the command can continue.")
+    ] = Path("runs/papers"),
     fresh: Annotated[bool, typer.Option("--fresh", help="Compute finished runs again.")] = False,
     published: Annotated[
-        bool, typer.Option("--published", help="Test examples/published instead, on MNIST and CIFAR-10. Needs --data.")
+        bool,
+        typer.Option(
+            "--published", help="Test examples/published instead, on MNIST and CIFAR-10. Needs --data."
+        ),
     ] = False,
     scale: Annotated[
         Literal["short", "usual", "paper"] | None,
         typer.Option(
-            help="short: a trial of seconds, too short for verdicts. usual (the default): small problems, minutes for each "
-            "paper. paper: full scale, for GPUs; with --data, on the real data sets."
+            help="short: a trial of seconds, too short for verdicts. usual (the default): small problems, minutes "
+            "each. paper: full scale, for GPUs; with --data, on the real data sets."
         ),
     ] = None,
     check: Annotated[

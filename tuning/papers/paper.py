@@ -75,12 +75,13 @@ class Paper:
     """Claims of a paper with the experiments that test them.
 
     Args:
-        about: docstring of its file: the claims, then authors, year and link, then the experiments here.
+        about: docstring of its file: the claim in one line, then the source and the set-up. On the page of results,
+            a paragraph that begins with "Result: " and all later ones follow the table.
         experiments: returns the experiments of a size by label.
         claims: claims to test.
         draws: pairs of columns, a panel for each; or a function that draws all runs.
         seeds: runs of each experiment, with seeds that count up from its own; or a function of the size.
-        summary: what the experiments show, in one sentence that opens the paper's section of the results.
+        summary: what the experiments show, in one line for the overview of all papers.
     """
 
     about: str
@@ -159,10 +160,8 @@ class Results:
                 (f.claim.text, f"{f.claim.published:g} {f.claim.number}", f.measured) for f in self.findings
             ]
         else:
-            heads = ("claim", "measured", "refuted if", "answer")
-            rows = [
-                (f.claim.text, f"{f.claim.number}: {f.measured}", f.refuted, f.answer) for f in self.findings
-            ]
+            heads = ("claim", "measure", "value", "refuted if", "answer")
+            rows = [(f.claim.text, f.claim.number, f.measured, f.refuted, f.answer) for f in self.findings]
         number = len(self.runs) * len(self.runs[0])
         title = (
             f"{_many(number, 'experiment')} in {_many(self.stacks, 'stack')}, {_many(len(self.runs), 'seed')}"

@@ -1,23 +1,17 @@
-"""Files of papers, and the page with all results."""
+"""Find and read the files of papers."""
 
 from __future__ import annotations
 
-import platform
-from collections.abc import Iterable, Mapping
-from importlib.metadata import version
+from collections.abc import Iterable
 from pathlib import Path
 
-import torch
-
 from raysim.core.plugin import ConfigError, shown
-from raysim.engine.kernels import processor
 from raysim.user_code.import_paths import imported, looked_for_in
 
-from .paper import Paper, Results
+from .paper import Paper
 
 FOLDER, PUBLISHED = Path("examples") / "papers", Path("examples") / "published"
 AT_SCALE = Path("examples") / "papers_at_scale"
-SIGN = "<!-- written by `raysim papers` -->"
 
 
 def found(names: Iterable[str] = (), folder: Path = FOLDER) -> dict[str, Path]:
@@ -65,44 +59,3 @@ def read(file: Path) -> Paper:
     if not isinstance(paper, Paper):
         raise ConfigError(f"{file}: paper must be a raysim.tuning.papers.Paper, got {shown(paper)}.")
     return paper
-
-
-def page(results: Mapping[str, Results], figures: Mapping[str, str]) -> str:
-    """Write all results as Markdown.
-
-    Args:
-        results: results by name of the paper.
-        figures: links to their figures.
-    """
-    machine = f"raysim {version('raysim')}, PyTorch {torch.__version__}, Python {platform.python_version()}"
-    machine += f", {processor()}"
-    published = any(r.published for r in results.values())
-    title, option = (
-        ("Published results on real data", " --published --data DIR")
-        if published
-        else ("Papers, reproduced", "")
-    )
-    overview = [
-        f"- [{name}](#{name}): {r.paper.summary or r.answer or r.paper.about.strip().splitlines()[0]}"
-        for name, r in results.items()
-    ]
-    head = [
-        SIGN,
-        f"# {title}",
-        "",
-        f"Written by `raysim papers{option}` ({machine}).",
-        "Intervals are 95 % bootstrap intervals over seeds; with five seeds or fewer they tend to be too narrow.",
-        "",
-    ]
-    return (
-        "\n".join([*head, *overview, *(_section(name, r, figures[name]) for name, r in results.items())])
-        + "\n"
-    )
-
-
-def _section(name: str, results: Results, figure: str) -> str:
-    about = results.paper.about.strip()
-    first, *rest = [text for text in (results.paper.summary, results.answer) if text] or [""]
-    answer = " ".join([f"**{first}**", *rest]) + "\n\n" if first else ""
-    picture = f"![{about.splitlines()[0]}]({figure})"
-    return f"\n## {name}\n\n{answer}{about}\n\n{results.table().markdown()}\n\n{picture}"

@@ -10,12 +10,14 @@ import pytest
 import raysim as rs
 from tests.commands import call
 from tests.experiments import digits
-from tuning.papers import Claim, Paper, Size, final, paper_files
+from tuning.papers import Claim, Paper, Size, final, paper_files, results_page
 from tuning.run_cache import RunCache
 
 FILE = '''"""Steps of 0.1 learn faster than steps of 0.001.
 
 Nobody, 2026.
+
+Result: Nobody is surprised.
 """
 
 from tests.experiments import digits
@@ -84,16 +86,62 @@ def test_check_names_experiments_that_fail(here, capsys):
     assert "slow: failed" in said.err
 
 
-def test_all_papers_make_a_page(here, capsys):
+def test_without_a_manual_all_papers_make_a_page_of_their_own(here, capsys):
+    """It replaces the page of an earlier release."""
+    file = Path("examples/RESULTS.md")
+    file.write_text("<!-- written by `raysim papers` -->\n# Stale")
     assert call("papers") == 0
-    page = Path("examples/RESULTS.md").read_text()
-    assert "- [steps](#steps): They do." in page
-    assert "## steps\n\n**They do.** 1 of 1 claims supported." in page
-    assert "| faster | ratio of losses: " in page
+    page = file.read_text(encoding="utf-8")
+    assert "Stale" not in page
+    assert "| [steps](#steps) | They do. | 1 of 1 claims supported |" in page
+    assert f"`raysim papers` with raysim {rs.__version__}" in page
+    assert "### steps\n\n**Steps of 0.1 learn faster than steps of 0.001.**\n\nNobody, 2026." in page
+    assert re.search(r"\| faster \| ratio of losses \| 0\..* supported \|\n\nNobody is surprised", page)
     assert "(papers/steps.png)" in page
     assert Path("examples/papers/steps.png").exists()
     assert call("papers") == 0
     assert "--fresh" in capsys.readouterr().out
+    assert file.read_text(encoding="utf-8") == page
+
+
+def manual():
+    """A page with words by hand around the marked parts."""
+    marks = [
+        f"<!-- written by `raysim papers`: {part} of examples/{folder} -->\nold {folder}\n<!-- end -->"
+        for part in ("overview", "sections")
+        for folder in ("papers", "published")
+    ]
+    Path("docs").mkdir()
+    file = Path("docs/papers.md")
+    file.write_text("\nby hand\n".join(["# Title", *marks, ""]))
+    return file
+
+
+def test_only_the_marked_parts_of_the_manual_are_replaced(here):
+    file = manual()
+    assert call("papers") == 0
+    page = file.read_text(encoding="utf-8")
+    assert [page.count(words) for words in ("by hand", "old published", "old papers")] == [5, 2, 0]
+    assert "(../examples/papers/steps.png)" in page
+    assert not Path("examples/RESULTS.md").exists()
+
+
+def test_a_page_that_lacks_a_mark_is_left_alone(here):
+    file = manual()
+    damaged = file.read_text().replace("<!-- end -->", "", 1)
+    file.write_text(damaged)
+    assert call("papers") == 0
+    assert Path("examples/RESULTS.md").exists()
+    with pytest.raises(rs.ConfigError, match="lost its marks"):
+        results_page.write(file, paper_files.FOLDER, {})
+    assert file.read_text() == damaged
+
+
+def test_a_users_own_page_is_refused_before_any_run(here, capsys):
+    Path("examples/RESULTS.md").write_text("mine")
+    assert call("papers") == 2
+    assert "did not write it" in capsys.readouterr().err
+    assert not Path("runs").exists()
 
 
 def test_experiments_are_written_for_other_commands(here):
