@@ -1,6 +1,6 @@
-"""The table of all rules in examples/README.md: ``python -m tests.pages`` writes it, in some three minutes.
+"""The table of all rules in docs/examples.md: ``python -m tests.pages`` writes it, in some three minutes.
 
-``test_pages.py`` checks that it was made with the study as it is now.
+``docs/examples.py`` checks that it was made with the study as it is now.
 """
 
 import hashlib
@@ -40,11 +40,12 @@ def of_study():
 
 def main():
     """Write the table into its page."""
-    path = ROOT / "examples/README.md"
+    path = ROOT / "docs/examples.md"
     mark = f"<!-- results: written by `python -m tests.pages` from study {of_study()} with raysim {rs.__version__} -->"
     new = f"{mark}\n{results()}\n<!-- end -->"
+    old = path.read_text(encoding="utf-8")
     path.write_text(
-        re.sub(r"<!-- results.*?<!-- end -->", lambda _: new, path.read_text(), count=1, flags=re.S)
+        re.sub(r"<!-- results.*?<!-- end -->", lambda _: new, old, count=1, flags=re.S), encoding="utf-8"
     )
 
 
