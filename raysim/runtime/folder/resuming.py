@@ -65,7 +65,7 @@ def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready
             raise
         raise ConfigError(
             f"{error} If the files are unchanged, the earlier release that began the run misread them (a byte order "
-            "mark, speakers, numbers with separators): only that release can finish it."
+            "mark, speakers, numbers with separators, rotated images): only that release can finish it."
         ) from None
     other = then["network"] != now["network"] and then["machine"]["torch"] == now["machine"]["torch"]
     recorded = then["outputs"]["kind"]  # "" if that version of raysim could not call the network
