@@ -34,6 +34,8 @@ from raysim.report.plots import curves, overview
 from raysim.report.tables import final_values, summarised
 from raysim.report.units import label, shown, unit
 from raysim.report.written_table import Format, write
+from raysim.simulation import Simulation
+from raysim.stored import client_models, reading, same_experiment, storage
 
 _TOTALS = ("round", "bits_up", "bits_down", "client_updates")
 SERVER = "server"
@@ -44,14 +46,26 @@ if TYPE_CHECKING:
 
     from raysim.report.notebook_figure import Figure
     from raysim.report.view import Options
-    from raysim.simulation import Simulation
 
 
 class Result:
     """Metrics, final model and figures of a run.
 
-    ``metrics`` has a row for each evaluated round; ``metrics.attrs["units"]`` says which columns are bits, seconds or
-    fractions.
+    ``Simulation.run``, ``raysim.run``, ``raysim.resume`` and ``Result.read`` return one.
+
+    Attributes:
+        metrics: a DataFrame with a row for each evaluated round; ``raysim describe bits_up`` explains a column.
+            ``metrics.attrs["units"]`` says which columns are bits, seconds or fractions.
+        clients: a DataFrame with a row for each client and each round in which clients were measured; empty without
+            ``evaluation.test`` or ``unseen``.
+        status: "finished", "diverged" (a loss or the model is not finite) or "stopped" (it can be resumed).
+        reason: why the run finished before its last round, in words; "" if it did not.
+        totals: ``round``, ``bits_up``, ``bits_down`` and ``client_updates`` at the end, also if that is after the last
+            evaluation.
+        seconds: wall time spent in rounds, without start-up and evaluation.
+        x_P: the server's final parameters as one vector, [P]; ``weights`` gives them by layer.
+        folder: the run's folder, a path or a URL; None if it has none.
+        data_notes: how the data were encoded before the run, for data that report it, such as ``Table``.
 
     Args:
         simulation: the experiment; None if the run was read from a folder and has parts that exist in Python only.
@@ -165,16 +179,9 @@ class Result:
     def cohort(self, round: int | None = None) -> pd.DataFrame:
         """Return the clients of a round, from a run with ``record="clients"``.
 
-        ``round`` 1 is the first: it leads to the model and the metrics of round 1. For each client the table has its
-        number of ``examples``; whether it is ``hostile``; ``train_loss``, its mean loss over the batches of its local
-        steps; ``bits_up``, the bits it sent; ``update_norm``, the norm of its update as the server received it, after
-        attacks, clipping and compression; and ``cosine``, the cosine of the angle between this update and the change of
-        the server's model in the round. ``loss_before`` and ``loss_after`` are the loss of the server's model on the
-        client's training examples, in evaluation mode and with the layers that the client keeps.
-
-        With devices, ``sim_seconds`` is the simulated time from the start of the round until the client was done or
-        lost, and ``late`` says whether the server continued without it. Rules that do not wait have ``staleness``
-        instead. Rules whose clients keep models of their own have no updates.
+        The table has a row for each client that was selected: its losses, its bits, the length and direction of its
+        update and, with devices, its time and whether it was late. ``raysim describe cosine`` explains a column, and
+        docs/reference/metrics.md has all. Round 1 is the first: it leads to the model and the metrics of round 1.
 
         Args:
             round: the round number; None for all rounds.
@@ -200,8 +207,6 @@ class Result:
     def _recorded(self, round: int | None) -> pd.DataFrame | None:
         import pandas as pd
 
-        from raysim.runtime.folder import reading
-
         if self.folder is not None:
             return reading.read_cohorts(self.folder, round)
         table = pd.concat(self._cohorts, ignore_index=True) if self._cohorts else None
@@ -222,8 +227,6 @@ class Result:
 
     def _row(self, round: int | None, client: int | str | None) -> Tensor:
         """The weights of the server or a client after a round, [P]."""
-        from raysim.runtime.folder import client_models, reading
-
         if client is None and self._personal:
             warnings.warn(
                 "The clients of this run have layers or models of their own, but this is the server's model, which may "
@@ -474,14 +477,12 @@ class Result:
 
     def save_figures(self) -> list[Path | str]:
         """Write the learning curves into the run's folder, and return the files."""
-        from raysim.runtime.folder import run_folder
-
         if self.folder is None:
             raise ConfigError(
                 "This run has no folder for figures. Give run() one, or save plot()'s figure yourself."
             )
         figure = overview({self.label: self.metrics})
-        return [run_folder.save_figure(self.folder, "learning_curve.png", figure)]
+        return [storage.save_figure(self.folder, "learning_curve.png", figure)]
 
     @classmethod
     def read(
@@ -500,11 +501,9 @@ class Result:
                 experiment.
             CheckpointError: the last checkpoint is damaged.
         """
-        from raysim.runtime.folder import reading, resuming, storage
-
         place = storage.located(folder)
         status = reading.read_status(place)
-        simulation = resuming.recorded_simulation(place, simulation, network)
+        simulation = same_experiment.recorded_simulation(place, simulation, network)
         rows = reading.read_metrics(place)
         last, server = reading.read_last(place, status)
         x_P, notes = whole_model(server), reading.read_data_notes(place)

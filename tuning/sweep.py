@@ -28,11 +28,11 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.folder_names import expanded, require_folder_name
 from raysim.report.targets import in_words
 from raysim.report.units import direction, shown as shown_value
-from raysim.runtime.folder import origin
 from raysim.runtime.folder.run_folder import storable
-from raysim.runtime.folder.storage import write
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_text
+from raysim.stored import origin
+from raysim.stored.storage import write
 
 from . import resuming, table as tables
 from .definition import SweepDefinition, read_block
@@ -72,7 +72,7 @@ def sweep(
         fresh: remove the sweep in that folder first.
         progress: show a table of the best configurations, and the time left.
         tell: called with each line instead of printing it.
-        **options: the other fields of the block ``sweep`` (see ``SweepConfig``): metric, mode, seeds, ...
+        **options: the other fields of the block ``sweep``: metric, mode, seeds, ...
 
     Returns:
         The sweep, with its runs.
@@ -113,11 +113,16 @@ class NoBest(ConfigError):
 
 
 class Sweep:
-    """A sweep and its runs.
+    """A sweep and its runs, as ``sweep`` and ``Sweep.read`` return it.
 
     Args:
         definition: the sweep's definition.
         folder: "auto" is ``runs/sweeps/<name>``, None writes nothing.
+
+    Attributes:
+        folder: the sweep's folder; None if it has none.
+        runs: the runs that have ended, each with its ``trial``, ``seed``, ``values``, ``status`` and ``rows`` of
+            metrics.
     """
 
     plan = old_names.Attribute("definition")

@@ -35,6 +35,11 @@ class Arrivals(Ledger):
         ahead: train all working clients together as soon as one finishes, and keep their rows until each arrives.
         received: bits that each client was sent.
         recording: see ``Ledger``.
+
+    Attributes:
+        ids: the clients that arrived, in that order.
+        number: how many they are.
+        round: this round, from 0.
     """
 
     def __init__(

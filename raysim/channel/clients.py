@@ -60,6 +60,10 @@ class Clients(Ledger):
         statistics: the running statistics of the server's model, if they are averaged apart from the rule's rows.
         recording: hosts keep what each client sends, for ``Simulation.record``.
         late: clients that began but are not counted, and nanoseconds until each was done or lost.
+
+    Attributes:
+        total: number of clients in the experiment.
+        reports: what clients reported in this round, by name, [C].
     """
 
     def __init__(
@@ -78,8 +82,7 @@ class Clients(Ledger):
         super().__init__(plan.weight_C, recording)
         self.fleet, self.plan, self._P, self._channel, self.clock = fleet, plan, P, channel, clock
         self.statistics, self.late = statistics, late
-        self.total: int = len(plan.ids_C) if total is None else total
-        """Number of clients in the experiment."""
+        self.total = len(plan.ids_C) if total is None else total
         state = ServerState() if state is None else state
         self._names = MessageNames()
         self._downlink = Downlink(channel, plan, self.total, state)
@@ -195,8 +198,8 @@ class Clients(Ledger):
 
         Args:
             function: a client function; may return several tensors of rows as a tuple.
-            shared: values for all clients. Tensors count as downloads (one row of a ``Table``) and numbers do not; see
-                the top of this file.
+            shared: values for all clients. Tensors and arrays count as downloads of 32 bits a number, each once a
+                round; of a ``Table`` one row counts, and a ``Message`` gives its own length. Plain numbers are free.
             uniform: give all clients the same weight instead of their number of examples.
             measure: only measure: no bits are counted, and rows that clients keep do not change.
             compressor: the rule's own compressor, after the experiment's uplink.

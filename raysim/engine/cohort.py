@@ -14,7 +14,7 @@ from typing import Any
 
 import numpy as np
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim import old_names
@@ -23,6 +23,8 @@ from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError
 from raysim.engine.batches import Batches, whole
 from raysim.engine.client_state import ClientState
+from raysim.engine.formulas import needs_loss
+from raysim.engine.global_generators import has_own_code
 from raysim.engine.host import Host
 from raysim.engine.layout import Layout
 from raysim.engine.local_training import LocalStep, LocalTraining, Models, weighted_sum
@@ -33,6 +35,8 @@ from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
 from raysim.engine.work import FORWARD, Work
 from raysim.network.batch import Batch
+from raysim.network.copying import copy_network, move
+from raysim.network.running_statistics import row_of
 
 
 class Cohort:
@@ -46,6 +50,13 @@ class Cohort:
         measure: only measure, without changing the rows that clients keep.
         begun_S: see ``Exchange.statistics_S``.
         state: the rows that they keep; None for those under their ids.
+
+    Attributes:
+        round: this round, from 0.
+        ids_C: the clients' numbers, [C].
+        weight_C: their weights in this exchange, [C].
+        state: the rows that these clients keep from round to round, a ``ClientState``.
+        measure: True in an exchange that only measures.
     """
 
     workspace = old_names.Attribute("host")
@@ -61,14 +72,8 @@ class Cohort:
         state: ClientState | None = None,
     ) -> None:
         self.host, self.layout, self.plan, self.begin, self.measure = host, host.layout, plan, begin, measure
-        self.round: int = plan.round
-        """This round, from 0."""
-        self.ids_C: np.ndarray = plan.ids_C[begin:end]
-        """The clients' numbers."""
-        self.weight_C: np.ndarray = plan.weight_C[begin:end]
-        """Each client's weight in this exchange."""
-        self.state: ClientState = ClientState(host.rows, self.ids_C, measure) if state is None else state
-        """The rows that these clients keep from round to round."""
+        self.round, self.ids_C, self.weight_C = plan.round, plan.ids_C[begin:end], plan.weight_C[begin:end]
+        self.state = ClientState(host.rows, self.ids_C, measure) if state is None else state
         self.tasks, self.work = plan.tasks.of(slice(begin, end)), Work()
         self.step = LocalStep(host.local.optimizer, self._lr(plan.lr))
         self.running = BlockStatistics(self.layout, self.state, begun_S)
@@ -120,6 +125,19 @@ class Cohort:
     def split(self, rows: Tensor) -> dict[str, Tensor]:
         """Views [..., *shape] of each parameter in a row [P] or in rows [C, P], by name. They may be written."""
         return self.layout.split(rows)
+
+    def module(self, x_P: Tensor, client: int = 0) -> nn.Module:
+        """A new copy of the network with these parameters, in evaluation mode. Frozen parameters are not copied.
+
+        Args:
+            x_P: the shared parameters.
+            client: position in the block of the client whose own layers it has, with ``Simulation.keep``.
+        """
+        module = move(copy_network(self.host.module, share_frozen=True), self.device)
+        row, whole_P = row_of(module), self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
+        for name, value in self.host.network.named(whole_P).items():
+            row[name].detach().copy_(value)
+        return module.eval()
 
     def trained(self, rows: Tensor) -> Tensor:
         """Rows without running statistics, for lengths, angles and distances."""
@@ -179,7 +197,7 @@ class Cohort:
         return sizes_N[self.ids_C] / sizes_N.mean()
 
     def key(self, purpose: str) -> Tensor:
-        """A random key for each client, [C], for one purpose in this round (see ``core/streams.py``)."""
+        """A random key for each client, [C], for one purpose in this round. ``streams`` draws numbers from keys."""
         return self.host.keys(self.round, self.ids_C, self.tasks, purpose)
 
     # ---- what clients compute --------------------------------------------------------------------------------
@@ -198,7 +216,7 @@ class Cohort:
 
         Args:
             start: where clients start, one row [P] for all or rows [C, P].
-            term: added to every client's loss (see ``engine/terms.py``).
+            term: a ``Term`` that is added to every client's loss.
             pull: a move towards a point after every step.
             inplace: train in the rows ``start`` themselves. Otherwise the result is in a buffer that the next training
                 reuses.
@@ -223,7 +241,8 @@ class Cohort:
     ) -> Tensor:
         """Train locally and return the change, ``train(start) - start``, which takes fewer passes over memory.
 
-        The change of running statistics is zero, except in models that clients keep.
+        The change of running statistics is zero, except in models that clients keep. The next training overwrites the
+        result, so clone it if you train twice.
 
         Args:
             start: where clients start: one row [P] for all, rows [C, P], or a table with a row for each.
@@ -259,10 +278,14 @@ class Cohort:
         x_CP = host.buffer(len(self)) if into is None else into
         fill = self._initial_state() if local.keep_state else {}
         kept = {name: self.state.rows(f"optimizer.{name}", row) for name, row in fill.items()}
+        batches = self.batches(0, len(self))
+        if needs_loss(optimizer) and has_own_code(optimizer):  # it may call ``StepLoss.key``
+            batches.key_C = host.keys(self.round, self.ids_C, self.tasks)
+            batches.keys = batches.draws = True
         training = LocalTraining(
             x_CP=x_CP,
             start=start,
-            batches=self.batches(0, len(self)),
+            batches=batches,
             step=step,
             kept=kept if local.keep_state else None,
             change=change,

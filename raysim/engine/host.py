@@ -123,7 +123,7 @@ class Host:
             setup.seed,
             setup,
         )
-        data = setup.dataset
+        data, self.module = setup.dataset, setup.module
         self.network = NetworkFunction(
             setup.module, data.loss, self.device, setup.facts, as_tensor(data.x_train[:FEW])
         )

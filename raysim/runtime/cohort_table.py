@@ -38,7 +38,7 @@ def cohort_table(
     after: Server,
     loss_C: np.ndarray,
 ) -> pd.DataFrame:
-    """Return a round's clients in the order of their numbers, with the columns that ``Result.cohort`` explains.
+    """Return a round's clients in the order of their numbers, with the columns that ``report/columns.py`` explains.
 
     Args:
         ready: the experiment.

@@ -21,9 +21,9 @@ from raysim.report.plots import literal
 from raysim.report.tables import final_values, summarised
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
-from raysim.runtime.folder.storage import located
 from raysim.runtime.logged_runs import grouped
 from raysim.simulation import Simulation
+from raysim.stored.storage import located
 from raysim.study import colours, run_folders, shipped, summary, variants as written
 from raysim.study.summary import Grid
 from raysim.study.variants import Panel
@@ -58,6 +58,9 @@ class Study:
         columns: table columns in addition to loss, accuracy, uplink and time.
         grid: the variants and conditions that make up the labels, if any.
         target: a metric and its value; the table then counts costs up to that target. None for whole runs.
+
+    Attributes:
+        runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
 
     Raises:
         ConfigError: there is no variant, or a label or the name cannot name a folder.

@@ -242,6 +242,7 @@ class Fused(Form):
         torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
         C, P = x_CP.shape
         formula = step.optimizer.formula(state, step.lr)
+        assert formula is not None  # see ``_supports``
         term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
         arguments = (
@@ -294,9 +295,7 @@ def _starts(training: LocalTraining) -> _Starts:
     start, C, P = training.start, *training.x_CP.shape
     if isinstance(start, Models):
         return _Starts.of(start.table.rows, start.model_C, P)
-    common = training.common_start
-    rows = start if common is None else common
-    return _Starts.of(rows, np.arange(C) % (rows.numel() // P), P)
+    return _Starts.of(start, np.arange(C) % (start.numel() // P), P)
 
 
 def _rows(x_CP: Tensor) -> np.ndarray:

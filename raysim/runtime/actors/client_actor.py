@@ -30,7 +30,7 @@ from raysim.engine.threads import put_back, use
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.runtime import telemetry
 from raysim.runtime.actors import transport
-from raysim.runtime.folder import checkpoint
+from raysim.stored import checkpoint
 
 PAGE = 4096  # bytes
 

@@ -1,15 +1,15 @@
 """Writes a run's folder, from the start of the run to its end. A folder behind a URL has the same files.
 
 experiment.yaml      the experiment with every field, and the versions that ran it
-run.json             the run's status, and digests of its files (see manifest.py)
+run.json             the run's status, and digests of its files (see stored/manifest.py)
 model.json           names and shapes of the parameters
 data_notes.json      what was done to the data, if their class reports that
-owner.json           the process that writes here (see owner.py)
+owner.json           the process that writes here (see stored/owner.py)
 metrics.jsonl        a line for each evaluated round
 metrics.parquet      the same as a table, at the end
 clients.parquet      results by client, if they are measured; rewritten before each checkpoint
 cohorts.parquet      the clients of each round, if they are recorded; it may run ahead of the last checkpoint
-checkpoints/         see checkpoint.py
+checkpoints/         see stored/checkpoint.py
 figures/             learning curves
 loggers.json         the run's names in loggers (see logged_runs.py)
 study_variant.json   which variant of a study the run is (see study/colours.py)
@@ -23,11 +23,10 @@ import io
 import json
 import os
 import shutil
-import tempfile
 import warnings
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from pyarrow import ArrowException
 
@@ -38,9 +37,11 @@ from raysim.engine import kernels
 from raysim.files.file_systems import StorageError, advice, reason
 from raysim.files.folder_names import command
 from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
-from raysim.runtime.folder import checkpoint, corrections, manifest, origin, owner, reading, resuming, storage
-from raysim.runtime.folder.checkpoint import Checkpoint
-from raysim.runtime.folder.manifest import (
+from raysim.runtime.folder import corrections, resuming
+from raysim.stopping import Ending, written
+from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
+from raysim.stored.checkpoint import Checkpoint
+from raysim.stored.manifest import (
     CLIENTS,
     COHORTS,
     EXPERIMENT,
@@ -52,14 +53,14 @@ from raysim.runtime.folder.manifest import (
     Origin,
     Row,
 )
-from raysim.stopping import written
 
 if TYPE_CHECKING:
     import pyarrow as pa
     from pandas import DataFrame
 
-    from raysim.report.notebook_figure import Figure
-    from raysim.runtime.coordinator import Coordinator
+    from raysim.runtime.actors.local_fleet import RunFleet
+    from raysim.runtime.events import EventLog
+    from raysim.runtime.outcome import Tally
     from raysim.runtime.prepare import Prepared
     from raysim.simulation import Simulation
 
@@ -136,20 +137,35 @@ def _not_created(path: Path, error: OSError) -> ConfigError:
 # ---- a run in progress -----------------------------------------------------------------------------------------------
 
 
+class Run(Protocol):
+    """The state of a run that its record reads. The ``Coordinator`` has it, and describes it."""
+
+    simulation: Simulation
+    ready: Prepared
+    fleet: RunFleet
+    log: EventLog
+    server: Server
+    tally: Tally
+    ending: Ending
+    measured: dict[str, float]
+    tables: list[DataFrame]
+    cohorts: list[DataFrame]
+
+
 class RunRecord(Listener):
     """The first listener of a run, which knows its last checkpoint. This one writes nothing; ``RunFolder`` does."""
 
     def __init__(self) -> None:
         self.last: Checkpoint | None = None
 
-    def begin(self, run: Coordinator) -> tuple[list[Row], list[DataFrame]]:
+    def begin(self, run: Run) -> tuple[list[Row], list[DataFrame]]:
         """Drop everything after the server's round; return the metrics and the results by client up to it."""
         kept = lambda tables: [t for t in tables if self.last and t["round"].iloc[0] <= run.server.round]
         run.cohorts = kept(run.cohorts)
         # A checkpoint without a folder holds the metrics itself.
         return list(self.last.manifest.get("rows", [])) if self.last else [], kept(run.tables)
 
-    def update_experiment(self, run: Coordinator) -> None:
+    def update_experiment(self, run: Run) -> None:
         """Record the rounds and stop rules of a run that has rounds left."""
 
     def needs_checkpoint(self, server: Server) -> bool:
@@ -246,13 +262,13 @@ class RunFolder(RunRecord):
             ConfigError: the run began with other data or another network.
         """
         if not self.resume:
-            self._origin = origin.origin_of(ready)
+            self._origin = origin.origin_of(ready.simulation, ready.setup)
             return
         self._origin = resuming.resumed_origin(self.place, self.path, self.last, ready)
         if self.last:
             self.last = corrections.corrected(self.last, ready, self.place)
 
-    def begin(self, run: Coordinator) -> tuple[list[Row], list[DataFrame]]:
+    def begin(self, run: Run) -> tuple[list[Row], list[DataFrame]]:
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
         gpus = kernels.on_gpus(run.fleet.kernels, run.simulation.execution)
         if self.resume:
@@ -300,7 +316,7 @@ class RunFolder(RunRecord):
         if kept < rows:
             self._rewrite_cohorts([], last)
 
-    def update_experiment(self, run: Coordinator) -> None:
+    def update_experiment(self, run: Run) -> None:
         """Write a resumed run's rounds and stop rules into experiment.yaml, so that the file reproduces the run."""
         stored = storage.text(self.path, EXPERIMENT) if self.resume else None
         if stored is not None and (text := origin.with_end_of(stored, run.simulation)) != stored:
@@ -339,7 +355,7 @@ class RunFolder(RunRecord):
         """Return whether a checkpoint of this server is still to be written."""
         return not (self.last and self.last.manifest["round"] == server.round)
 
-    def _write_checkpoint(self, run: Coordinator) -> None:
+    def _write_checkpoint(self, run: Run) -> None:
         self._write_clients(run)  # first, since the checkpoint refers to them
         self._write_cohorts(run)
         with self._writing(METRICS) as file, contextlib.suppress(FileNotFoundError):
@@ -369,7 +385,7 @@ class RunFolder(RunRecord):
             )
         self.last = last
 
-    def _write_clients(self, run: Coordinator) -> None:
+    def _write_clients(self, run: Run) -> None:
         if len(run.tables) > self._client_tables:
             import pandas as pd  # here, because it takes half a second
 
@@ -378,7 +394,7 @@ class RunFolder(RunRecord):
             self._write_listed(CLIENTS, buffer.getvalue())
             self._client_tables = len(run.tables)
 
-    def _write_cohorts(self, run: Coordinator) -> None:
+    def _write_cohorts(self, run: Run) -> None:
         if run.cohorts:
             self._rewrite_cohorts(run.cohorts, None)
             self._cohort_rows, run.cohorts = self._cohort_rows + sum(map(len, run.cohorts)), []
@@ -407,7 +423,7 @@ class RunFolder(RunRecord):
         if self.upload:
             self.upload.file("metrics.parquet", age=storage.OWNER_TTL)
 
-    def _set_status(self, status: str, run: Coordinator, **details: Any) -> None:
+    def _set_status(self, status: str, run: Run, **details: Any) -> None:
         self.running = True
         self._status = {
             "status": status,
@@ -485,7 +501,7 @@ class RunFolder(RunRecord):
             shutil.rmtree(self.path, ignore_errors=True)
 
 
-# ---- tables and figures ----------------------------------------------------------------------------------------------
+# ---- tables ----------------------------------------------------------------------------------------------------------
 
 
 def _extend_cohorts(old: Path, new: Path, tables: Iterable[DataFrame], last: int | None = None) -> None:
@@ -539,16 +555,3 @@ def storable(table: DataFrame) -> DataFrame:
     is_number = lambda value: isinstance(value, (int, float)) and not isinstance(value, bool)
     large = [name for name in table if table[name].dtype == object and table[name].map(is_number).all()]
     return table.astype(dict.fromkeys(large, float))
-
-
-def save_figure(place: Path | str, name: str, figure: Figure) -> Path | str:
-    """Write a figure into a run's folder, and return the file."""
-    if not storage.is_url(place):
-        file = Path(place) / "figures" / name
-        file.parent.mkdir(exist_ok=True)
-        figure.savefig(file, dpi=150)
-        return file
-    with tempfile.TemporaryDirectory() as folder:
-        figure.savefig(Path(folder) / name, dpi=150)
-        storage.Storage(str(place)).put(Path(folder) / name, f"figures/{name}")
-    return f"{place}/figures/{name}"

@@ -1,0 +1,474 @@
+"""Writes, uploads, finds and reads checkpoints.
+
+checkpoints/000050/manifest.json         round, totals, sizes and digests of the files, what the run began with
+                   server.safetensors    the model and the rule's state
+                   rows-0.safetensors    what clients keep from round to round, a file for each host
+
+A folder without a manifest is not a checkpoint: the manifest is written last and deleted first. On a disk the files are
+written to a temporary folder, which is renamed once it is complete.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import secrets
+import shutil
+import warnings
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Literal
+
+import numpy as np
+import torch
+from safetensors import SafetensorError
+from safetensors.numpy import load as load_arrays, load_file, save as save_arrays, save_file
+from safetensors.torch import load_file as load_tensors, save_file as save_tensors
+
+from raysim.core.plugin import ConfigError
+from raysim.core.server import Server
+from raysim.engine.row_store import Kept, RowStore
+from raysim.files.file_systems import StorageError, reason
+from raysim.files.folder_names import command
+from raysim.stored import owner, storage
+from raysim.stored.manifest import (
+    METRICS,
+    CheckpointError,
+    Damaged,
+    checkpoint_files,
+    file_digest,
+    parse_checkpoint,
+    sealed,
+    verify,
+)
+
+Keep = int | Literal["all"]
+"""How many checkpoints remain, counted from the newest. Two by default, in case the newest one is damaged."""
+
+
+@dataclass(frozen=True)
+class Checkpoint:
+    """A checkpoint on a disk.
+
+    Args:
+        folder: of its files.
+        manifest: content of its manifest.json.
+    """
+
+    folder: Path
+    manifest: dict[str, Any]
+
+    def server(self, P: int | None = None) -> Server:
+        """Return the server after that round.
+
+        Args:
+            P: number of parameters of the network; None if unknown.
+
+        Raises:
+            CheckpointError: the file cannot be read, or holds no model with P parameters.
+        """
+        try:
+            tensors = load_tensors(self.folder / "server.safetensors")
+        except (OSError, SafetensorError) as error:
+            raise CheckpointError(
+                f"{self.folder} cannot be read ({error}). Delete it to resume from the one before."
+            ) from None
+        x_P = tensors.pop("x_P", torch.empty(0))
+        fits = x_P.dtype == torch.float32 and x_P.dim() == 1 and len(x_P) == (P or len(x_P)) > 0
+        if not fits or not x_P.isfinite().all():
+            raise CheckpointError(
+                f"{self.folder} holds no model: x_P is {x_P.dtype} {list(x_P.shape)}, and should be finite numbers "
+                f"[{P or 'parameters'}], float32. Delete it to resume from the one before."
+            )
+        return Server(x_P, self.manifest["round"], tensors)
+
+    def rows(self) -> list[Path]:
+        """Return the files with the clients' rows."""
+        return [self.folder / name for name in checkpoint_files(self.manifest)[1:]]
+
+
+# ---- writing ---------------------------------------------------------------------------------------------------------
+
+
+def save(
+    root: Path,
+    server: Server,
+    save_rows: Callable[[Path], int],
+    facts: dict[str, Any],
+    place: Path | str | None = None,
+    require_owner: Callable[[], None] = lambda: None,
+    keep: Keep = 2,
+) -> Checkpoint:
+    """Write a checkpoint under ``root/checkpoints`` and delete the oldest.
+
+    Args:
+        root: the run's folder.
+        server: model and rule state.
+        save_rows: writes the clients' rows into a folder and returns the number of files.
+        facts: further content of the manifest.
+        place: the run's folder as the user named it, if ``root`` is a working folder.
+        require_owner: called before the checkpoint gets its name; raises if another process owns the folder.
+        keep: number of checkpoints that remain.
+
+    Raises:
+        CheckpointError: the disk refused. Earlier checkpoints are intact.
+    """
+    final = root / "checkpoints" / f"{server.round:06d}"
+    partial = storage.temporary(final)
+    try:
+        final.parent.mkdir(exist_ok=True)  # without parents: the run's folder may have been renamed
+        manifest = _write_files(partial, server, save_rows, facts)
+        require_owner()
+        _rename(partial, final)
+        storage.flush(final.parent)
+    except (OSError, SafetensorError) as error:
+        with contextlib.suppress(OSError):
+            require_owner()  # a new owner deletes what is half written
+        raise CheckpointError(
+            f"The checkpoint of round {server.round} could not be written to {final}: {error}. {still_intact(root)} "
+            f"{_remedy(error, server)}, then: {command('resume', place or root)}"
+        ) from None
+    finally:
+        shutil.rmtree(partial, ignore_errors=True)
+    if keep != "all":
+        disk = storage.Disk(root)
+        kept = [int(name) for name in _names(disk) if int(name) <= server.round][:keep]
+        _delete_old(disk, server.round, kept)
+    return Checkpoint(final, manifest)
+
+
+def _write_files(
+    folder: Path, server: Server, save_rows: Callable[[Path], int], facts: dict[str, Any]
+) -> dict[str, Any]:
+    """Write a checkpoint into a new folder, flushed to the disk, and return its manifest."""
+    folder.mkdir()
+    tensors = {"x_P": server.x_P, **server.state}
+    save_tensors(
+        {n: t.detach().contiguous().clone() for n, t in tensors.items()}, folder / "server.safetensors"
+    )
+    facts = {"round": server.round, "row_files": save_rows(folder), **facts}
+    written = sorted(folder.iterdir())
+    facts["files"] = {file.name: file.stat().st_size for file in written}
+    facts["digests"] = {file.name: file_digest(file) for file in written}
+    manifest = sealed(facts)
+    (folder / "manifest.json").write_text(json.dumps(manifest, indent=1))
+    for path in [*folder.iterdir(), folder]:
+        storage.flush(path)
+    return manifest
+
+
+def _rename(partial: Path, final: Path) -> None:
+    """Give a checkpoint its name. If a user's files are in that folder, move its files there, the manifest last."""
+    owner.remove_checkpoint(storage.Disk(final.parent), final.name)
+    if not final.is_dir():
+        os.replace(partial, final)
+        return
+    for file in sorted(partial.iterdir(), key=lambda file: file.name == "manifest.json"):
+        os.replace(file, final / file.name)
+    storage.flush(final)
+
+
+def _remedy(error: Exception, server: Server) -> str:
+    if not any(words in str(error).lower() for words in ("no space", "quota")):
+        return "Make sure that the folder can be written"
+    megabytes = 1 + sum(t.numel() * 4 for t in [server.x_P, *server.state.values()]) // 1_000_000
+    return f"Free some space (this one needs about {megabytes} MB and the clients' rows)"
+
+
+def upload(last: Checkpoint, target: storage.Upload, earlier: list[int], keep: Keep) -> list[int]:
+    """Upload the metrics so far and a checkpoint, and delete the oldest checkpoints behind the URL.
+
+    Args:
+        last: the checkpoint, in the working folder.
+        target: the working folder and its destination.
+        earlier: rounds of the checkpoints that are uploaded already, the oldest first.
+        keep: number of checkpoints that remain.
+
+    Returns:
+        The rounds of the checkpoints that remain.
+
+    Raises:
+        CheckpointError: the storage refused. The message says what is intact, and where.
+        Superseded: another process owns the folder.
+    """
+    remote, round, name = target.storage, last.manifest["round"], f"checkpoints/{last.folder.name}"
+    try:
+        target.require_owner(0.0)
+        if "manifest.json" in remote.names(name):
+            remote.remove(f"{name}/manifest.json")
+        remote.put(target.path / METRICS, METRICS)
+        target.pending.discard(METRICS)
+        for file in [*checkpoint_files(last.manifest), "manifest.json"]:
+            target.require_owner(storage.OWNER_TTL)
+            remote.put(last.folder / file, f"{name}/{file}")
+    except StorageError as error:
+        target.pending.add(name)
+        with contextlib.suppress(StorageError):
+            target.require_owner(0.0)  # a new owner deletes what is half written
+        stored = f"has that of round {earlier[-1]}" if earlier else "has none"
+        raise CheckpointError(
+            f"The checkpoint of round {round} could not be written to {remote.url}/{name}: {error}. It is intact in "
+            f"{target.path} on {os.uname().nodename}; {remote.url} {stored}. When the storage works again, continue "
+            f"from there: {command('resume', remote.url)}; or on that machine alone: {command('resume', target.path)}"
+        ) from None
+    if keep == "all":
+        return [*earlier, round]
+    kept = [*earlier, round][-keep:]
+    try:
+        _delete_old(remote, round, kept)
+    except StorageError as error:
+        warnings.warn(f"Old checkpoints at {remote.url} cannot be deleted: {error}.", stacklevel=2)
+    return kept
+
+
+def _delete_old(root: storage.Folder, round: int, kept: Collection[int]) -> None:
+    """Delete the checkpoints before a round, complete or not, except those of the kept rounds."""
+    for name in root.names("checkpoints"):
+        if _is_round(name) and int(name) < round and int(name) not in kept:
+            with _ignoring_disk_errors():
+                owner.remove_checkpoint(root, f"checkpoints/{name}")
+
+
+def set_aside(folders: Iterable[Path], remote: storage.Storage | None) -> None:
+    """Rename unusable checkpoints, so that they no longer count.
+
+    Args:
+        folders: of the checkpoints on this machine.
+        remote: the storage that they were downloaded from. It cannot rename folders, so the manifest is renamed.
+    """
+    for folder in folders:
+        name = f"checkpoints/{folder.name}/manifest"
+        if remote:
+            with contextlib.suppress(StorageError):
+                remote.put(folder / "manifest.json", f"{name}.unused")
+                remote.remove(f"{name}.json")
+        with contextlib.suppress(OSError):
+            os.replace(folder, folder.with_name(f"{folder.name}.{secrets.token_hex(4)}.unused"))
+
+
+# ---- finding ---------------------------------------------------------------------------------------------------------
+
+
+def folders(root: storage.Folder, downloads: Path, round: int | None = None) -> Iterator[Path]:
+    """Yield the folders of a run's checkpoints on this machine, the newest first.
+
+    Args:
+        root: the run's folder.
+        downloads: receives checkpoints from behind a URL, each when it is asked for.
+        round: of the only checkpoint to yield; None for all.
+
+    Raises:
+        CheckpointError: the storage refuses.
+    """
+    names = (f"checkpoints/{name}" for name in _names(root) if round in (None, int(name)))
+    if isinstance(root, storage.Disk):
+        yield from (root.path / name for name in names)
+        return
+    try:
+        for name in names:
+            (downloads / name).mkdir(parents=True)
+            files = []
+            with contextlib.suppress(Damaged):  # reported when the checkpoint is read
+                files = checkpoint_files(parse_checkpoint(root.read(f"{name}/manifest.json") or b""))
+            for file in [*files, "manifest.json"]:
+                root.get(f"{name}/{file}", downloads / name / file)
+            yield downloads / name
+    except StorageError as error:
+        raise CheckpointError(f"The run at {root.url} cannot be read: {error}.") from None
+
+
+def manifests(place: Path | str) -> Iterator[dict[str, Any]]:
+    """Yield the manifests of a run's complete checkpoints, the newest first. No other file is read.
+
+    Args:
+        place: a run's folder, a path or a URL.
+    """
+    root = storage.folder(place)
+    for name in _names(root):
+        with contextlib.suppress(CheckpointError):
+            yield _complete_manifest(root, name)
+
+
+def last_round(place: Path | str) -> int | None:
+    """Return the round of a run's newest complete checkpoint, or None."""
+    return next((manifest["round"] for manifest in manifests(place)), None)
+
+
+def still_intact(root: Path) -> str:
+    """Return a sentence that names the newest complete checkpoint, for the message of a failed write."""
+    round = last_round(root)
+    return "There is no checkpoint." if round is None else f"The checkpoint of round {round} is intact."
+
+
+def resume_advice(place: Path | str | None) -> str:
+    """Return a sentence on what a failed run has left, and how to continue."""
+    if place is None:
+        return "It had no folder, so the run is lost: start it again."
+    try:
+        round = last_round(place)
+    except (OSError, ConfigError) as error:
+        return f"{place} cannot be searched for checkpoints: {reason(error)}."
+    has = "no checkpoint yet" if round is None else f"the checkpoint of round {round}"
+    return f"{place} has {has}; continue from there: {command('resume', place)}"
+
+
+def _names(root: storage.Folder) -> Iterator[str]:
+    """Yield the names of the checkpoints' folders, the newest first."""
+    entries = {}
+    with _ignoring_disk_errors():
+        entries = root.names("checkpoints")
+    for name in sorted(filter(_is_round, entries), key=int, reverse=True):
+        counts = True  # an unreadable folder is reported when the checkpoint is read
+        with _ignoring_disk_errors():
+            counts = "manifest.json" in root.names(f"checkpoints/{name}")
+        if counts:
+            yield name
+
+
+def _is_round(name: str) -> bool:
+    return name.isascii() and name.isdigit() and len(name) <= 30
+
+
+@contextlib.contextmanager
+def _ignoring_disk_errors() -> Iterator[None]:
+    """Ignore an OSError unless it comes from storage behind a URL, where it says nothing about the file."""
+    try:
+        yield
+    except StorageError:
+        raise
+    except OSError:
+        pass
+
+
+# ---- reading ---------------------------------------------------------------------------------------------------------
+
+
+def read(folder: Path) -> Checkpoint:
+    """Return a checkpoint whose files are complete and match their digests.
+
+    Args:
+        folder: of its files, under ``checkpoints``.
+
+    Raises:
+        CheckpointError: what is wrong with it, as the end of a sentence.
+    """
+    manifest = _complete_manifest(storage.Disk(folder.parent.parent), folder.name)
+    for name, digest in manifest.get("digests", {}).items():
+        try:
+            verify(folder / name, [digest])
+        except Damaged:
+            raise CheckpointError(f"{name} was changed after it was written") from None
+        except OSError as error:
+            raise CheckpointError(str(error)) from None
+    return Checkpoint(folder, manifest)
+
+
+def latest(root: Path) -> Checkpoint | None:
+    """Return the newest undamaged checkpoint in a folder on a disk, or None."""
+    for name in _names(storage.Disk(root)):
+        with contextlib.suppress(CheckpointError):
+            return read(root / "checkpoints" / name)
+    return None
+
+
+def _complete_manifest(root: storage.Folder, name: str) -> dict[str, Any]:
+    """Return the manifest of a checkpoint; raise CheckpointError unless all its files exist in their full size."""
+    try:
+        text = root.read(f"checkpoints/{name}/manifest.json")
+        if text is None:
+            raise CheckpointError("manifest.json is missing")
+        manifest, sizes = parse_checkpoint(text), root.names(f"checkpoints/{name}")
+    except StorageError:
+        raise
+    except Damaged as error:
+        raise CheckpointError(f"of manifest.json, {error}") from None
+    except (OSError, ValueError) as error:
+        raise CheckpointError(str(error)) from None
+    if name != f"{manifest['round']:06d}":
+        raise CheckpointError(f"its manifest is that of round {manifest['round']}")
+    for file in checkpoint_files(manifest):
+        if file not in sizes:
+            raise CheckpointError(f"{file} is missing")
+        expected = manifest.get("files", {}).get(file, sizes[file])
+        if sizes[file] != expected:
+            raise CheckpointError(f"{file} has {sizes[file]} bytes, and had {expected}")
+    return manifest
+
+
+# ---- clients' rows ---------------------------------------------------------------------------------------------------
+
+
+def rows_packed(store: RowStore) -> bytes:
+    """Return all rows of a host as the content of a file; b"" if it has none."""
+    return save_arrays(_rows(store)) if len(store.keeping()) else b""
+
+
+def save_rows(store: RowStore, file: Path) -> int:
+    """Write all rows of a host into a file, and return the number of files written: 0 if it has no rows."""
+    if not len(store.keeping()):
+        return 0
+    save_file(_rows(store), file)
+    return 1
+
+
+def _rows(store: RowStore) -> dict[str, np.ndarray]:
+    """Return the ids of clients with rows and, for each kind of row, the rows and a mask of who holds one."""
+    ids = store.keeping()
+    kept = {n: both for n, both in store.peek(ids).items() if both[0].any()}
+    holders = {f"holds.{n}": held.astype(np.uint8) for n, (held, _) in kept.items()}
+    return {"ids": ids, **{f"row.{n}": rows for n, (_, rows) in kept.items()}, **holders}
+
+
+def load_rows(store: RowStore, files: Sequence[Path | bytes], clients: int) -> np.ndarray:
+    """Replace a host's rows by those of a checkpoint, and return the ids of their clients.
+
+    Args:
+        store: of the host.
+        files: of the checkpoint, or their contents.
+        clients: number of clients in the run.
+
+    Raises:
+        CheckpointError: a file cannot be read, or does not hold rows of these clients.
+    """
+    store.clear()
+    seen = np.empty(0, np.int64)
+    for file in files:
+        name = "another node's checkpoint" if isinstance(file, bytes) else file
+        try:
+            tensors = load_arrays(file) if isinstance(file, bytes) else load_file(file)
+        except (OSError, SafetensorError, TypeError, KeyError) as error:  # numpy lacks some types
+            raise CheckpointError(f"The clients' rows in {name} cannot be read: {error}.") from None
+        ids = tensors.get("ids", np.empty(0))
+        seen = np.concatenate([seen, ids.reshape(-1).astype(np.int64)])
+        kept = _kept(tensors, ids)
+        paired = all(name.replace("holds.", "row.", 1) in tensors for name in tensors)
+        if not (
+            paired and _valid(ids, seen, clients) and all(_fit(*both, len(ids)) for both in kept.values())
+        ):
+            raise CheckpointError(
+                f"{name} does not hold rows of these {clients} clients, each once. Delete that checkpoint to resume "
+                "from the one before."
+            )
+        store.take(ids, kept)
+    return seen
+
+
+def _valid(ids: np.ndarray, seen: np.ndarray, clients: int) -> bool:
+    """Return whether these are ids of clients, and none occurs twice in the checkpoint."""
+    if ids.dtype != np.int64 or ids.ndim != 1 or len(np.unique(seen)) < len(seen):
+        return False
+    return not len(ids) or (ids.min() >= 0 and ids.max() < clients)
+
+
+def _kept(tensors: dict[str, np.ndarray], ids: np.ndarray) -> Kept:
+    """Return the rows in a file. The first release wrote no masks: every client holds every row."""
+    every, names = np.ones(ids.shape, np.uint8), [n for n in tensors if n.startswith("row.")]
+    arrays = {n.removeprefix("row."): tensors[n] for n in names}
+    return {n: (tensors.get(f"holds.{n}", every).astype(bool), rows) for n, rows in arrays.items()}
+
+
+def _fit(held: np.ndarray, rows: np.ndarray, number: int) -> bool:
+    """Return whether there is one row for each client that has one."""
+    return held.shape == (number,) and rows.ndim == 2 and len(rows) == held.sum()

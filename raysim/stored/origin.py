@@ -1,0 +1,404 @@
+"""Records what a run begins with: its experiment, and fingerprints of its data and network.
+
+experiment.yaml has the experiment for users, who may edit it and run it again. ``origin`` in run.json and in each
+checkpoint's manifest has it for comparisons with what the run is to continue with (``same_experiment.py``).
+
+Data and networks that no file can describe are recorded by digests of their numbers, a user's own code by a fingerprint
+that covers all that the code uses. A digest notices any changed bit. But computed numbers, such as generated data or
+initial weights, may differ by rounding on another kind of CPU. Sums beside the digest tell the two cases apart.
+"""
+
+from __future__ import annotations
+
+import copy
+import functools
+import hashlib
+import os
+import platform
+import re
+import sys
+import warnings
+from collections.abc import Iterable, Iterator
+from dataclasses import fields
+from importlib import metadata
+from pathlib import Path
+from typing import Any, cast
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from raysim import spec
+from raysim.clock.devices import Devices
+from raysim.core import streams
+from raysim.core.interfaces import Data, Dataset, Model, Partition
+from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name, shown
+from raysim.data.loading import load
+from raysim.engine import kernels
+from raysim.engine.file_array import AnyArray, FileArray
+from raysim.engine.host import Setup
+from raysim.engine.round_plan import Shards
+from raysim.files import file_paths
+from raysim.files.file_paths import existing
+from raysim.network import torch_generator
+from raysim.network.copying import deep_copy
+from raysim.network.errors import tensors_in
+from raysim.network.packed_inputs import arguments, unpack
+from raysim.simulation import Simulation
+from raysim.spec.yaml_text import read_yaml, write_yaml
+from raysim.stopping import written
+from raysim.stored.manifest import Fingerprint, Origin
+from raysim.user_code.callable_parts import Called, code_of
+from raysim.user_code.fingerprint import but_for_module_names, fingerprint, module_of
+from raysim.user_code.header import code_lines, missing
+from raysim.user_code.import_paths import folder_of, is_own, path_of
+
+FREE = ("placement", "name", "keep_checkpoints", "loggers", "record")
+"""Fields that change no number."""
+HIDDEN = "in Python only"
+"""Recorded in place of what no file can hold."""
+CODE = "code with all it uses"
+"""Field of a fingerprint of code. Earlier versions wrote "code", which covered a class alone."""
+
+PIECE = 1 << 20
+"""Bytes that are hashed and summed at once, while they are in the cache."""
+FEW = 4
+"""Inputs on which networks are compared."""
+
+version = functools.cache(metadata.version)
+"""The version of a package, as first seen by this process."""
+
+
+def origin_of(simulation: Simulation, setup: Setup, first: Simulation | None = None) -> Origin:
+    """Return what a run begins with.
+
+    Args:
+        simulation: the experiment.
+        setup: its data, clients and network.
+        first: the experiment with the rounds and stop rules that the run began with, if it continues with others.
+    """
+    end = {
+        name: value for name, value in described(first or simulation).items() if name in ("rounds", "stop")
+    }
+    return {
+        "experiment": described(simulation) | end,
+        "data": of_data(setup.dataset, setup.shards) | of_device_files(simulation.devices),
+        "network": of_network(setup.module),
+        "weights": of_weights(setup.module),
+        "outputs": of_outputs(setup.module, setup.dataset),
+        "machine": machine(),
+    }
+
+
+# ---- experiment.yaml -------------------------------------------------------------------------------------------------
+
+
+def experiment_text(simulation: Simulation) -> str:
+    """Return the text of an experiment for experiment.yaml."""
+    hidden = spec.opaque(simulation)
+    if not hidden:
+        return own_code(simulation) + spec.dump(simulation)
+    return f"# Not complete: {', '.join(hidden)} exists in Python only.\n{comparable_yaml(simulation)}"
+
+
+def own_code(simulation: Simulation) -> str:
+    """Return comments on the user's own code that an experiment names: its fingerprints and folders."""
+    parts = [part for part in spec.own_parts(simulation) if part.path and is_own(part.thing.__module__)]
+    fingerprints = {part.where: fingerprint(part.thing) for part in parts}
+    return code_lines(fingerprints, sorted({folder for part in parts if (folder := folder_of(part.thing))}))
+
+
+def with_versions(text: str) -> str:
+    """Return the text of an experiment below a comment with the versions that run it."""
+    return (
+        f"# raysim {version('raysim')}, torch {version('torch')}, Python {platform.python_version()}\n{text}"
+    )
+
+
+def with_end_of(text: str, simulation: Simulation) -> str:
+    """Return the text of experiment.yaml with other rounds and stop rules.
+
+    Args:
+        text: of the file.
+        simulation: the experiment that has them.
+    """
+    tree, now = (read_yaml(t, "experiment.yaml") for t in (text, experiment_text(simulation)))
+    if not isinstance(tree, dict) or "rounds" not in tree:  # earlier releases wrote only the comment
+        return text
+    ends = {name: now[name] for name in ("rounds", "stop") if tree.get(name, []) != now[name]}
+    comments = "".join(line for line in text.splitlines(keepends=True) if line.startswith("#"))
+    return comments + write_yaml(tree | ends) if ends else text
+
+
+def comparable_yaml(value: Any) -> str:
+    """Return YAML that is the same for equal things and differs for others.
+
+    Args:
+        value: an experiment, or plain data with parts of experiments in it.
+    """
+    return write_yaml(_fingerprinted(value, Plugin))
+
+
+def _fingerprinted(value: Any, hint: Any) -> Any:
+    """Return plain data, with fingerprints of what no file can hold."""
+    if Opaque in getattr(hint, "__metadata__", ()) and value is not None:
+        return fingerprint(value)
+    if isinstance(value, Plugin) and not rebuilt_by_name(value):
+        return fingerprint(value)
+    if isinstance(value, Plugin):
+        hints = field_types(type(value))
+        name = fingerprint(type(value).thing) if isinstance(value, Called) else type(value).__name__
+        return {"name": name} | {n: _fingerprinted(getattr(value, n), h) for n, h in hints.items()}
+    if isinstance(value, (tuple, list)):
+        return [_fingerprinted(part, Plugin) for part in value]
+    if isinstance(value, dict):
+        return {str(key): _fingerprinted(part, Plugin) for key, part in value.items()}
+    return value if value is None or isinstance(value, (bool, int, float, str)) else fingerprint(value)
+
+
+def parse_experiment(text: str, place: Any) -> Simulation:
+    """Return the experiment of a run.
+
+    Args:
+        text: the run's experiment.yaml.
+        place: the run's folder, for messages.
+
+    Raises:
+        ConfigError: the text is not an experiment, or one of a version of raysim with other parts.
+    """
+    try:
+        return Simulation.from_yaml(text)
+    except ConfigError as error:
+        wrote, here = re.match(r"# raysim (\S+),", text), version("raysim")
+        other = f" raysim {wrote[1]} wrote it, and this is {here}." if wrote and wrote[1] != here else ""
+        raise ConfigError(f"{place}/experiment.yaml cannot be read: {error}{other}") from None
+
+
+def changed_fields(text: str, simulation: Simulation, place: Any = "") -> list[spec.Difference]:
+    """Return the fields in which an experiment differs from experiment.yaml, except those in ``FREE``.
+
+    Parts that exist in Python only are compared by their fingerprints. Code that a file names is compared by
+    ``difference``.
+
+    Args:
+        text: a run's experiment.yaml.
+        simulation: the experiment.
+        place: the run's folder, for messages.
+    """
+    recorded = read_yaml(text, "experiment.yaml") if missing(text) else parse_experiment(text, place)
+    differences = spec.changes_since(recorded, simulation)
+    return [difference for difference in differences if difference.path.split(".")[0] not in FREE]
+
+
+# ---- the experiment in the manifests ---------------------------------------------------------------------------------
+
+
+def described(simulation: Simulation) -> dict[str, Any]:
+    """Return an experiment as plain data, even if some of its parts exist in Python only."""
+    tree = cast("dict[str, Any]", _plain(simulation)) | {"stop": written(simulation.stop)}
+    return {name: value for name, value in tree.items() if name not in (*FREE, "checkpoint_every", "class")}
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, np.generic):
+        value = value.item()
+    if isinstance(value, Plugin):
+        hints = field_types(type(value))
+        hidden = [name for name in hints if Opaque in getattr(hints[name], "__metadata__", ())]
+        parts = {f.name: getattr(value, f.name) for f in fields(cast("Any", value))}
+        digested = isinstance(value, (Data, Model, Partition))  # what they make is compared, not their code
+        plain = {
+            n: _hidden(v, digested) if n in hidden and v is not None else _plain(v) for n, v in parts.items()
+        }
+        thing = code_of(type(value)) if rebuilt_by_name(value) else value
+        return {"class": type(value).__qualname__, **_code(thing), **plain}
+    if isinstance(value, (list, tuple)):
+        return [_plain(item) for item in value]
+    return value if value is None or isinstance(value, (str, bool, int, float)) else HIDDEN
+
+
+def _hidden(value: Any, digested: bool) -> Any:
+    """Describe what no file can hold by its import path, if it has one, and its code."""
+    path = _path(value)
+    return HIDDEN if path is None and digested else {"class": path or HIDDEN, **_code(value)}
+
+
+def _path(value: Any) -> str | None:
+    """Return the import path. Modules may have another name in another script (see ``but_for_module_names``)."""
+    module, name = getattr(value, "__module__", None), getattr(value, "__qualname__", "<")
+    if module == "__main__" != module_of(value) and "<" not in name:
+        return f"{module_of(value)}:{name}"
+    return path_of(value) if module is None or module_of(value) == module else None
+
+
+def _code(thing: Any) -> dict[str, str]:
+    """Return a fingerprint of a user's own class or function."""
+    if thing.__module__.partition(".")[0] == "raysim":
+        return {}
+    python = f"Python {sys.version_info.major}.{sys.version_info.minor}"  # each compiles to other bytecode
+    return {f"{CODE} ({python})": fingerprint(thing)}
+
+
+def difference(then: dict[str, Any], simulation: Simulation, *, form: bool) -> tuple[str, str] | None:
+    """Return the first field in which an experiment differs from a recorded one, and both values as text; or None.
+
+    Args:
+        then: what ``described`` returned when the run began.
+        simulation: the experiment that the run is to continue with.
+        form: whether the execution form counts, because no checkpoint records it.
+    """
+    free = ("rounds", "stop") if form else ("rounds", "stop", "execution")
+    changes = lambda: [
+        change
+        for change in _changes(then, described(simulation), "")
+        if change[0].split(".")[0].split("[")[0] not in free
+    ]
+    differences = but_for_module_names(changes, (part.thing for part in spec.own_parts(simulation)))
+    if not differences:
+        return None
+    path, was, now = differences[0]
+    part, code, _ = path.partition(f".{CODE}")
+    changed = f"the code of {part}, or something that it uses, has changed since"
+    return path, changed if code else f"{path} was {shown(was)}, and is {shown(now)} now"
+
+
+def _changes(was: Any, now: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
+    """Yield fields that differ. One that was not recorded is newer than the run, and has its default."""
+    if isinstance(was, dict) and isinstance(now, dict) and was.get("class") == now.get("class"):
+        for name in was:
+            if name.startswith("code ") and name not in now:
+                continue  # the fingerprint of another version of Python, or of raysim
+            yield from _changes(was[name], now.get(name), f"{path}.{name}" if path else name)
+    elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
+        for i, pair in enumerate(zip(was, now, strict=True)):
+            yield from _changes(*pair, f"{path}[{i}]")
+    elif was not in (now, HIDDEN) and not _moved(was, now, path):
+        yield path, _named(was), _named(now)
+
+
+def _moved(was: Any, now: Any, path: str) -> bool:
+    """Return whether these are two places of a data file, which may have moved: its content has a digest."""
+    both = isinstance(was, str) and isinstance(now, str) and path.startswith(("data.", "devices."))
+    return both and bool(Path(was).name) and Path(was).name == Path(now).name
+
+
+def _named(value: Any) -> Any:
+    """Return the class name of a part, and any other value as it is."""
+    return _Word(value["class"]) if isinstance(value, dict) and "class" in value else value
+
+
+class _Word(str):
+    """Text that is shown without quotes."""
+
+    def __repr__(self) -> str:
+        return str(self)
+
+
+# ---- data and network ------------------------------------------------------------------------------------------------
+
+
+def of_arrays(arrays: Iterable[AnyArray]) -> Fingerprint:
+    """Return a fingerprint: shapes and types, a digest of the bytes, and for floats their number, sum and squared sum.
+
+    Arrays on disk are not computed, so that they cannot differ by rounding. Their type is written in another way.
+    """
+    digest, kinds, sums = hashlib.sha256(), [], np.zeros(3)
+    for array in arrays:
+        if isinstance(array, FileArray):
+            kinds.append(f"{array.dtype.str}{list(array.shape)} on disk")
+            digest.update(array.digest())
+            continue
+        kinds.append(f"{array.dtype}{list(array.shape)}")
+        for piece in _pieces(array):
+            digest.update(piece.view(np.uint8).data)
+            if piece.dtype.kind == "f":
+                with np.errstate(over="ignore", invalid="ignore"):
+                    sums += np.array([len(piece), float(piece.sum()), float(np.vdot(piece, piece))])
+    finite = np.nan_to_num(sums).tolist()  # JSON has no NaN or infinities
+    return {"kind": " ".join(kinds), "digest": digest.hexdigest(), "sums": finite}
+
+
+def _pieces(array: np.ndarray) -> Iterator[np.ndarray]:
+    """Yield the array in flat pieces."""
+    if not array.size:
+        return
+    rows = array.reshape(1) if array.ndim == 0 else array
+    step = max(1, PIECE // max(1, rows[0].nbytes))
+    for begin in range(0, len(rows), step):
+        yield np.ascontiguousarray(rows[begin : begin + step]).reshape(-1)
+
+
+def of_data(dataset: Dataset, shards: Shards) -> dict[str, Fingerprint]:
+    """Return fingerprints of the data's arrays, the training ones in the clients' order, and of the clients' shares."""
+    named = {name: getattr(dataset, name) for name in ("x_train", "y_train", "x_test", "y_test")}
+    return {name: of_arrays([array]) for name, array in (named | {"shares": shards.start_N}).items()}
+
+
+def of_files(data: Data) -> str | None:
+    """Return a digest of the content of a data set's files; None if the data are not from files."""
+    if not file_paths.paths(data):
+        return None
+    dataset = load(data)
+    return of_arrays([dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test])["digest"]
+
+
+def of_device_files(devices: Devices | None) -> dict[str, Fingerprint]:
+    """Return the fingerprint of files about devices as "devices"; nothing if there are none."""
+    files = [] if devices is None else file_paths.paths(devices)
+    if not files:
+        return {}
+    advice = "Give the table that the experiment's devices are in."
+    return {"devices": of_arrays(np.fromfile(existing(file, advice), np.uint8) for file in files)}
+
+
+def of_weights(module: nn.Module) -> Fingerprint:
+    """Return the fingerprint of a network's first weights, including frozen ones and buffers."""
+    return of_arrays(_numbers(value) for value in module.state_dict().values() if isinstance(value, Tensor))
+
+
+def _numbers(value: Tensor) -> np.ndarray:
+    value = value.detach().cpu().contiguous()
+    if value.dtype in (torch.bfloat16, torch.complex32) or value.is_quantized:  # types that numpy lacks
+        return value.reshape(-1).view(torch.uint8).numpy()
+    return value.numpy()
+
+
+def of_network(module: nn.Module) -> str:
+    """Return a digest of a network's layers, their plain settings, and the names and shapes of its parameters."""
+    words = [
+        f"{name}:{type(layer).__qualname__}:{_settings(layer)}" for name, layer in module.named_modules()
+    ]
+    words += [f"{name}:{tuple(p.shape)}:{p.requires_grad}" for name, p in module.named_parameters()]
+    return hashlib.sha256("\n".join(words).encode()).hexdigest()
+
+
+def _settings(layer: nn.Module) -> list[tuple[str, object]]:
+    plain = (int, float, bool, str)
+    public = [(name, value) for name, value in vars(layer).items() if not name.startswith("_")]
+    return sorted((n, v) for n, v in public if type(v) in plain and n != "training")
+
+
+def of_outputs(module: nn.Module, dataset: Dataset) -> Fingerprint:
+    """Return the fingerprint of a network's outputs for a few test examples.
+
+    Args:
+        module: the network, as initialised. It is not changed.
+        dataset: the data.
+    """
+    few = torch.from_numpy(np.array(dataset.x_test[:FEW]))
+    args, named = arguments(unpack(few, dataset.inputs) if dataset.inputs else {"": few})
+    try:
+        own = deep_copy(module)  # which the network's functions may change
+        # Functions that the network holds still refer to ``own``, which is in training mode. Earlier versions computed
+        # the outputs that they recorded in this way.
+        copied = copy.deepcopy(own).eval()
+        with torch.no_grad(), torch_generator.seeded(streams.key(0, "outputs")), warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            return of_arrays(map(_numbers, tensors_in(copied(*args, **named))))
+    except Exception:  # a network that fails is reported when it is trained
+        return of_arrays([])
+
+
+def machine() -> dict[str, str]:
+    """Return what the last bits of computed data and weights depend on."""
+    return kernels.kernels() | {"threads": os.environ.get("OMP_NUM_THREADS", str(os.cpu_count()))}
