@@ -44,6 +44,12 @@ _FIRST_HOMES = {
     "raysim.evaluation.probe.Probe": "raysim.core.interfaces",
     "raysim.core.optimizer.Velocity": "raysim.engine.formulas",
     "raysim.core.optimizer.Scaled": "raysim.engine.formulas",
+    "raysim.engine.table.Table": "raysim.engine.exchange",
+    "raysim.channel.exchange.Exchange": "raysim.engine.exchange",
+    "raysim.channel.exchange.Partial": "raysim.engine.exchange",
+    "raysim.stored.manifest.CheckpointError": "raysim.runtime.folder.manifest",
+    "raysim.stored.manifest.Damaged": "raysim.runtime.folder.manifest",
+    "raysim.stored.owner.Superseded": "raysim.runtime.folder.owner",
 }
 """Classes that have moved since a release. Stored digests of code that uses them have the module of that time."""
 
@@ -87,6 +93,12 @@ def _description(value: Any) -> str:
 def module_of(thing: Any) -> str:
     """Return the name of the module that defines a function or class."""
     return _NAMES.get().get(thing.__module__, thing.__module__)
+
+
+def first_home(thing: Any) -> str:
+    """Return the module that digests name for a function or class: where the last release had it."""
+    home = module_of(thing)
+    return _FIRST_HOMES.get(f"{home}.{thing.__qualname__}", home)
 
 
 def but_for_module_names(compare: Callable[[], list[T]], things: Iterable[Any]) -> list[T]:
@@ -201,8 +213,7 @@ def _parts_of_code(value: Any) -> Iterable[Any]:
 
 def _definition(value: Any) -> Iterable[Any]:
     """Yield the name of a function or class, and its code if it is the user's own."""
-    home = module_of(value)
-    named = [_FIRST_HOMES.get(f"{home}.{value.__qualname__}", home), value.__qualname__]
+    named = [first_home(value), value.__qualname__]
     if isinstance(value, types.BuiltinFunctionType) or not is_own(value.__module__):
         return named
     if isinstance(value, types.FunctionType):

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from raysim.core.plugin import Plugin
+from raysim.user_code.fingerprint import first_home
 from tests.promise.surface import PACKAGES, call, choices, columns, commands, offered, own_members
 
 RELEASES = sorted(Path(__file__).parent.glob("offered_*.json"))
@@ -112,6 +113,24 @@ def test_what_a_release_offered_is_still_there(release):
         for module in record["modules"]:
             importlib.import_module(module)
         assert [text for text in missing(record) if text not in CHANGED] == []
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_a_move_keeps_the_digests_of_code_that_names_the_moved_class():
+    """Else runs of the last release with such code of the user's would not resume."""
+    offered = json.loads(Path(__file__).with_name("offered_2910da0.json").read_text())["names"]
+    elsewhere = set()
+    for module in (module for module in offered if module.startswith("raysim")):
+        for name in offered[module]:
+            thing = getattr(importlib.import_module(module), name, None)
+            code = inspect.isclass(thing) or inspect.isfunction(thing)
+            if (
+                code
+                and thing.__module__.startswith("raysim")
+                and name not in offered.get(first_home(thing), ())
+            ):
+                elsewhere.add(name)
+    assert elsewhere == {"Augmentation"}  # the record has it only where a page imported it; it has not moved
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda file: file.stem)
