@@ -12,6 +12,7 @@ from raysim.core.plugin import ConfigError
 from raysim.simulation import Simulation
 
 from .definition import SweepDefinition
+from .earlier_runs import warn_of_earlier
 from .population import population
 from .progress import Watch
 from .records import Run, rows_of, status_of
@@ -55,6 +56,7 @@ def run(definition: SweepDefinition, kept: list[Run], keep: Callable[[Run], None
         ConfigError: no run measures the metric.
         KeyboardInterrupt: on Ctrl-C.
     """
+    warn_of_earlier(definition, kept)
     ended = {run.key for run in kept if run.status != "failed"}
     for seed in definition.seeds:
         jobs = [

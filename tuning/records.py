@@ -16,7 +16,7 @@ from raysim.core.plugin import ConfigError
 from raysim.evaluation.evaluation import Evaluation
 from raysim.report.targets import spent
 from raysim.report.units import Mode, direction, label, shown
-from raysim.stored.manifest import Damaged, parse_json, trial_digest
+from raysim.stored.manifest import FORMAT, Damaged, parse_json, trial_digest
 
 
 @dataclass
@@ -33,6 +33,7 @@ class Run:
         error: traceback if it failed.
         history: [round, values] for each phase, if the values changed during the run.
         data: digest of its data files, if the sweep varies the data.
+        format: identifies the release that made the run: see ``manifest.FORMAT``.
     """
 
     trial: int
@@ -44,6 +45,7 @@ class Run:
     error: str = ""
     history: list[Any] = field(default_factory=list)
     data: str | None = None
+    format: int = FORMAT
 
     @property
     def key(self) -> tuple[int, int]:
@@ -67,6 +69,9 @@ class Run:
 
 
 _RUN = TypeAdapter(Run)
+
+UNRECORDED = 3
+"""The format of a stored run that names none: that of the last release that recorded none, or an earlier one."""
 
 
 def written(run: Run, sweep: str) -> str:
@@ -92,7 +97,7 @@ def read(line: str) -> tuple[Run, str | None]:
         raise Damaged("it was changed after it was written")
     sweep, _ = facts.pop("sweep", None), facts.pop("digest", None)
     try:
-        run = _RUN.validate_python(facts)
+        run = _RUN.validate_python({"format": UNRECORDED, **facts})
     except (ValidationError, TypeError) as error:
         raise Damaged(f"it is not a run: {str(error).splitlines()[0]}") from None
     numbers = (int, float, type(None))

@@ -20,9 +20,10 @@ from raysim.core.plugin import ConfigError
 from raysim.runtime.folder.run_folder import storable
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, storage
-from raysim.stored.manifest import file_digest
+from raysim.stored.manifest import FORMAT, file_digest
 from raysim.stored.origin import of_device_files, of_files
 
+from .earlier_runs import EarlierRuns
 from .population.population import grouped, run_all
 from .released_fields import OF_0A81547, OF_D55AAED, written_then
 
@@ -30,6 +31,8 @@ DIGITS = 16  # length of a digest in a file's name
 _FOLDER = re.compile(r"^# Imported from: .*\n", re.M)  # the fingerprints of such code are enough
 _TEXT = b"raysim.experiment"
 """Metadata key under which a file stores its experiment, for later releases to read."""
+_FORMAT = b"raysim.format"
+"""Metadata key for ``manifest.FORMAT``. Files without it are of release 0.3.0 or earlier."""
 _NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
 
 
@@ -58,6 +61,7 @@ class RunCache:
         self._data: dict[Data, str | None] = {}  # digests of the files' contents
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
+        self._earlier = EarlierRuns(f"The folder {folder}")
         if self.folder is None:
             return
         if self.folder.exists():
@@ -137,12 +141,21 @@ class RunCache:
             self._unread = len(files) > sum(map(len, self._others.values()))
         others = (self._others or {}).get(text, [])
         for file in [*kept.get(_name(text), []), *others]:
-            if (table := _metrics(file)) is not None:
+            if (table := self._reused(file, simulation)) is not None:
                 return table
         if not self._unread:
             return None
         earlier = (file for name in self._earlier_names(simulation) for file in kept.get(name, []))
-        return next((table for file in earlier if (table := _metrics(file)) is not None), None)
+        return next(
+            (table for file in earlier if (table := self._reused(file, simulation)) is not None), None
+        )
+
+    def _reused(self, file: Path, simulation: Simulation) -> pd.DataFrame | None:
+        """The metrics in a file, with a warning if an earlier release computed them wrongly; None if it is damaged."""
+        table = _metrics(file)
+        if table is not None and _FORMAT not in (pq.read_schema(file).metadata or {}):
+            self._earlier.reused(simulation)
+        return table
 
     def _earlier_names(self, simulation: Simulation) -> Iterator[str]:
         """Names that the releases d55aaed and 0a81547 gave to an experiment's file."""
@@ -159,7 +172,7 @@ class RunCache:
         part = self.folder / f"{_name(text)}.part"
         try:
             written = pa.Table.from_pandas(storable(table), preserve_index=False)
-            metadata = {**(written.schema.metadata or {}), _TEXT: text.encode()}
+            metadata = {**(written.schema.metadata or {}), _TEXT: text.encode(), _FORMAT: b"%d" % FORMAT}
             pq.write_table(written.replace_schema_metadata(metadata), part)
             part.replace(part.with_name(f"{part.stem}-{file_digest(part)[:DIGITS]}.parquet"))
         except OSError as error:

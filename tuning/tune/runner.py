@@ -30,6 +30,7 @@ from raysim.runtime.actors.transport import carried
 from raysim.runtime.cluster import placement_groups
 
 from ..definition import SweepDefinition
+from ..earlier_runs import warn_of_earlier
 from ..progress import Watch
 from ..records import Run
 from ..spaces import Range, share
@@ -219,6 +220,7 @@ def run(definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, 
         ConfigError: the cluster cannot place a trial, or no run measures the metric.
         KeyboardInterrupt: on Ctrl-C.
     """
+    warn_of_earlier(definition, kept)
     optuna = definition.block.search == "optuna"
     if optuna and len(_ended(definition, kept)) >= definition.samples:
         return

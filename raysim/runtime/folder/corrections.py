@@ -33,15 +33,19 @@ from raysim.rule import Rule
 from raysim.rules import (
     AsyncDiLoCo,
     AsyncEASGD,
+    DiLoCo,
+    Downpour,
     FedDyn,
     FedExP,
     FedGA,
     GradAlign,
     MimeLite,
+    QFedAvg,
     Robust,
     Scaffold,
     SequentialGradAlign,
     SharedStep,
+    SlowMo,
 )
 from raysim.runtime.torch_check import is_users
 from raysim.stored.checkpoint import Checkpoint
@@ -84,6 +88,36 @@ def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoin
             stacklevel=3,
         )
     return _without_statistics(last, ready.P, ready.statistics) if format < 3 and ready.statistics else last
+
+
+def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:
+    """Yield what all earlier releases got wrong in an experiment's metrics, as far as is known without its data."""
+    yield from _wrong_rules_in_third(simulation.replaced(record=None) if simulation.record else simulation)
+    if simulation.devices is not None:
+        yield from _wrong_times_in_third(simulation, simulation.devices)
+
+
+def wrong_in_stacks(simulation: Simulation) -> bool:
+    """Return whether running statistics went wrong if the third release trained an experiment in a stack of trials.
+
+    Stacks gave them to the rule like weights. That is harmless if the rule adds the clients' mean change, or lets
+    ``Server.step`` move them; and with a transform that covers them, single runs do the same.
+    """
+    rule = simulation.rule
+    if any(transform.covers for transform in simulation.uplink):
+        return False
+    if _is_own(rule) or isinstance(rule, (Downpour, FedDyn)):
+        return True
+    if isinstance(rule, Robust):
+        return _used_statistics(rule)
+    adds_the_mean = {
+        DiLoCo: {"lr": 1, "momentum": 0},
+        MimeLite: {"lr": 1},
+        QFedAvg: {"q": 0},
+        Scaffold: {"server_lr": 1},
+        SlowMo: {"alpha": 1, "beta": 0},
+    }
+    return any(getattr(rule, name) != value for name, value in adds_the_mean.get(type(rule), {}).items())
 
 
 def _wrong_in_first(last: Checkpoint, ready: Prepared) -> Iterator[str]:

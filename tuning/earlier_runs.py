@@ -1,0 +1,89 @@
+"""Warn when a sweep or a cache reuses runs that an earlier release computed wrongly."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Iterable
+
+from raysim.core.interfaces import DataError
+from raysim.core.plugin import ConfigError
+from raysim.network.copying import copy_network
+from raysim.network.proof import prove_network
+from raysim.runtime.folder import corrections
+from raysim.runtime.torch_check import is_users
+from raysim.simulation import Simulation
+
+from .definition import SweepDefinition
+from .population.merging import same
+from .population.population import stackable
+from .records import UNRECORDED, Run
+
+
+class EarlierRuns:
+    """Warns of the first wrong run among those that one sweep or cache reuses.
+
+    Args:
+        where: the sweep or the folder, as the warning names it.
+    """
+
+    def __init__(self, where: str) -> None:
+        self.where, self.warned = where, False
+        self._without_statistics: list[object] = []  # models with their data
+
+    def reused(self, simulation: Simulation, may_stack: bool = True) -> None:
+        """Look at the experiment of a run that an earlier release stored.
+
+        Args:
+            simulation: the experiment.
+            may_stack: False if the run is known to have trained by itself.
+        """
+        if self.warned:
+            return
+        faults: list[str] = []
+        with contextlib.suppress(ConfigError, DataError):  # a table of devices may be gone
+            faults += corrections.wrong_in_metrics(simulation)
+        stacked = may_stack and corrections.wrong_in_stacks(simulation) and not stackable([simulation])
+        if stacked and self._may_have_statistics(simulation):
+            faults.append(
+                f"{type(simulation.rule).__name__} moved the running statistics of batch normalisation like weights, "
+                "if runs trained as one stack"
+            )
+        if faults:
+            self.warned = True
+            warnings.warn(
+                f"{self.where} reuses runs of an earlier release of raysim, in which {'; and '.join(faults)}. Their "
+                "metrics may be wrong. Compute them again with --fresh (in Python: fresh=True).",
+                stacklevel=2,
+            )
+
+    def _may_have_statistics(self, simulation: Simulation) -> bool:
+        """Return whether the network has running statistics, or cannot be built here. Only a user's is built."""
+        model, parts = simulation.model, (simulation.model, simulation.data)
+        if not is_users(model):
+            return getattr(model, "norm", None) == "batch"
+        if any(same(parts, known) for known in self._without_statistics):
+            return False
+        try:
+            dataset, _ = simulation.load()
+            module = copy_network(simulation.given_model(dataset))
+            if prove_network(module, dataset, output=model.output).statistics:
+                return True
+        except (ConfigError, DataError):
+            return True
+        self._without_statistics.append(parts)
+        return False
+
+
+def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
+    """Warn if a resumed sweep keeps runs that an earlier release computed wrongly."""
+    earlier = EarlierRuns(f"The sweep {definition.name}".rstrip())
+    # Seeds make no difference, so one run of each configuration is enough.
+    for run in {
+        run.trial: run for run in kept if run.format <= UNRECORDED and run.status != "failed"
+    }.values():
+        try:
+            simulation = definition.simulation(run.values)
+        except ConfigError:  # drawn values that are refused by now
+            continue
+        earlier.reused(simulation, may_stack=not run.history)  # only Ray Tune writes a history
