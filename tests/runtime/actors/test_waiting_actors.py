@@ -1,4 +1,4 @@
-"""Actors that wait for the next run: quick, the same bits, and never with yesterday's code."""
+"""Actors that wait for the next run: the same processes, the same bits, and never with yesterday's code."""
 
 import os
 import subprocess
@@ -11,7 +11,8 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 RUNS = """
-import importlib, os, time
+import importlib, os
+import ray
 import raysim as rs
 from raysim.runtime.actors import waiting_actors
 from tests.experiments import digits, same
@@ -20,22 +21,23 @@ import mine
 place = rs.Placement(actors=1, cpus_per_actor=0.5)
 
 def run():
-    begin = time.monotonic()
     sim = digits(model=rs.models.Custom(mine.network), placement=place)
     assert same(sim.run(None), sim.replaced(placement=rs.Placement()).run(None))
-    return time.monotonic() - begin, waiting_actors.idle[0][0]
+    started = waiting_actors.idle[0][0]
+    actors = (started.coordinator, *started.reserved.actors)
+    return ray.get([actor.__ray_call__.remote(lambda _: os.getpid()) for actor in actors]), started
 
 first, one = run()
 second, two = run()
-assert one is two and second < first / 2, (first, second)
+assert one is two and first == second and len(set(first)) == 2, (first, second)
 assert two.fits(place) and not two.fits(rs.Placement(actors=2, cpus_per_actor=0.5))
 file = mine.__file__
 text = open(file).read()
 open(file, "w").write(text.replace("8", "16"))
 os.utime(file, (1, 1))
 importlib.reload(mine)
-_, three = run()
-assert three is not two
+third, three = run()
+assert three is not two and not set(third) & set(second), (second, third)
 waiting_actors.release()
 assert not waiting_actors.idle
 print("all is well")
