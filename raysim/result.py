@@ -459,7 +459,7 @@ class Result:
 
         Args:
             metric: a column of ``metrics``.
-            against: columns for the horizontal axis: "round", "bits_up", "client_updates", "seconds".
+            against: columns for the horizontal axis, such as "round", "bits_up" or "sim_seconds".
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
                 xlabel, ylabel and title.
 

@@ -91,6 +91,20 @@ def test_state_on_server_and_clients_survives_an_interruption(tmp_path):
     assert torch.equal(rs.resume(tmp_path / "run", overrides=["rounds=4"]).x_P, simulation.run(None).x_P)
 
 
+def test_the_first_rule_with_state_smooths_each_clients_updates():
+    class Plain(rs.parts.Rule):  # the same, with all state at the server
+        def round(self, clients, server):
+            sent_CP = clients.rows(rs.parts.local_update, server.x_P)
+            new = {f"last {i}": row_P for i, row_P in zip(clients.ids, sent_CP, strict=True)}
+            last_CP = torch.stack([server.state.get(name, row_P) for name, row_P in new.items()])
+            share_C = torch.tensor(clients.weights / clients.weights.sum(), dtype=torch.float32)
+            velocity_P = 0.5 * server.state.get("velocity", 0.0) + share_C @ (sent_CP + last_CP) / 2
+            return server.at(server.x_P + velocity_P, velocity=velocity_P, **new)
+
+    simulation = experiment({"rule": "my_rules:Smoothed", "cohort": 4, "rounds": 5})
+    torch.testing.assert_close(simulation.run(None).x_P, simulation.replaced(rule=Plain()).run(None).x_P)
+
+
 def test_with_on_delivery_the_rule_with_state_is_scaffold_under_compression(folder):
     cure = re.search(r"replace the `\+=` by `(.*?)`", (DOCS / "rules.md").read_text("utf-8"))[1]
     (folder / "cured.py").write_text(re.sub(r"own_CP \+= .*", cure, FILES["my_rules"]), "utf-8")

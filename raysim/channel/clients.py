@@ -256,7 +256,7 @@ class Clients(Ledger):
             compressor: as for ``mean``.
 
         Raises:
-            ConfigError: they would take more than 4 GB on one machine.
+            ConfigError: they would take more than 4.3 GB on one machine.
         """
         require_gatherable(self.number, width or self._P)
         return _unwrap(

@@ -36,9 +36,8 @@ class Ledger:
         self._lost_C = np.zeros(len(weight_C), bool)
         self.sent_bits_C = np.zeros(len(weight_C))  # of messages that went through transforms
         self.bits_C = np.zeros(len(weight_C))  # of all messages
-        self.stepped = self.passed = (
-            False  # clients have taken local steps; they have used all their examples
-        )
+        # Whether clients have taken local steps, and whether they have used all their examples.
+        self.stepped = self.passed = False
 
     def note(self, name: str, value: float) -> None:
         """Add a metric of the whole round."""

@@ -79,7 +79,7 @@ class Loss(Plugin):
 
 
 class Input(NamedTuple):
-    """One of several inputs of a network, which are packed into one row per example (``network/packed_inputs.py``).
+    """One of several inputs of a network, which are packed into one row per example.
 
     Args:
         name: the keyword argument of the network.
@@ -203,14 +203,14 @@ class RuleTraits(Plugin):
     gathers: ClassVar[bool] = False
     """The server sees single clients' messages, so that noise on their sum gives no privacy."""
     stacks: ClassVar[bool] = False
-    """Experiments that differ only in numbers can train as one stack (``tuning/population``).
+    """Experiments that differ only in numbers can train as one stack, in sweeps.
 
     Then client functions act on the last axis, so that a number may be a column [C, 1] and a shared vector rows
     [C, P]. ``round`` runs once for each experiment, in a thread of its own. Columns are float32, so 1 - β loses digits
     for β near 1. The flag holds for raysim's own rules, not for subclasses of them.
     """
     kept_rows: ClassVar[int] = 1
-    """Maximum number of state rows of each client, for which a stack needs memory."""
+    """Rows of state that each client keeps at most. It matters only with ``stacks``, to plan the memory of sweeps."""
 
     averages: ClassVar[bool] = True
     """Running statistics of batch normalisation are averaged over clients, since no gradient changes them."""

@@ -254,12 +254,10 @@ class Cohort:
         """
         train = functools.partial(self._train, step=self._step(optimizer, lr, term))
         if weight_C is not None and self.layout.plain:
+            if not self.steps_C.any():
+                return weight_C.new_zeros(self.P)
             models = Models(start, self._row_of(start)) if isinstance(start, Table) else start
-            return (
-                train(models, change=True, weight_C=weight_C)
-                if self.steps_C.any()
-                else weight_C.new_zeros(self.P)
-            )
+            return train(models, change=True, weight_C=weight_C)
         start = self.of(start) if isinstance(start, Table) else start
         change_CP = self.running.update(start, lambda begin: self.layout.change(train, begin, self.state))
         return change_CP if weight_C is None else weighted_sum(change_CP, weight_C)
@@ -369,9 +367,8 @@ class Cohort:
             take_statistics(after_CS)
         if step is not None:
             self._count_step(step, loss_C, again)
-        found_CP = F.pad(
-            self.layout.shared(grad_CP), (0, 0, 0, len(self) - active)
-        )  # a copy: forms reuse theirs
+        # Padding copies, as it must: the form overwrites its gradient in the next call.
+        found_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
         return found_CP if weight_C is None else weighted_sum(found_CP, weight_C)
 
     def _all_examples(self, augment: bool) -> Batch:

@@ -117,16 +117,10 @@ class Host:
     """
 
     def __init__(self, setup: Setup, device: torch.device | str = "cpu") -> None:
-        self.device, self.arithmetic, self.seed, self._setup = (
-            torch.device(device),
-            setup.arithmetic,
-            setup.seed,
-            setup,
-        )
-        data, self.module = setup.dataset, setup.module
-        self.network = NetworkFunction(
-            setup.module, data.loss, self.device, setup.facts, as_tensor(data.x_train[:FEW])
-        )
+        self.device, self._setup, data = torch.device(device), setup, setup.dataset
+        self.arithmetic, self.seed, self.module = setup.arithmetic, setup.seed, setup.module
+        few = as_tensor(data.x_train[:FEW])
+        self.network = NetworkFunction(setup.module, data.loss, self.device, setup.facts, few)
         self.network.autocast = setup.precision != "float32"
         self.streamed = not _fits(data, self.device)
         """True if the data stay in the host's memory, and batches are sent to the GPU."""
@@ -147,9 +141,8 @@ class Host:
         self.on_device = gpu_memory.allocated(self.device)
         """Bytes of data and network on a GPU, before anything is computed."""
         self._own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
-        self._must_warn = self.streamed and not isinstance(
-            data.x_train, FileArray
-        )  # files are always streamed
+        # Data in a file are always streamed, so they need no warning.
+        self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
 
     @property
     def workspace(self) -> Host:
@@ -171,9 +164,9 @@ class Host:
             own: the work has code of the user's, apart from that in local training, loss and augmentation.
             parts: name the work.
         """
-        return (
-            global_generators.seeded(self.seed, *parts) if own or self._own_code else contextlib.nullcontext()
-        )
+        if own or self._own_code:
+            return global_generators.seeded(self.seed, *parts)
+        return contextlib.nullcontext()
 
     # ---- rows that clients keep ------------------------------------------------------------------------------
 

@@ -57,7 +57,7 @@ class Shards:
     Args:
         start_N: first example of each client and, at the end, one past the last: int64 [N + 1].
         held: examples that clients hold out of training, by purpose; they follow in the same arrays, again client after
-            client (see ``evaluation/held_out.py``).
+            client.
     """
 
     start_N: np.ndarray

@@ -42,7 +42,8 @@ def dense(width: int, hidden: Hidden, activation: Activation, outputs: int) -> l
 class MLP(Model):
     """A multi-layer perceptron on the flattened input: linear layers with activations between them.
 
-    It is an ``nn.Sequential``, for which the engine has a fast path (with "relu" or "tanh").
+    It is an ``nn.Sequential``, for which the engine has a fast path (with "relu" or "tanh"). Layer 0 flattens the
+    input, so the parameters are "1.weight", "1.bias", "3.weight" and so on.
 
     Paper: none. A standard feed-forward network.
 

@@ -289,7 +289,8 @@ _MESSAGES = Group(
     (
         Column(
             "message_bits",
-            "bits that one client sent through transforms, as the mean over the cohort.",
+            "length of one client's messages in this round, after compression, as the mean over the cohort. With ten "
+            "clients in a round, ``bits_up`` grows by about ten times as much.",
             unit="bits",
             when="if an ``uplink`` or the rule's own compressor changes the messages",
             better="min",
@@ -333,7 +334,7 @@ _TIME = Group(
             "clock_spread",
             "time between the first and the last client to finish the round.",
             unit="s",
-            when="with ``devices`` and a synchronous rule in which all clients always take part, such as ``Gossip``",
+            when="with ``devices`` and a synchronous rule that requires all clients in every round, such as ``Gossip``",
         ),
         Column(
             "late",
@@ -501,7 +502,7 @@ _COHORT = Group(
             "cosine",
             "cosine between that update and the round's change of the model that clients are sent. A rule "
             "such as ``FedExP`` evaluates another model. NaN if either is zero, or if the round's updates take more "
-            "than 4 GB together.",
+            "than 4.3 GB together.",
             when=_UPDATES,
         ),
         Column(

@@ -48,7 +48,7 @@ def curves(
     Args:
         runs: metrics by name of run, one row per evaluated round.
         metric: the column on the vertical axes.
-        against: columns on the horizontal axes: "round", "bits_up", "client_updates", "seconds".
+        against: columns on the horizontal axes, such as "round", "bits_up" or "sim_seconds".
         looks: the ``line_style`` of each run; None takes them in order.
         options: xscale, yscale, xlim, ylim, xlabel, ylabel, title and labels (see ``raysim.report.view.View``).
 

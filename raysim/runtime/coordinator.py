@@ -216,9 +216,9 @@ class Coordinator:
         seconds = time.perf_counter() - begin
         if not server.round and clients.passed and not clients.stepped:
             warn_of_no_steps(self.simulation, self.ready.network.draws)
-        recorded = (
-            [] if loss_C is None else [cohort_table(self.ready, self.fleet, clients, server, after, loss_C)]
-        )
+        recorded = []
+        if loss_C is not None:
+            recorded.append(cohort_table(self.ready, self.fleet, clients, server, after, loss_C))
         return _Trained(clients, after, seconds, probed, recorded)
 
     def clients(self, server: Server | None = None, plan: RoundPlan | None = None) -> Clients | Arrivals:

@@ -54,9 +54,8 @@ class TimedRounds(Rounds):
             tasks = Tasks(steps_C=equal_time_steps(times.step(ids, round), local.steps))
         plan = ready.planned(ids, round, tasks)
         if sim.waiting or times.devices.availability:
-            plan = replace(
-                plan, uniform=False
-            )  # fast clients and those with long sessions take part more often
+            # Fast clients and those with long sessions take part more often.
+            plan = replace(plan, uniform=False)
         if not sim.waiting and not times.devices.loses:
             clock = RoundClock(times, plan, server.state, stay=sim.rule.everyone)
             return self.clients(plan, server, clock)
@@ -68,13 +67,8 @@ class TimedRounds(Rounds):
         The other clients discard their work in this round. If it is skipped, so do those whose messages arrived in
         time: these are not late, and their bits count. A client that is offline until the round ends receives nothing.
         """
-        ready, times, sim, ids_C, begin = (
-            self.ready,
-            self.times,
-            self.ready.simulation,
-            plan.ids_C,
-            server.state.now,
-        )
+        ready, times, sim = self.ready, self.times, self.ready.simulation
+        ids_C, begin = plan.ids_C, server.state.now
 
         def beginning(senders: RoundPlan) -> BeginningClients:
             clock = RoundClock(times, plan, server.state, leave=True)

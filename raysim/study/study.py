@@ -335,7 +335,7 @@ class Study:
 
         Args:
             metric: a column of the metrics.
-            against: columns for the horizontal axes: "round", "bits_up", "client_updates", "seconds".
+            against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds".
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
                 xlabel, ylabel and title; labels, with a name for each line.
 

@@ -20,6 +20,8 @@ def check(page, folder):
     stores = page["result"].clients.query("round == 20")
     assert sorted(stores["name"]) == sorted(f"store {s}" for s in range(50))
     assert stores["server_auroc"].mean() > 0.8
+    assert page["outputs"] == 2
+    learns(page["mine"].replaced(rounds=2, evaluation=rs.Evaluation()))
     learns(page["femnist"].replaced(rounds=2))
 
     on_photos = page["sales"].replaced(
