@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import itertools
+import operator
 import traceback
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import replace
@@ -147,12 +148,15 @@ def answer(host: Host, exchange: Exchange) -> Partial:
     """
     plan, values = exchange.plan, exchange.values
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
-    own, kind, sums = global_generators.has_own_code(code), kind_of(exchange), _Sums(exchange)
+    own = host.own_code or global_generators.has_own_code(code)  # it must draw the same numbers on any host
+    kind, sums = kind_of(exchange), _Sums(exchange)
 
     def compute(begin: int, end: int) -> BlockResult:
         cohort = Cohort(host, plan, begin, end, request.measure, request.statistics_S)
+        if not own:
+            return _explained(cohort, request)
         round = plan.round if plan.tasks.round_C is None else int(plan.tasks.round_C[begin])
-        with host.seeded(own, round, "block", *cohort.ids_C[:1].tolist(), request.number):
+        with global_generators.seeded(host.seed, round, "block", *cohort.ids_C[:1].tolist(), request.number):
             return _explained(cohort, request)
 
     def trial(few: RoundPlan) -> ClientState:
@@ -162,7 +166,8 @@ def answer(host: Host, exchange: Exchange) -> Partial:
 
     with gpu_arithmetic(host.device, host.arithmetic):
         host.expect(plan.ids_C)
-        request = exchange.with_values(host.stacks.alone(lambda: [on_device(v, host.device) for v in values]))
+        moved = host.stacks.alone(lambda: [on_device(value, host.device) for value in values])
+        request = exchange if all(map(operator.is_, moved, values)) else exchange.with_values(moved)
         most = stack_size(host, kind, plan, trial)
         for block, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist()), plan.first):
             sums.add(block, host.stacks.over(kind, begin, end, compute, most))
@@ -261,9 +266,8 @@ def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
     for c, i in enumerate(cohort.ids_C):
         alone = Cohort(cohort.host, cohort.plan, cohort.begin + c, cohort.begin + c + 1, measure=True)
         try:
-            run_block(
-                alone, replace(exchange, shared=tuple(_row(v, c, len(cohort)) for v in exchange.shared))
-            )
+            shared = tuple(_row(value, c, len(cohort)) for value in exchange.shared)
+            run_block(alone, replace(exchange, shared=shared, sums=False))
         except Exception as own:
             who, error = f"client {i}", own
             break

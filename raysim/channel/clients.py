@@ -225,7 +225,7 @@ class Clients(Ledger):
         """Weighted sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
         plan = replace(self.plan, weight_C=weight_C)
         total = self.exchange(Exchange(function, shared, plan, "mean", measure), compressor)[0].parts
-        return _unwrap(total if measure else self._uplink.received(total, float(weight_C.max()), uniform))
+        return _unwrap(total if measure else self._uplink.received(total, weight_C, uniform))
 
     def sum(
         self,
@@ -236,7 +236,7 @@ class Clients(Ledger):
     ) -> Any:
         """Plain sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
         total = self.exchange(Exchange(function, shared, self.plan, "sum", measure), compressor)[0].parts
-        return _unwrap(total if measure else self._uplink.received(total, 1.0, True))
+        return _unwrap(total if measure else self._uplink.received(total, np.ones(1), True))
 
     def rows(
         self,
@@ -376,7 +376,7 @@ class Clients(Ledger):
             self.clock.end()
             self.notes |= self.clock.notes()
             state = replace(state, clock=self.clock.state)
-        return replace(server, state=state)
+        return Server(server.x_P, server.round, state, server.statistics)
 
     def follow(self, message: Clients) -> None:
         """Remember what all clients received before the round was skipped, or the next difference would omit it."""

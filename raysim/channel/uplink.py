@@ -123,11 +123,11 @@ class Uplink:
             self._numbers += answer.width
             self._keeps |= answer.keeps
 
-    def received(self, parts: tuple[Tensor, ...], share: float, equal: bool = False) -> tuple[Tensor, ...]:
-        """Reduced rows as the server uses them; ``equal``: all clients have the same weight in any cohort."""
+    def received(self, parts: tuple[Tensor, ...], weight_C: np.ndarray, equal: bool) -> tuple[Tensor, ...]:
+        """Weighted sums as the server uses them; ``equal``: all clients have the same weight in any cohort."""
         self._equal &= equal
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
-            covered = lambda p: p.dim() == 1 and len(p) == self.channel.P
+            covered, share = lambda p: p.shape == (self.channel.P,), float(weight_C.max())
             parts = tuple(transform.received(p, share, context) if covered(p) else p for p in parts)
         return parts
 

@@ -237,7 +237,7 @@ class Server:
 
     def at(self, x_P: Tensor, **state: Tensor) -> Server:
         """The server after a round that ended at ``x_P``, with these entries of its state replaced."""
-        return replace(self, x_P=x_P, state=self.state.updated(state))
+        return type(self)(x_P, self.round, self.state.updated(state), self.statistics)
 
     def step(self, optimizer: Optimizer | None, grad_P: Tensor, **state: Tensor) -> Server:
         """One step of a server optimiser along a pseudo-gradient; ``None`` is plain ``x <- x - grad``.

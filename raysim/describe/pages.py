@@ -83,7 +83,7 @@ PLUMBING = {
     "ClientState": "changed commit handed_out holds numbers",
     "Clients": "asked count exchange follow late measured passed protects received received_alone sent settled "
     "skipped step stepped throw_away",
-    "Cohort": "batches delivered held_out layers trains",
+    "Cohort": "batches delivered held_out layers running trains",
     "Constants": "check",
     "Pull": "rows",
     "Regimes": "anchored at printed",

@@ -76,7 +76,7 @@ class Cohort:
         self.state = ClientState(host.rows, self.ids_C, measure) if state is None else state
         self.tasks, self.work = plan.tasks.of(slice(begin, end)), Work()
         self.step = LocalStep(host.local.optimizer, self._lr(plan.lr))
-        self.running = BlockStatistics(self.layout, self.state, begun_S)
+        self._begun_S = begun_S
         self.reports: dict[str, Tensor] = {}
         self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
         self._step_losses: Tensor  # sum and count, over steps of which a rule takes gradients
@@ -86,6 +86,11 @@ class Cohort:
 
     def __len__(self) -> int:
         return len(self.ids_C)
+
+    @functools.cached_property
+    def running(self) -> BlockStatistics:
+        """Follows the running statistics of batch normalisation in this exchange."""
+        return BlockStatistics(self.layout, self.state, self._begun_S)
 
     @property
     def trains(self) -> bool:
@@ -252,12 +257,13 @@ class Cohort:
             weight_C: return the sum of the rows with these weights, [P]. The engine passes them to client functions
                 that have this keyword too.
         """
-        train = functools.partial(self._train, step=self._step(optimizer, lr, term))
+        step = self._step(optimizer, lr, term)
         if weight_C is not None and self.layout.plain:
-            if not self.steps_C.any():
+            if not self.steps_C[0]:  # the first takes the most
                 return weight_C.new_zeros(self.P)
             models = Models(start, self._row_of(start)) if isinstance(start, Table) else start
-            return train(models, change=True, weight_C=weight_C)
+            return self._train(models, step, change=True, weight_C=weight_C)
+        train = functools.partial(self._train, step=step)
         start = self.of(start) if isinstance(start, Table) else start
         change_CP = self.running.update(start, lambda begin: self.layout.change(train, begin, self.state))
         return change_CP if weight_C is None else weighted_sum(change_CP, weight_C)
@@ -312,6 +318,8 @@ class Cohort:
         self, optimizer: Optimizer | None, lr: float | None, term: Term | None, pull: Pull | None = None
     ) -> LocalStep:
         """The round's local step, with the rule's own optimiser, step size, term and pull."""
+        if optimizer is None and lr is None and term is None and pull is None:
+            return self.step
         term, pull = self.layout.spread(optimizer, term, pull)
         return LocalStep(optimizer or self.step.optimizer, self.lr if lr is None else lr, term, pull)
 

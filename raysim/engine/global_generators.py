@@ -33,6 +33,8 @@ def has_own_code(value: Any) -> bool:
 
     Data and models do not count: they run before the rounds, and a network draws from its client's key.
     """
+    if isinstance(value, Tensor):
+        return False
     if isinstance(value, (tuple, list)):
         return any(map(has_own_code, value))
     if isinstance(value, functools.partial):

@@ -140,7 +140,8 @@ class Host:
             gc.collect()  # sizes of stacks must not depend on when garbage is collected
         self.on_device = gpu_memory.allocated(self.device)
         """Bytes of data and network on a GPU, before anything is computed."""
-        self._own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
+        self.own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
+        """True if local training runs code of the user's, which may draw from the global generators."""
         # Data in a file are always streamed, so they need no warning.
         self._must_warn = self.streamed and not isinstance(data.x_train, FileArray)
 
@@ -156,17 +157,6 @@ class Host:
         if self._must_warn:
             self._must_warn = False
             warnings.warn(TOO_MUCH_DATA, ResourceWarning, stacklevel=3)
-
-    def seeded(self, own: bool, *parts: int | str) -> contextlib.AbstractContextManager[None]:
-        """Return a context in which the user's code draws the same numbers on any host.
-
-        Args:
-            own: the work has code of the user's, apart from that in local training, loss and augmentation.
-            parts: name the work.
-        """
-        if own or self._own_code:
-            return global_generators.seeded(self.seed, *parts)
-        return contextlib.nullcontext()
 
     # ---- rows that clients keep ------------------------------------------------------------------------------
 
@@ -227,7 +217,8 @@ class Host:
         results = []
         for c in chunks:
             attempt = lambda a, b, c=c: measure(*(t[a:b] for t in self.measured.chunk(part, c)))
-            with self.seeded(False, "evaluation", part, c):
+            seeded = global_generators.seeded(self.seed, "evaluation", part, c)
+            with seeded if self.own_code else contextlib.nullcontext():
                 results += self.stacks.over(
                     "evaluation", 0, self.measured.size(part, c), attempt, unit="example"
                 )

@@ -228,9 +228,12 @@ def plan_round(
     """
     sizes = shards.start_N[ids + 1] - shards.start_N[ids]
     place, bounds = _divided(len(ids), block, shares, neighbours)
-    first = np.repeat(np.arange(len(bounds) - 1), np.diff(bounds)) if neighbours else np.zeros(len(ids))
-    steps = local.steps_of(sizes) if tasks.steps_C is None else tasks.steps_C
-    order = np.lexsort((ids, -sizes, -steps, first))[place]
+    keys = [ids, -sizes]  # the last decides first
+    if tasks.steps_C is not None:  # other numbers of steps never fall with the size
+        keys.append(-tasks.steps_C)
+    if neighbours:
+        keys.append(np.repeat(np.arange(len(bounds) - 1), np.diff(bounds)))
+    order = np.lexsort(keys)[place]
     ids, sizes = ids[order], sizes[order]
     lr, blocks = at_round(local.optimizer.lr, round), len(bounds) - 1
     weight = sizes.astype(np.float64)

@@ -240,7 +240,7 @@ class Coordinator:
         else:
             begun = Server(server.x_P, server.round, server.state, self.ready.statistics)
             after = clients.settled(server_after(self.simulation.rule, clients, begun))
-        return dataclasses.replace(after, round=server.round + 1)
+        return Server(after.x_P, server.round + 1, after.state, after.statistics)
 
     def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:
         """Return the probes' measurements before or after an evaluated round."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from torch import nn
@@ -65,7 +65,7 @@ class Tally:
 
     def row(self) -> dict[str, float]:
         """Return the totals as columns of the metrics."""
-        return asdict(self)
+        return dict(vars(self))
 
     def totals(self, round: int) -> dict[str, float]:
         """Return the totals of a run after a round."""

@@ -7,9 +7,9 @@ import pytest
 import torch
 
 import raysim as rs
+from raysim.channel import exchange as module
 from raysim.channel.channel import Message
 from raysim.core.interfaces import Rule
-from raysim.engine import exchange as module
 from raysim.runtime.conduct import coordinator_of
 from tests.experiments import digits
 

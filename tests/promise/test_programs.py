@@ -2,6 +2,7 @@
 
 import json
 import runpy
+import sys
 import warnings
 from pathlib import Path
 
@@ -10,6 +11,13 @@ import pytest
 PROGRAMS = Path(__file__).parent / "programs"
 FOUND = json.loads((PROGRAMS / "numbers.json").read_text())
 """What each program's ``numbers`` were with the release that its name begins with."""
+
+
+@pytest.fixture(autouse=True)
+def forgotten():
+    """The manual's examples have a module of this name too."""
+    yield
+    sys.modules.pop("my_parts", None)
 
 
 @pytest.mark.parametrize("program", FOUND)

@@ -106,7 +106,7 @@ def test_what_no_stack_can_have(change, words):
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        ({"seed": 1}, "seed differs (0 and 1), and is no number that a row"),
+        ({"seed": 1}, "seed differs (0 and 1), and cannot differ within a stack"),
         ({"rounds": 5}, "rounds differs (10 and 5)"),
         ({"cohort": 3}, "cohort differs"),
         ({"steps": 2}, "local.steps differs"),
