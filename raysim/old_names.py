@@ -67,7 +67,7 @@ raysim.core.vision             raysim.vision
 raysim.data.apportion          raysim.data.partitions.dealing
 raysim.data.files              raysim.files.file_paths
 raysim.doctor.process          raysim.doctor.finding Silent=NoAnswer
-raysim.engine.exchange         raysim.engine.table raysim.channel.exchange summed_by=raysim.old_names.summed_by
+raysim.engine.exchange         raysim.channel.exchange raysim.engine.table summed_by=raysim.old_names.summed_by
 raysim.engine.summation        raysim.channel.exchange
 raysim.engine.totals           raysim.channel.exchange total_update=raysim.old_names.total
 raysim.engine.totals           total_gradient=raysim.old_names.total
