@@ -130,7 +130,7 @@ def test_a_type_checker_accepts_the_examples_and_finds_a_mistake(tmp_path):
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     found = [(d["file"], d["message"]) for d in json.loads(done.stdout)["generalDiagnostics"]]
     assert [entry for entry in found if not entry[0].endswith("wrong.py")] == []
-    assert sum('"mien"' in message for _, message in found) == 2
+    assert sum('"mien"' in message for _, message in found) == code_of("parts.md").count("clients.mean(") > 0
 
 
 # ---- what client functions and optimisers can ask for ----------------------------------------------------------------
