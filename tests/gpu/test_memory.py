@@ -65,7 +65,7 @@ def run(ready, room=math.inf, known=False):
     found = SimpleNamespace(  # without any tensor of the GPU
         server=coordinator.server,
         rows=coordinator.rows,
-        sizes=[cost.most(6) for cost in host.sizes._costs.values()],
+        sizes=[cost.most(6) for cost in host.costs.values()],
         data_on_gpu=host.examples.in_memory,
         rows_on_gpu=host.rows.home.type == "cuda",
     )
