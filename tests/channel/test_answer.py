@@ -79,7 +79,7 @@ def test_weights_give_the_sum_of_the_rows_in_every_layout(method, keep):
         weight_C = torch.linspace(0.5, 1.5, len(cohort))
         if method == "gradient":
             expected_P = weight_C @ cohort.gradient(x_P)
-        else:  # training changes the layers that clients keep, so a second handle begins anew
+        else:  # training changes the layers that clients keep, so use a second Cohort
             expected_P = weight_C @ type(cohort)(cohort.host, cohort.plan, 0, len(cohort), True).update(x_P)
         torch.testing.assert_close(getattr(cohort, method)(x_P, weight_C=weight_C), expected_P)
         assert sum(map(torch.numel, cohort.split(expected_P).values())) == cohort.P == len(x_P)
