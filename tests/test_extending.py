@@ -1,4 +1,4 @@
-"""The pages on rules and other parts of one's own: each part runs, and does what the page says."""
+"""The pages on writing rules and other parts: each part runs, and does what the page says."""
 
 import importlib
 import re

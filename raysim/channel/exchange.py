@@ -176,7 +176,7 @@ def joined(partials: list[Partial], blocks: int) -> Partial:
 
 
 def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:
-    """The sum over all hosts, in the order of the tree over ``blocks`` blocks."""
+    """The sum over all hosts. raysim uses ``joined``; this stays for rules that call ``Clients.exchange`` directly."""
     return joined(partials, blocks).parts
 
 
