@@ -10,7 +10,8 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim import vision
-from raysim.bench.workloads import Workload
+from raysim.bench.workloads import LR, Workload
+from raysim.optimizers import SGD
 
 CHARACTERS = 80
 """Different characters in a text."""
@@ -210,6 +211,47 @@ def perceptron() -> nn.Module:
     )
 
 
+def perceptron_with_dropout() -> nn.Module:
+    """Return that perceptron with dropout behind each hidden layer."""
+    return nn.Sequential(
+        nn.Flatten(), nn.Linear(784, 200), nn.ReLU(), nn.Dropout(0.2),
+        nn.Linear(200, 200), nn.ReLU(), nn.Dropout(0.2), nn.Linear(200, 10),
+    )  # fmt: skip
+
+
+def perceptron_with_softmax() -> nn.Module:
+    """Return 784-256-128-10 with a softmax at the end."""
+    return nn.Sequential(
+        nn.Flatten(), nn.Linear(784, 256), nn.ReLU(), nn.Linear(256, 128), nn.ReLU(),
+        nn.Linear(128, 10), nn.Softmax(1),
+    )  # fmt: skip
+
+
+class DropoutCNN(nn.Module):
+    """Two 5 x 5 convolutions of 10 and 20 channels, with dropout as a layer and as a function."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.first, self.second, self.drop = nn.Conv2d(1, 10, 5), nn.Conv2d(10, 20, 5), nn.Dropout2d()
+        self.hidden, self.head = nn.Linear(320, 50), nn.Linear(50, 10)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Return logarithms of probabilities, [B, 10]."""
+        x = F.relu(F.max_pool2d(self.first(x), 2))
+        x = F.relu(F.max_pool2d(self.drop(self.second(x)), 2))
+        x = F.dropout(F.relu(self.hidden(x.view(-1, 320))), training=self.training)
+        return F.log_softmax(self.head(x), dim=1)
+
+
+def lenet_tanh() -> nn.Module:
+    """Return LeNet-5 with tanh and average pooling, for 28 x 28 pixels."""
+    return nn.Sequential(
+        nn.Conv2d(1, 6, 5, padding=2), nn.Tanh(), nn.AvgPool2d(2),
+        nn.Conv2d(6, 16, 5), nn.Tanh(), nn.AvgPool2d(2),
+        nn.Flatten(), nn.Linear(400, 120), nn.Tanh(), nn.Linear(120, 84), nn.Tanh(), nn.Linear(84, 10),
+    )  # fmt: skip
+
+
 MNIST, CIFAR = (1, 28, 28), (3, 32, 32)
 TEXT = partial(Workload, tokens=CHARACTERS, classes=CHARACTERS, sequence=True)
 
@@ -231,5 +273,12 @@ NETWORKS = {
     "gpt-lora": Workload(GPT, (64,), 4, 16, 8, 4, 7, tokens=1000, classes=1000, sequence=True),
     "logistic": Workload(lambda: nn.Linear(10_000, 10), (10_000,), 40, 40, 20, 40, 9, filled=0.01),
     "mlp-200": Workload(perceptron, MNIST, 40, 60, 20, 40, 9),
+    "lenet-relu": Workload(lenet_mnist, MNIST, 20, 100, 10, 20, 9),
+    "lenet-tanh": Workload(lenet_tanh, MNIST, 20, 100, 10, 20, 9),
+    "cnn-dropout": Workload(DropoutCNN, MNIST, 20, 100, 10, 20, 9),
+    "mlp-dropout": Workload(perceptron_with_dropout, MNIST, 20, 100, 10, 20, 9),
+    "mlp-softmax": Workload(
+        perceptron_with_softmax, MNIST, 20, 100, 10, 20, 9, optimizer=partial(SGD, lr=LR, momentum=0.9)
+    ),
 }
 """The networks by name."""

@@ -53,6 +53,7 @@ class Workload:
         classes: number of labels.
         sequence: whether every token of the input has a label.
         filled: share of the inputs that are not zero.
+        description: of a drawn workload, in one line.
     """
 
     network: Callable[[], nn.Module]
@@ -72,6 +73,7 @@ class Workload:
     classes: int = 10
     sequence: bool = False
     filled: float = 1.0
+    description: str = ""
 
 
 def phones() -> Devices:
