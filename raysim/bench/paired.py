@@ -9,8 +9,10 @@ import itertools
 import multiprocessing
 import statistics
 import time
-from concurrent.futures import ProcessPoolExecutor
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Executor, ProcessPoolExecutor
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -44,20 +46,36 @@ def pair(name: str, form: str = "auto", **changes: Any) -> dict[str, Any]:
 
     Returns:
         The medians of client updates per second, the median of their ratios round by round, and the distance between
-        the two final models relative to the distance that training moved them.
+        the two final models relative to the distance that training moved them. With dropout, the masks differ.
     """
-    w, totals, by_hand = _workload(name, changes), [0.0], list[float]()
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), _start, (name, changes)) as process:
-        begin_P = process.submit(_parameters).result()
+    (found,) = pairs([partial(_workload, name, changes)], form)
+    return found
 
-        def watch(event: Event) -> None:  # called between rounds, and not counted in their seconds
-            if isinstance(event, RoundDone):
-                totals.append(event.seconds)
-                by_hand.append(process.submit(_round).result())
 
-        sim = simulation(w, 0, form, None, WARM)
-        outcome = conduct(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(watch))
-        end_P = process.submit(_parameters).result()
+def pairs(workloads: Iterable[Callable[[], Workload]], form: str = "auto") -> Iterator[dict[str, Any]]:
+    """Measure several workloads as ``pair`` does, with one process for all loops.
+
+    Args:
+        workloads: each creates a workload, and can be pickled.
+        form: raysim's execution form.
+    """
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
+        for workload in workloads:
+            yield _in_turn(workload, form, process)
+
+
+def _in_turn(workload: Callable[[], Workload], form: str, process: Executor) -> dict[str, Any]:
+    w, totals, by_hand = workload(), [0.0], list[float]()
+    begin_P = process.submit(_start, workload).result()
+
+    def watch(event: Event) -> None:  # called between rounds, and not counted in their seconds
+        if isinstance(event, RoundDone):
+            totals.append(event.seconds)
+            by_hand.append(process.submit(_round).result())
+
+    sim = simulation(w, 0, form, None, WARM)
+    outcome = conduct(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(watch))
+    end_P = process.submit(_parameters).result()
     by_raysim = [b - a for a, b in itertools.pairwise(totals)]
     rates = [w.cohort / statistics.median(seconds[WARM:]) for seconds in (by_hand, by_raysim)]
     ratio = statistics.median(a / b for a, b in zip(by_hand[WARM:], by_raysim[WARM:], strict=True))
@@ -79,9 +97,9 @@ def beside(name: str, other: str, turns: int = 300) -> dict[str, Any]:
         runs = [coordinator_of(sim) for sim in sims]
         for run in runs:
             run.begin()
-        pairs = [[_rate_of_turn(run) for run in runs] for _ in range(WARM + turns)][WARM:]
-    own, others = (statistics.median(rates) for rates in zip(*pairs, strict=True))
-    return {"updates_per_s": own, "other_per_s": others, "ratio": statistics.median(a / b for a, b in pairs)}
+        both = [[_rate_of_turn(run) for run in runs] for _ in range(WARM + turns)][WARM:]
+    own, others = (statistics.median(rates) for rates in zip(*both, strict=True))
+    return {"updates_per_s": own, "other_per_s": others, "ratio": statistics.median(a / b for a, b in both)}
 
 
 def _rate_of_turn(run: Coordinator) -> float:
@@ -97,10 +115,12 @@ def _workload(name: str, changes: dict[str, Any]) -> Workload:
     return replace(w, clients=w.cohort)
 
 
-def _start(name: str, changes: dict[str, Any]) -> None:
+def _start(workload: Callable[[], Workload]) -> np.ndarray:
+    """Set up the loop, and return its initial parameters."""
     global _loop
     torch.set_num_threads(1)
-    _loop = Loop(_workload(name, changes))
+    _loop = Loop(workload())
+    return _parameters()
 
 
 def _round() -> float:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -13,11 +15,13 @@ from torch.nn import functional as F
 
 from raysim.bench.workloads import LR, Workload, arrays
 from raysim.core import streams
+from raysim.core.plugin import ConfigError
 from raysim.network import torch_generator
+from raysim.optimizers import SGD, Adam
 
 
 class Loop:
-    """The loop, with one model object.
+    """The loop, with one model object and an optimiser from ``torch.optim`` for each client.
 
     Args:
         w: the workload.
@@ -33,23 +37,22 @@ class Loop:
         self.params: list[Tensor] = [p for p in self.model.parameters() if p.requires_grad]
         # What clients send: parameters and running statistics
         self.state = [*self.params, *(b for b in self.model.buffers() if b.is_floating_point())]
-        self.velocity: list[Any] = []
-        """Of each client, once it has trained."""
+        self.kept: dict[int, torch.optim.Optimizer] = {}
+        """Each client's optimiser, if clients keep their momentum."""
+        self.optimizer = torch_optimizer(w)
 
     def train(self, client: int) -> None:
         """Train a client for one epoch."""
         w = self.w
-        if w.momentum and not self.velocity:
-            self.velocity = [zeros_like(self.params) for _ in range(w.clients)]
+        optimizer = self.kept.get(client) or self.optimizer(self.params)
+        if w.momentum:
+            self.kept[client] = optimizer
         for a, b in zip(self.x[client].split(w.batch), self.y[client].split(w.batch), strict=True):
-            loss = F.cross_entropy(self.model(a).flatten(0, -2), b.flatten())
-            step = list(torch.autograd.grad(loss, self.params))
-            with torch.no_grad():
-                if self.velocity:
-                    torch._foreach_mul_(self.velocity[client], w.momentum)
-                    torch._foreach_add_(self.velocity[client], step)
-                    step = self.velocity[client]
-                torch._foreach_add_(self.params, step, alpha=-LR)
+            optimizer.zero_grad()
+            out = self.model(a)
+            loss = F.cross_entropy(out.flatten(0, -2), b.flatten()) if w.sequence else F.cross_entropy(out, b)
+            loss.backward()
+            optimizer.step()
 
     def round(self, cohort: list[int]) -> None:
         """Train a cohort and average its models."""
@@ -64,6 +67,23 @@ class Loop:
                 torch._foreach_add_(total, self.state, alpha=1 / len(cohort))
         with torch.no_grad():
             torch._foreach_copy_(self.state, total)
+
+
+def torch_optimizer(w: Workload) -> Callable[[list[Tensor]], torch.optim.Optimizer]:
+    """Return what creates the workload's optimiser from ``torch.optim``.
+
+    Raises:
+        ConfigError: it is neither SGD nor Adam.
+    """
+    own: Any = w.client_optimizer()
+    if isinstance(own, SGD):
+        kind, fields = torch.optim.SGD, {"momentum": own.momentum, "nesterov": own.nesterov}
+    elif isinstance(own, Adam):
+        kind, fields = torch.optim.Adam, {"betas": (own.beta1, own.beta2), "eps": own.eps}
+    else:
+        raise ConfigError(f"The loop by hand trains with SGD or Adam, not with {type(own).__name__}.")
+    settings: dict[str, Any] = {"lr": own.lr, "weight_decay": own.weight_decay, **fields}
+    return partial(kind, **settings)
 
 
 class Unrolled(nn.Module):
@@ -100,11 +120,12 @@ class Unrolled(nn.Module):
 class Stacked(Loop):
     """The same training with the whole cohort as one stack, as ``torch.func`` makes it easy to write.
 
-    Clients with momentum must all be in the cohort.
+    It trains with SGD only. Clients with momentum must all be in the cohort.
     """
 
     def __init__(self, w: Workload, device: str = "cpu") -> None:
         super().__init__(w, device)
+        self.velocity: list[Tensor] = []
         for name, layer in list(self.model.named_children()):
             if isinstance(layer, (nn.LSTM, nn.GRU)):
                 setattr(self.model, name, Unrolled(layer))

@@ -1,21 +1,27 @@
-"""All measurements, each in a process of its own, one after the other, and their table."""
+"""All measurements, one after the other, and their tables. All but the drawn networks have a process each."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import statistics
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
+from raysim.bench import paired
+from raysim.bench.drawn import drawn
 from raysim.bench.networks import NETWORKS
 from raysim.bench.workloads import WORKLOADS, Workload
 from raysim.core.plugin import ConfigError
 
 Tell = Callable[[str], None]
 BLOCKS = (1, 2, 4, 8, 16, 32, 64)
+MOST_SEEDS = 10_000
+"""In one range; they would take most of a day."""
 ALONE = (
     "registered",
     "millions",
@@ -88,6 +94,17 @@ def networks(names: list[str], tell: Tell) -> Iterator[dict[str, Any]]:
         yield row
 
 
+def drawn_networks(
+    seeds: list[int], tell: Tell, form: str = "auto", unusual: bool = False
+) -> Iterator[dict[str, Any]]:
+    """Measure drawn networks beside the hand-written loop, in this process; ``unusual`` is that of ``drawn``."""
+    workloads = [partial(drawn, seed, unusual=unusual) for seed in seeds]
+    for found, seed, workload in zip(paired.pairs(workloads, form), seeds, workloads, strict=True):
+        row = {**found, "seed": seed, "description": workload().description}
+        tell(f"seed {seed}: {row['ratio']:.2f} times the loop by hand, as {row['form']}")
+        yield row
+
+
 def _row(workload: str, system: str, facts: dict[str, Any], tell: Tell) -> dict[str, Any]:
     row = {**facts, "workload": workload, "system": system}
     tell(f"{workload}: {system}: {facts['updates_per_s']:,.0f} client updates/s")
@@ -123,6 +140,17 @@ def table_of_networks(rows: list[dict[str, Any]]) -> str:
     return "\n".join([*lines, f"| geometric mean | | | {mean:.2f} | |"])
 
 
+def table_of_drawn(rows: list[dict[str, Any]]) -> str:
+    """Return the measurements of drawn networks as a Markdown table, with the lowest and the median ratio."""
+    lines = ["| seed | ratio | form | network |", "| --- | ---: | --- | --- |"]
+    lines += [
+        f"| {row['seed']} | {row['ratio']:.2f} | {row['form']} | {row['description']} |" for row in rows
+    ]
+    lowest, median = min(rows, key=lambda row: row["ratio"]), statistics.median(row["ratio"] for row in rows)
+    lines += [f"| lowest | {lowest['ratio']:.2f} | {lowest['form']} | seed {lowest['seed']} |"]
+    return "\n".join([*lines, f"| median | {median:.2f} | | |"])
+
+
 def _limit(rows: list[dict[str, Any]], row: dict[str, Any]) -> str:
     """The share of the sgemm rate on as many cores as the system used."""
     cores = max(1, row.get("actors", 1), row.get("threads", 1))
@@ -152,6 +180,24 @@ def known_networks(names: list[str]) -> list[str]:
     """
     _known(names, {**NETWORKS, **WORKLOADS})
     return names or list(NETWORKS)
+
+
+def known_seeds(words: list[str]) -> list[int]:
+    """Return the seeds that words such as ``7`` and ``100-139`` stand for; 0 to 39 if there are none.
+
+    Raises:
+        ConfigError: a word is neither a seed nor a range of seeds.
+    """
+    seeds: list[int] = []
+    for word in words or ["0-39"]:
+        found = re.fullmatch(r"([0-9]{1,18})(?:-([0-9]{1,18}))?", word)
+        more = range(int(found[1]), int(found[2] or found[1]) + 1) if found else ()
+        if not 0 < len(more) <= MOST_SEEDS:
+            raise ConfigError(
+                f"{word!r} is neither a seed nor a range of up to {MOST_SEEDS:,} seeds, such as 7 or 100-139."
+            )
+        seeds += more
+    return seeds
 
 
 def _known(names: list[str], among: Mapping[str, Workload]) -> list[str]:

@@ -75,6 +75,10 @@ class Workload:
     filled: float = 1.0
     description: str = ""
 
+    def client_optimizer(self) -> Optimizer:
+        """Return the clients' optimiser."""
+        return self.optimizer() if self.optimizer else SGD(lr=LR, momentum=self.momentum)
+
 
 def phones() -> Devices:
     """Return devices with unequal speeds and slow links."""
@@ -160,13 +164,14 @@ def arrays(w: Workload) -> tuple[np.ndarray, np.ndarray]:
 def simulation(w: Workload, actors: int, form: str, block: int | None, warm: int) -> Simulation:
     """Return the workload as an experiment, with ``warm`` additional rounds before the measured ones."""
     x, y = arrays(w)
-    optimizer = w.optimizer() if w.optimizer else SGD(lr=LR, momentum=w.momentum)
     steps: dict[str, Any] = {"epochs": 1} if w.steps is None else {"steps": w.steps}
     return Simulation(
         data=Arrays(x_train=x, y_train=y, x_test=x[:1000], y_test=y[:1000], classes=w.classes),
         partition=InOrder(w.clients, w.per_client),
         model=Custom(w.network),
-        local=Local(optimizer, batch_size=w.batch, shuffle=False, keep_state=w.momentum > 0, **steps),
+        local=Local(
+            w.client_optimizer(), batch_size=w.batch, shuffle=False, keep_state=w.momentum > 0, **steps
+        ),
         rule=w.rule(),
         uplink=w.uplink,
         cohort=w.cohort,

@@ -9,6 +9,7 @@ import typer
 
 from raysim.cli.common import config_error, expanded, read
 from raysim.cli.files import target
+from raysim.core.plugin import ConfigError
 
 
 def describe(
@@ -82,7 +83,7 @@ def bench(
         typer.Argument(
             help=(
                 "Workloads such as mlp cnn many full; default: all. Or the word networks, followed by network "
-                "names."
+                "names. Or the word drawn, followed by seeds such as 7 or 100-139; default: 0-39."
             )
         ),
     ] = None,
@@ -91,25 +92,42 @@ def bench(
     ] = 2,
     blocks: Annotated[bool, typer.Option("--blocks", help="Compare block sizes, in one process.")] = False,
     json_file: Annotated[Path | None, typer.Option("--json", help="File for the measurements.")] = None,
+    form: Annotated[str, typer.Option(help="The form in which drawn networks train.")] = "auto",
+    unusual: Annotated[
+        bool,
+        typer.Option("--unusual", help="Give each drawn network a layer that the form fused does not take."),
+    ] = False,
 ) -> None:
     """Measure client updates per second.
 
     The table compares them with a hand-written PyTorch loop and the machine's sgemm rate. ``raysim bench networks``
-    trains sixteen networks, from LeNet to GPT-2 with LoRA, alternating with that loop.
+    trains 21 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
+    perceptrons and small convolutional networks that it draws from seeds, and prints the lowest and the median ratio.
     """
     import json
 
     from raysim.bench import suite
 
     names = list(workloads or [])
-    in_turn = names[:1] == ["networks"]
-    names = suite.known_networks(names[1:]) if in_turn else suite.known(names)
-    json_file = json_file and target(json_file, ".json", '"updates_per_s":')
+    first = names[0] if names else ""
+    if first != "drawn" and (form != "auto" or unusual):
+        raise ConfigError(
+            "--form and --unusual are for drawn networks. Write `raysim bench drawn` before them."
+        )
     tell = lambda line: typer.echo(line, err=True)
-    if in_turn:
-        rows = list(suite.networks(names, tell))
+    # These measure nothing until they are read:
+    if first == "drawn":
+        found, table = (
+            suite.drawn_networks(suite.known_seeds(names[1:]), tell, form, unusual),
+            suite.table_of_drawn,
+        )
+    elif first == "networks":
+        found, table = suite.networks(suite.known_networks(names[1:]), tell), suite.table_of_networks
     else:
-        rows = list(suite.blocks(names, tell) if blocks else suite.suite(names, actors, tell))
-    typer.echo(suite.table_of_networks(rows) if in_turn else suite.markdown(rows))
+        names, table = suite.known(names), suite.markdown
+        found = suite.blocks(names, tell) if blocks else suite.suite(names, actors, tell)
+    json_file = json_file and target(json_file, ".json", '"updates_per_s":')
+    rows = list(found)
+    typer.echo(table(rows))
     if json_file is not None:
         json_file.write_text(json.dumps(rows, indent=1))
