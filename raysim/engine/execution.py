@@ -30,7 +30,6 @@ from raysim.engine.forms.fused import has_formula, lacks
 from raysim.engine.memory import clients_at_once
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
-from raysim.network.plain_chain import PlainChain
 
 __getattr__ = old_names.names(__name__)
 
@@ -217,12 +216,8 @@ def _automatic(
     if device == "cpu" and network.chain is not None and by_hand:
         much = 6 * network.P * passes >= COMPILED_FROM
         return "fused" if much and not lacks(network) and has_formula(local) else "inplace"
-    if device == "cpu" and network.compound is not None and by_hand:
-        # Otherwise torch's layers would train it, which take about three times as long as the form "inplace".
-        slower = 3 if isinstance(network.compound, PlainChain) else 1
-        much = slower * 6 * network.compound.products * passes >= COMPILED_FROM
-        if much and network.compound.small and not lacks(network) and has_formula(local):
-            return "fused"
+    if device == "cpu" and by_hand and not lacks(network):
+        return "fused"
     if network.loss.of_batch:  # stacks pad batches
         return "loop"
     if device != "cpu":

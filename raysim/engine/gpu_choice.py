@@ -74,6 +74,5 @@ def worth_gpu(
     alone = execution.form == "loop" or network.loss.of_batch
     stacks = cohort if alone else number_of_blocks(cohort, GPU_BLOCK)
     launches = LAUNCHES * number * int(steps_N.max()) * stacks
-    compound = network.compound
-    cores = CORES if network.chain is not None or (compound is not None and compound.small) else 1
+    cores = CORES if network.chain is not None else 1
     return work >= COMPILED_FROM and work / (cores * CORE_FLOPS) >= launches * LAUNCH_S

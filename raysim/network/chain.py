@@ -9,6 +9,7 @@ only pass the gradient on.
 from __future__ import annotations
 
 import itertools
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import torch
@@ -18,6 +19,7 @@ from torch.nn import functional as F
 from raysim.core.interfaces import Coefficient, Loss
 from raysim.core.losses import unwritten
 from raysim.network.batch import Batch
+from raysim.network.stages import NONE, Activation, Linear, Stage
 
 ACTIVATIONS = {
     nn.ReLU: (torch.relu_, lambda grad, output: torch.ops.aten.threshold_backward(grad, output, 0)),
@@ -227,24 +229,18 @@ def find_chain(module: nn.Module, loss: Loss, x_n: Tensor | None = None) -> Chai
     if parts and is_plain(parts[0], nn.Flatten) and parts[0].start_dim == 1:
         x_n = x_n if x_n is None else parts[0](x_n)
         parts = parts[1:]
-    return None if x_n is not None and x_n.dim() != 2 else find_layers(parts, loss)
+    return None if x_n is not None and x_n.dim() != 2 else _find_layers(parts, loss)
 
 
-def find_layers(parts: list[nn.Module], loss: Loss, offset: int = 0) -> Chain | None:
-    """Return linear layers and the activations between them as a chain; None if there is anything else.
-
-    Args:
-        parts: the layers.
-        loss: see ``find_chain``.
-        offset: position of the first layer's weight in a client's row.
-    """
+def _find_layers(parts: list[nn.Module], loss: Loss) -> Chain | None:
+    """Return linear layers and the activations between them as a chain; None if there is anything else."""
     if not has_gradient(loss):
         return None
     layers: list[Layer] = []
-    seen = set()
+    seen, offset = set(), 0
     for part in parts:
         if isinstance(part, nn.Linear) and is_plain(part, nn.Linear):
-            parameters = weights(part, 2)
+            parameters = _weights(part)
             trained = sum(p.requires_grad for p in parameters)
             if not parameters or 0 < trained < len(parameters) or seen & {id(p) for p in parameters}:
                 return None
@@ -267,6 +263,19 @@ def find_layers(parts: list[nn.Module], loss: Loss, offset: int = 0) -> Chain | 
     return Chain(layers, loss)
 
 
+def chain_of(stages: Sequence[Stage], loss: Loss) -> Chain | None:
+    """Return the stages of a network with a forward of its own as a chain; None if they are not one."""
+    kinds, layers = {Activation(kind.__name__.lower()): kind for kind in ACTIVATIONS}, list[Layer]()
+    for stage in stages:
+        if isinstance(stage, Linear) and stage.bias in (NONE, stage.weight + stage.products):
+            layers.append(Layer(stage.inputs, stage.outputs, stage.bias != NONE, None, stage.weight))
+        elif isinstance(stage, Activation) and stage in kinds and layers and layers[-1].activation is None:
+            layers[-1] = replace(layers[-1], activation=kinds[stage])
+        else:
+            return None
+    return Chain(layers, loss) if layers and not layers[-1].activation else None
+
+
 def is_plain(module: nn.Module, kind: type[nn.Module]) -> bool:
     """Return whether calling the module only calls ``kind.forward``: it is not overridden and has no hooks."""
     same = type(module).forward is kind.forward and type(module).__call__ is nn.Module.__call__
@@ -279,11 +288,11 @@ def is_plain(module: nn.Module, kind: type[nn.Module]) -> bool:
     )
 
 
-def weights(layer: nn.Linear | nn.Conv2d, axes: int) -> list[nn.Parameter]:
+def _weights(layer: nn.Linear) -> list[nn.Parameter]:
     """Return weight and bias of a layer; [] if they are computed, or have another order or shape."""
     named = dict(layer.named_parameters())
     fits = list(named) in (["weight"], ["weight", "bias"]) and (layer.bias is None) == (len(named) == 1)
-    if not fits or named["weight"].dim() != axes:
+    if not fits or named["weight"].dim() != 2:
         return []
     if len(named) == 2 and named["bias"].shape != named["weight"].shape[:1]:
         return []

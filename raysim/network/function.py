@@ -13,7 +13,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from typing import Any, TypeVar
 
 import torch
@@ -32,16 +32,13 @@ from raysim.network.copying import copy_network, move
 from raysim.network.cpu_layers import CpuLayers
 from raysim.network.errors import ON_TWO_DEVICES
 from raysim.network.gradient_hooks import accumulated, hooked
-from raysim.network.image_chain import ImageChain, find_image_chain
 from raysim.network.modes import held_layers
 from raysim.network.packed_inputs import arguments, unpack
-from raysim.network.plain_chain import PlainChain, find_plain_chain
 from raysim.network.random_functions import KeyedRandomness, replace_dropout
 from raysim.network.recurrent import IN_HALF_ON_CPUS, ON_GPUS, keep_weights_in_place
 from raysim.network.running_statistics import RunningStatistics, row_of
 from raysim.network.stacked_attention import leave_masks_unread
 from raysim.network.stacked_functions import in_half, stackable
-from raysim.network.token_chain import TokenChain, find_token_chain
 from raysim.network.torch_functions import ReplacedFunctions
 
 T = TypeVar("T")
@@ -162,7 +159,7 @@ class NetworkFunction:
         # The last columns of a row, this many, are running statistics:
         self.statistics = sum(self.sizes[len(trained) :])
         self.chain = None if facts.inputs else find_chain(self.module, loss, inputs)
-        self._few = inputs
+        self.few = inputs
         self.held = held_layers(self.module)
         self.hooked = hooked(self.module)
         self._layers = _layers_to_switch(self.module)
@@ -181,31 +178,9 @@ class NetworkFunction:
             layer.axes = axes
         self._reused = [layer for layer in self.dropouts.values() if len(layer.axes) > 1]
 
-    @cached_property
-    def compound(self) -> ImageChain | TokenChain | PlainChain | None:
-        """The network as linear layers after convolutions, an embedding or nothing; None for a chain and for others."""
-        facts = self.facts
-        special = facts.inputs or facts.series or facts.writes_inputs or facts.output is not None
-        if self.chain is not None or self._few is None or special:
-            return None
-        tested, trained = (self._recorded(self._few.to(self.device), training) for training in (False, True))
-        if not tested or not trained or any(layer.frozen for layer in trained.linear.layers):
-            return None
-        # Losses and gradients on all data use these layers too, and are taken outside training.
-        layers = lambda chain: (chain.linear.layers, isinstance(chain, ImageChain) and chain.convolutions)
-        return trained if layers(tested) == layers(trained) else None
-
-    def _recorded(self, x_n: Tensor, training: bool) -> ImageChain | TokenChain | PlainChain | None:
-        self.train(training)
-        self.on_cpu.active = False
-        initial = dict(zip(self.names, self.parameters.initial, strict=True))
-        with torch.enable_grad(), self.parameters.at(initial, train=True):
-            find = find_image_chain if x_n.is_floating_point() else find_token_chain
-            return find(self.module, self.loss, x_n) or find_plain_chain(self.module, self.loss, x_n)
-
     def activations(self) -> float:
         """Return how many numbers the network's layers put out for one example; 0 if no inputs were given."""
-        if self._few is None:
+        if self.few is None:
             return 0
         sizes: list[int] = []
         count = lambda layer, inputs, out: sizes.append(out.numel() if isinstance(out, Tensor) else 0)
@@ -213,8 +188,8 @@ class NetworkFunction:
             for layer in self.module.modules():
                 if not list(layer.children()):
                     hooks.enter_context(layer.register_forward_hook(count))
-            self.predicted(self.initial(), self._few.to(self.device, copy=True))
-        return sum(sizes) / len(self._few)
+            self.predicted(self.initial(), self.few.to(self.device, copy=True))
+        return sum(sizes) / len(self.few)
 
     @property
     def keyed(self) -> bool:

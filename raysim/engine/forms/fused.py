@@ -1,6 +1,6 @@
 """The form ``fused``: small networks, client by client, in loops compiled by Numba.
 
-They are perceptrons, alone or after convolutions or an embedding.
+They apply the layers of ``network/stage_table.py`` one after the other.
 
 A stack of clients passes through memory at every operation, while a single client with its gradient and batch stays in
 the core's cache from its first step to its last. Clients share nothing, so any number of threads may train them, with
@@ -11,18 +11,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
-from functools import cache, cached_property
-from typing import Any, NamedTuple
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 import torch
 from numpy.lib.stride_tricks import as_strided
-from torch import Tensor, nn
+from torch import Tensor
 
+from raysim.core import streams
 from raysim.core.local import Local
-from raysim.core.losses import CrossEntropy, SquaredError
-from raysim.core.optimizer import Coefficient, Optimizer, Rows
+from raysim.core.losses import CrossEntropy, SquaredError, name_of
+from raysim.core.optimizer import Coefficient, Objective, Optimizer, Rows
 from raysim.core.plugin import ConfigError
 from raysim.engine import threads
 from raysim.engine.batches import Batches, Examples
@@ -35,30 +35,37 @@ from raysim.engine.local_training import LocalStep, LocalTraining, Models, Train
 from raysim.engine.per_row import VARIED
 from raysim.engine.terms import Term
 from raysim.network.batch import Batch
-from raysim.network.chain import Chain
+from raysim.network.chain import chain_of
 from raysim.network.function import NetworkFunction
-from raysim.network.image_chain import ImageChain
-from raysim.network.plain_chain import PlainChain
-from raysim.network.token_chain import TokenChain
+from raysim.network.recording import NoStages, find_stages
+from raysim.network.stages import Dropout, Embedding, Shift, Stage
 
-ACTIVATIONS = {None: 0, nn.ReLU: 1, nn.Tanh: 2, nn.Sigmoid: 3}
-"""Codes of the activations in ``engine/fused/gradient.py``."""
+if TYPE_CHECKING:
+    from raysim.engine.fused.program import Program
+
 PLAIN, VELOCITY = 0, 1
 SQUARES = ("", "", "mean", "bounded", "sum")
 """Codes of the update rules in ``engine/fused/steps.py``."""
 
 
+def stages_of(network: NetworkFunction, training: bool = True) -> list[Stage]:
+    """Return the stages in which this form trains a network, or computes it outside training.
+
+    Raises:
+        NoStages: it cannot; the message names the layer or the loss.
+    """
+    if type(network.loss) not in (CrossEntropy, SquaredError):
+        raise NoStages(f"the loss is {name_of(network.loss)}, not CrossEntropy or SquaredError")
+    return find_stages(network, training)
+
+
 def lacks(network: NetworkFunction) -> str:
-    """Return the reason why this form cannot train a network, for an error message; "" if it can."""
-    chain = network.chain or (network.compound and network.compound.linear)
-    if chain is None or type(chain.loss) not in (CrossEntropy, SquaredError):
-        return (
-            "needs a network that applies Conv2d, MaxPool2d and AvgPool2d, or an Embedding, then Flatten, Linear and "
-            "ReLU, Tanh or Sigmoid layers one after the other, with a cross-entropy or squared loss"
-        )
-    return (
-        "trains all layers, and some of this model are frozen" if any(l.frozen for l in chain.layers) else ""
-    )
+    """Return the reason why this form cannot train a network, for a message; "" if it can."""
+    try:
+        stages_of(network)
+    except NoStages as error:
+        return str(error)
+    return ""
 
 
 def has_formula(local: Local) -> bool:
@@ -71,28 +78,47 @@ def has_formula(local: Local) -> bool:
 class Fused(Form):
     """Trains in compiled loops. Supports all optimisers that have a formula, with terms and pulls.
 
-    Convolutional networks also take single gradients in the loops: for other optimisers, augmented images and rules
-    that request gradients. All else runs as in the form ``inplace``, or ``loop`` if the network is not a perceptron.
+    The loops also take single gradients: for other optimisers, augmented images and rules that request gradients. Plain
+    perceptrons take these as in the form ``inplace``, and networks with an embedding as in ``loop``.
     """
 
     block_scale = 4  # one client at a time is in the cache, and every block costs some calls
 
-    def __init__(self, network: NetworkFunction, *arguments: Any, **options: Any) -> None:
-        super().__init__(network, *arguments, **options)
-        if reason := lacks(network):
+    def __init__(self, network: NetworkFunction, objective: Objective | None = None) -> None:
+        super().__init__(network, objective)
+        try:
+            self._stages = stages_of(network)
+        except NoStages as error:
             raise ConfigError(
-                f"Execution.form 'fused' {reason}. Use 'auto' for the fastest form that can be used."
-            )
+                f"Execution.form 'fused' cannot train this network: {error}. Use 'auto' for the fastest form that can."
+            ) from None
         # torch's threads keep spinning after each operation and would slow down ours
         torch.set_num_threads(1)
-        self._convolves = isinstance(network.compound, ImageChain)
-        linear = network.chain or isinstance(network.compound, PlainChain)
-        self._other = (InPlace if linear else Loop)(network, *arguments, **options)
+        chain = network.chain or chain_of(self._stages, network.loss)
+        self._other = InPlace(network, objective, chain) if chain else Loop(network, objective)
+        self._single = not chain and not any(isinstance(stage, Embedding) for stage in self._stages)
+        self._programs: dict[bool, Program | None] = {}
+
+    def _program(self, training: bool) -> Program | None:
+        """The compiled stages for a mode; None if the network does something outside training that they cannot."""
+        from raysim.engine.fused.program import Program
+
+        training = training or self.network.chain is not None  # which is the same in both, and gets no keys
+        if training not in self._programs:
+            try:
+                stages = self._stages if training else stages_of(self.network, training=False)
+            except NoStages:
+                stages = []
+            assert self.network.few is not None
+            known = stages and (training or not any(isinstance(stage, Dropout) for stage in stages))
+            shape, statistics = self.network.few.shape[1:], self.network.statistics
+            self._programs[training] = Program(stages, shape, statistics) if known else None
+        return self._programs[training]
 
     # ---- gradients -------------------------------------------------------------------------------------------
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
-        """Return loss and gradient, from the compiled loops for convolutional networks and from torch otherwise."""
+        """Return loss and gradient, from the compiled loops where they take single gradients."""
         return self._compiled_gradient(x_CP, batch, self.gradient_rows) or self._other.gradient(x_CP, batch)
 
     def value(self, x_CP: Tensor, batch: Batch) -> Tensor:
@@ -109,36 +135,40 @@ class Fused(Form):
         return self._other.input_gradient(x_CP, batch)
 
     def total_gradient(self, x_P: Tensor, batch: Batch, weight_C: Tensor) -> Tensor:
-        """Return the weighted sum of gradients, from ``gradient`` for convolutions and from torch otherwise."""
-        return (super() if self._convolves else self._other).total_gradient(x_P, batch, weight_C)
+        """Return the weighted sum of gradients, from ``gradient`` where the loops take single ones."""
+        return (super() if self._single else self._other).total_gradient(x_P, batch, weight_C)
 
     def _compiled_gradient(
         self, x_CP: Tensor, batch: Batch, memory: Callable[[Tensor], Tensor]
     ) -> tuple[Tensor, Tensor] | None:
         """Compute loss and gradient as a plain step of size -1; None if the loops cannot take the batch."""
-        before = self.network.compound
-        if not isinstance(before, ImageChain) or not batch.y_CB.numel():
+        program = self._program(batch.key_C is not None) if self._single and batch.y_CB.numel() else None
+        if program is None:
             return None
-        from raysim.engine.fused.training import train
-
-        (C, B), P = batch.y_CB.shape[:2], x_CP.shape[1]
-        arrays = _laid_out(batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1), before.inputs, self._linear)
+        (C, B), P, key_C = batch.y_CB.shape[:2], x_CP.shape[1], batch.key_C
+        arrays = self._laid_out(batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1), program)
         size_C1 = _real_examples(batch)
         if arrays is None or size_C1 is None:
             return None
         grad_CP, loss_C, steps_C = memory(x_CP), np.zeros(C, np.float32), np.ones(C, np.int64)
         starts = _Starts.of(x_CP.detach(), np.arange(C), P)
         given = (
-            *self._layers,
             tuple(arrays),
-            (np.arange(C * B).reshape(1, C, B), size_C1, steps_C),
+            (
+                np.arange(C * B).reshape(1, C, B),
+                size_C1,
+                steps_C,
+                program.keys(key_C if key_C is None else key_C[:, None]),
+            ),
             (_rows(grad_CP), starts.address_C, *_moments({}, C, P)),
             _numbers(Velocity(), -1.0, {}, C),
             (_column(0.0, C), _shared_rows(None, P)),
             (np.float32(0), _shared_rows(None, P)),
             loss_C,
         )
-        _deal(lambda a, b: train(*given, (a, b)), size_C1[:, 0], (0, C), threads.for_clients())
+        _deal(partial(_train, program, B, given), size_C1[:, 0], (0, C), threads.for_clients())
+        if S := self.network.statistics:  # their values after the batch, not their change
+            grad_CP[:, -S:] += x_CP[:, -S:].detach()
         return torch.from_numpy(loss_C), grad_CP
 
     # ---- local training --------------------------------------------------------------------------------------
@@ -147,7 +177,7 @@ class Fused(Form):
     def train(self, training: LocalTraining) -> Trained:
         """Train the clients one after another, each through all of its steps."""
         if not self._supports(training.batches, training.step):
-            return (super() if self._convolves else self._other).train(training)
+            return (super() if self._single else self._other).train(training)
         if summed := self._summed_steps(training):
             return summed
         if not training.change:
@@ -177,53 +207,47 @@ class Fused(Form):
         alpha = other.single_step(training)
         if alpha is None or training.weight_C is None:
             return None
-        from raysim.engine.fused.training import sum_gradients
+        from raysim.engine.fused.training import TOGETHER, sum_gradients
 
+        program = self._program(batches.keys)
+        assert program is not None  # see ``_supports``
         (C, P), size_C = training.x_CP.shape, np.ascontiguousarray(_sizes(batches)[0][:, 0])
         total_P, loss_C = training.x_CP.new_zeros(P).numpy(), np.empty(C, np.float32)  # torch aligns it
         starts = _starts(training)
         given = starts.address_C, np.float32(alpha) * training.weight_C.numpy(), total_P, loss_C
-        for clients, arrays, index_KCB in self._seen(batches):
-            sum_gradients(self._layers[0], tuple(arrays), (index_KCB[0], size_C), *given, clients)
+        for clients, arrays, index_KCB in self._seen(batches, program):
+            network = program.with_memory(max(TOGETHER, index_KCB.shape[2]))
+            sum_gradients(network, tuple(arrays), (index_KCB[0], size_C), *given, clients)
         return Trained({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
 
     def _supports(self, batches: Batches, step: LocalStep) -> bool:
         """Return whether the compiled loops can take these steps on these examples."""
         known = self.objective is None and batches.augment is None and not step.by_parameter
-        return known and declares(step.optimizer, "formula") and self._arrays(batches.examples) is not None
+        program = self._program(batches.keys) if known and declares(step.optimizer, "formula") else None
+        return program is not None and self._arrays(batches.examples, program) is not None
 
-    @cached_property
-    def _linear(self) -> Chain:
-        chain = self.network.chain or (self.network.compound and self.network.compound.linear)
-        assert chain
-        return chain
-
-    @cached_property
-    def _layers(self) -> tuple[np.ndarray, Any]:
-        """Inputs, outputs, bias, activation and offset of the linear layers, [L, 5]; and the layers before them."""
-        from raysim.engine.fused.stages import describe
-        from raysim.engine.fused.tokens import Table
-
-        rows = [
-            (l.inputs, l.outputs, l.bias, ACTIVATIONS[l.activation], l.offset) for l in self._linear.layers
-        ]
-        before, layers = self.network.compound, np.array(rows, np.int64)
-        if isinstance(before, TokenChain):
-            return layers, Table(before.number * before.width, before.width, before.inputs)
-        if before is None or isinstance(before, PlainChain):
-            return layers, None
-        return layers, describe(
-            before.convolutions, [ACTIVATIONS[layer.activation] for layer in before.convolutions]
-        )
-
-    def _arrays(self, examples: Examples) -> _Arrays | None:
+    def _arrays(self, examples: Examples, program: Program) -> _Arrays | None:
         """The training set in the loops' layout, made once; None if its types or shapes do not fit them."""
         if getattr(self, "_read", (None,))[0] is not examples:
-            before = self.network.compound
-            inputs = before.inputs if before else self._linear.layers[0].inputs
-            known = _counted(examples, before) if isinstance(before, TokenChain) else examples
-            self._read = examples, known and _arrays(known, inputs, self._linear)
+            x = examples.x
+            if not examples.in_memory:
+                x, _ = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
+            elif not x.is_floating_point():
+                x = _counted(x, self._stages)
+            self._read = examples, self._laid_out(x, examples.y, program)
         return self._read[1]
+
+    def _laid_out(self, x: Tensor, y: Tensor, program: Program) -> _Arrays | None:
+        few, outputs = self.network.few, program.outputs
+        if x.dtype != torch.float32 or not x.is_cpu or few is None or x.shape[1:] != few.shape[1:]:
+            return None
+        x_NI = x.detach().reshape(len(x), -1).contiguous().numpy()
+        if isinstance(self.network.loss, CrossEntropy):
+            fits = y.dim() == 1 and y.dtype == torch.int64 and 0 <= int(y.min()) <= int(y.max()) < outputs
+            return _Arrays(x_NI, y.contiguous().numpy(), np.empty((0, 0), np.float32)) if fits else None
+        y_NO = y.reshape(len(y), -1)
+        fits = y.dtype == torch.float32 and y_NO.shape[1] == outputs
+        return _Arrays(x_NI, np.empty(0, np.int64), y_NO.contiguous().numpy()) if fits else None
 
     def _run(
         self,
@@ -237,12 +261,12 @@ class Fused(Form):
 
         If ``starts`` are given, the rows receive the updates instead.
         """
-        from raysim.engine.fused.training import train
-
         torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
         C, P = x_CP.shape
         formula = step.optimizer.formula(state, step.lr)
+        program = self._program(batches.keys)
         assert formula is not None  # see ``_supports``
+        assert program is not None
         term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
         arguments = (
@@ -252,16 +276,21 @@ class Fused(Form):
             (np.float32(pull.strength if pull else 0), _shared_rows(pull and pull.towards, P)),
             loss_C,
         )
-        for clients, arrays, index_KCB in self._seen(batches):
-            given = *self._layers, tuple(arrays), (index_KCB, size_CK, steps_C), *arguments
-            _deal(lambda a, b, given=given: train(*given, (a, b)), steps_C, clients, threads.for_clients())
+        key_CKD = program.keys(_step_keys(batches) if program.dropouts else None)
+        for clients, arrays, index_KCB in self._seen(batches, program):
+            given = tuple(arrays), (index_KCB, size_CK, steps_C, key_CKD), *arguments
+            _deal(
+                partial(_train, program, index_KCB.shape[2], given), steps_C, clients, threads.for_clients()
+            )
         if "step" in state and len(state["step"]) == C:
             state["step"].add_(torch.from_numpy(batches.steps_C).to(torch.float32).unsqueeze(1))
         return torch.from_numpy(loss_C)
 
-    def _seen(self, batches: Batches) -> Iterator[tuple[tuple[int, int], _Arrays, np.ndarray]]:
+    def _seen(
+        self, batches: Batches, program: Program
+    ) -> Iterator[tuple[tuple[int, int], _Arrays, np.ndarray]]:
         """Ranges of clients, arrays that hold their examples, and the examples of each step, [K, C, B]."""
-        arrays = self._arrays(batches.examples)
+        arrays = self._arrays(batches.examples, program)
         assert arrays is not None
         if batches.examples.in_memory:
             yield (0, len(batches.steps_C)), arrays, batches.index_KCB.contiguous().numpy()
@@ -349,33 +378,27 @@ class _Arrays(NamedTuple):
         return _Arrays(x_nI, label_n, y_nO)
 
 
-def _counted(examples: Examples, chain: TokenChain) -> Examples | None:
-    """The examples with tokens as float32, shifted as the network does; None if one is not in the embedding."""
-    if not examples.in_memory or examples.x.dtype != torch.int64 or examples.x.shape[1:] != chain.shift.shape:
-        return None
-    x = examples.x + chain.shift
-    fits = int(x.min()) >= 0 and int(x.max()) < chain.number
-    return replace(examples, x=x.to(torch.float32)) if fits else None
+def _counted(x: Tensor, stages: Sequence[Stage]) -> Tensor:
+    """Tokens as float32, shifted as the network does; unchanged if one is not in the embedding, for torch to refuse."""
+    shifted = x.reshape(len(x), -1)
+    for stage in stages:
+        if isinstance(stage, Shift):
+            shifted = shifted + torch.tensor(stage.offset)
+        elif isinstance(stage, Embedding) and 0 <= int(shifted.min()) <= int(shifted.max()) < stage.number:
+            return shifted.to(torch.float32).view(x.shape)
+    return x
 
 
-def _arrays(examples: Examples, inputs: int, chain: Chain) -> _Arrays | None:
-    x = examples.x
-    if not examples.in_memory:
-        x, _ = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
-    return _laid_out(x, examples.y, inputs, chain)
+def _step_keys(batches: Batches) -> Tensor:
+    """The key that ``Batches.at`` gives each client at each step, [C, K]."""
+    return streams.key(batches.key_C[:, None], "step", torch.arange(batches.steps))
 
 
-def _laid_out(x: Tensor, y: Tensor, inputs: int, chain: Chain) -> _Arrays | None:
-    outputs = chain.layers[-1].outputs
-    if x.dtype != torch.float32 or x.device.type != "cpu" or x[0].numel() != inputs:
-        return None
-    x_NI = x.reshape(len(x), -1).contiguous().numpy()
-    if isinstance(chain.loss, CrossEntropy):
-        fits = y.dim() == 1 and y.dtype == torch.int64 and 0 <= int(y.min()) <= int(y.max()) < outputs
-        return _Arrays(x_NI, y.contiguous().numpy(), np.empty((0, 0), np.float32)) if fits else None
-    y_NO = y.reshape(len(y), -1)
-    fits = y.dtype == torch.float32 and y_NO.shape[1] == outputs
-    return _Arrays(x_NI, np.empty(0, np.int64), y_NO.contiguous().numpy()) if fits else None
+def _train(program: Program, examples: int, given: Sequence[Any], first: int, end: int) -> None:
+    """Train some clients on batches of at most this many examples, in memory of this thread's own."""
+    from raysim.engine.fused.training import train
+
+    train(program.with_memory(examples), *given, (first, end))
 
 
 def _real_examples(batch: Batch) -> np.ndarray | None:

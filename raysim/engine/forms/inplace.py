@@ -8,7 +8,7 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
-from raysim.core.optimizer import Accumulation, Coefficient, Rows
+from raysim.core.optimizer import Accumulation, Coefficient, Objective, Rows
 from raysim.engine.arithmetic import add, is_one, is_zero
 from raysim.engine.batches import Batches
 from raysim.engine.forms.form import Form, mean_loss
@@ -18,19 +18,25 @@ from raysim.engine.per_row import cut
 from raysim.engine.terms import Term
 from raysim.network.batch import Batch
 from raysim.network.chain import Chain, joint_gradient
-from raysim.network.plain_chain import PlainChain
+from raysim.network.function import NetworkFunction
 
 
 class InPlace(Form):
-    """Accumulates gradients directly into the optimiser's tensors, without storing them."""
+    """Accumulates gradients directly into the optimiser's tensors, without storing them.
 
-    @property
-    def chain(self) -> Chain:
-        """The network as a chain of linear layers; ``choose_form`` has checked that it is one."""
-        if self.network.chain is not None:
-            return self.network.chain
-        assert isinstance(self.network.compound, PlainChain)
-        return self.network.compound.linear
+    Args:
+        network: see ``Form``.
+        objective: see ``Form``.
+        chain: the network as a chain of linear layers, if it is no ``nn.Sequential``.
+    """
+
+    def __init__(
+        self, network: NetworkFunction, objective: Objective | None = None, chain: Chain | None = None
+    ) -> None:
+        super().__init__(network, objective)
+        chain = chain or network.chain
+        assert chain is not None  # ``choose_form`` has checked it
+        self.chain = chain
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """Return loss and gradient, accumulated as in training but into a separate buffer."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import numpy as np
-from numba import carray, types
+from numba import types
 from numba.extending import intrinsic
 
-from raysim.engine.fused.compile import inlined, inner
+from raysim.engine.fused.compile import inner
 
 
 @inner
@@ -17,25 +17,27 @@ def address(array):
     return np.int64(array.ctypes.data)
 
 
-@intrinsic
-def _pointer(context: Any, address: Any) -> Any:
-    kind = types.CPointer(types.float32)
-    return kind(types.int64), lambda context, b, _, given: b.inttoptr(given[0], context.get_value_type(kind))
+def _view(number: Any) -> Any:
+    """Return a compiled function (address, length) -> a view of the numbers of this type there."""
+    kind = types.Array(number, 1, "C")
+
+    def emit(context: Any, b: Any, signature: Any, given: Any) -> Any:
+        # ``numba.carray`` compiles only where references to arrays are counted.
+        array, size = context.make_array(kind)(context, b), number.bitwidth // 8
+        data = b.inttoptr(given[0], array.data.type)
+        context.populate_array(
+            array, data=data, shape=[given[1]], strides=[given[1].type(size)], itemsize=size, meminfo=None
+        )
+        return array._getvalue()
+
+    return intrinsic(lambda context, address, length: (kind(types.int64, types.int64), emit))
 
 
-pointer: Any = _pointer  # Numba supplies its first argument
-
-
-@inlined
-def numbers_at(address, length):
-    """View the float32 numbers at an address."""
-    return carray(pointer(address), length)
-
-
-@inlined
-def rows(numbers, begin, number, width):
-    """View part of an array as rows."""
-    return numbers[begin : begin + number * width].reshape((number, width))
+numbers_at, doubles_at = _view(types.float32), _view(types.float64)
+integers_at, positions_at = (
+    _view(types.int64),
+    _view(types.uint32),
+)  # Numba need not look for positions below zero
 
 
 @inner

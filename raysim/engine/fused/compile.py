@@ -9,7 +9,9 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import hashlib
+import threading
 from collections.abc import Callable, Iterator
+from functools import cached_property
 from typing import Any
 
 from llvmlite import binding
@@ -28,7 +30,25 @@ inner = njit(**INNER)
 inlined = njit(inline="always")
 """Decorator of small functions that do, and so become part of their callers."""
 
-_separate: list[Any] = []  # keeps their machine code alive
+
+class Callee:
+    """A function that compiled functions call by its address. It is compiled or loaded when that is first needed."""
+
+    def __init__(self, function: Callable[..., None], signature: Any) -> None:
+        self._function, self._signature = function, signature
+        self.name = f"{function.__module__}.{function.__qualname__}"
+
+    @cached_property
+    def address(self) -> int:
+        """Where its machine code is."""
+        with _LOCK, _in_folder(), _by_one_process(self.name):
+            compile = cfunc(self._signature, cache=FOLDER is not None, error_model="numpy", _nrt=False)
+            _CALLEES.append(compile(self._function))
+            return _CALLEES[-1].address
+
+
+_CALLEES: list[Any] = []  # keeps their machine code alive
+_LOCK = threading.Lock()  # the folder is a setting of the whole process
 
 
 def separate(*arguments: Any) -> Callable[[Callable[..., Any]], Any]:
@@ -36,9 +56,7 @@ def separate(*arguments: Any) -> Callable[[Callable[..., Any]], Any]:
 
     def decorate(function: Callable[..., Any]) -> Any:
         name, signature = f"raysim_{function.__name__}", types.void(*arguments)
-        with _in_folder(), _by_one_process(name):
-            _separate.append(cfunc(signature, cache=FOLDER is not None, error_model="numpy")(function))
-        binding.add_symbol(name, _separate[-1].address)
+        binding.add_symbol(name, Callee(function, signature).address)
         return types.ExternalFunction(name, signature)
 
     return decorate

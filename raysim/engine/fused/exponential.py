@@ -1,15 +1,19 @@
 """e^x and ln x for loops compiled by Numba, by multiplications and additions, so that all CPUs give the same bits.
 
-System libraries differ in the last digit. The relative error of these functions is 1e-11.
+System libraries differ in the last digit. The relative error is 1e-11 in float64, and 2e-7 in float32.
 """
 
 from __future__ import annotations
 
 import math
+from typing import Any
 
 import numpy as np
+from llvmlite import ir
+from numba import float32
+from numba.extending import intrinsic
 
-from raysim.engine.fused.compile import inner
+from raysim.engine.fused.compile import inlined, inner
 
 LN2, LIMIT = math.log(2), 700.0  # beyond it e^x overflows or is almost zero
 POWERS = 2.0 ** np.arange(-1020, 1021)
@@ -39,3 +43,57 @@ def log(x):
     for n in range(15, 0, -2):
         series = 1.0 / n + series * s * s
     return k * LN2 + 2 * s * series
+
+
+# ---- in float32, without branches, so that loops can use vectors ---------------------------------------------
+
+
+@intrinsic
+def _fma(context: Any, x: Any, y: Any, z: Any) -> Any:
+    return float32(float32, float32, float32), lambda context, b, _, given: b.fma(*given)
+
+
+@intrinsic
+def _power_of_two(context: Any, shifted: Any) -> Any:
+    """2^k for the number ``SHIFT`` + k, whose last bits are those of k."""
+
+    def emit(context: Any, b: Any, signature: Any, given: Any) -> Any:
+        bits = ir.IntType(32)
+        return b.bitcast(b.shl(b.add(b.bitcast(given[0], bits), bits(127)), bits(23)), ir.FloatType())
+
+    return float32(float32), emit
+
+
+fma: Any = _fma
+power_of_two: Any = _power_of_two  # Numba supplies their first argument
+
+ONE, LOG2E, SHIFT = np.float32([1, 1 / LN2, 3 << 22])  # adding SHIFT rounds to an integer
+LN2_HIGH, LN2_LOW = np.float32([-0.693359375, 0.693359375 - LN2])
+C2, C3, C4, C5, C6, C7 = np.float32([1 / math.factorial(n) for n in range(2, 8)])
+FAR = np.float32(60)  # beyond it nothing changes that matters, and products would be slow subnormal numbers
+
+
+@inlined
+def _parts(x):
+    """2^k and e^r - 1 for x = k ln 2 + r, with x limited to ±``FAR``."""
+    x = FAR if x > FAR else x
+    x = -FAR if x < -FAR else x
+    shifted = fma(x, LOG2E, SHIFT)
+    k = shifted - SHIFT
+    r = fma(k, LN2_LOW, fma(k, LN2_HIGH, x))
+    series = fma(fma(fma(fma(fma(C7, r, C6), r, C5), r, C4), r, C3), r, C2)
+    return power_of_two(shifted), fma(r * r, series, r)
+
+
+@inlined
+def exp32(x):
+    """e^x."""
+    power, rest = _parts(x)
+    return fma(power, rest, power)
+
+
+@inlined
+def expm1(x):
+    """e^x - 1."""
+    power, rest = _parts(x)
+    return fma(power, rest, power - ONE)

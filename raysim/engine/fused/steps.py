@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import numpy as np
 
+from raysim.engine.fused.arrays import address, copy
 from raysim.engine.fused.compile import inlined, inner
-from raysim.engine.fused.gradient import accumulate
+from raysim.engine.fused.losses import mean_loss
+from raysim.engine.fused.passes import backward, forward
 
 PLAIN, VELOCITY, MEAN, BOUNDED, SUM = range(5)
 
 
 @inner
-def move(at, w, velocity, grad, numbers, lr):
-    """V <- momentum v + g, then w <- at - lr (a g + b v)."""
+def move(w, velocity, grad, numbers, lr):
+    """V <- momentum v + g, then w <- w - lr (a g + b v)."""
     momentum, a, b, _ = numbers
     for j in range(len(w)):
         velocity[j] = momentum * velocity[j] + grad[j]
-        w[j] = at[j] - lr * (a * grad[j] + b * velocity[j])
+        w[j] -= lr * (a * grad[j] + b * velocity[j])
 
 
 @inner
@@ -36,14 +38,14 @@ def square(rule, squares, grad, beta2):
 
 
 @inner
-def scaled_move(at, w, mean, squares, grad, numbers, lr, corrections):
-    """M <- beta1 m + (1 - beta1) g, then w <- (1 - lr shrink) at - lr m' / (sqrt(v') + eps)."""
+def scaled_move(w, mean, squares, grad, numbers, lr, corrections):
+    """M <- beta1 m + (1 - beta1) g, then w <- (1 - lr shrink) w - lr m' / (sqrt(v') + eps)."""
     beta1, _, eps, shrink = numbers
     c1, ratio = corrections
     keep, left, eps = np.float32(1) - lr * shrink, np.float32(1) - beta1, eps * c1
     for j in range(len(w)):
         mean[j] = beta1 * mean[j] + left * grad[j]
-        w[j] = keep * at[j] - lr * mean[j] / (np.sqrt(squares[j]) * ratio + eps)
+        w[j] = keep * w[j] - lr * mean[j] / (np.sqrt(squares[j]) * ratio + eps)
 
 
 @inner
@@ -67,38 +69,48 @@ def corrections(numbers, t):
 
 
 @inlined
-def step(layers, front, at, w, moments, formula, term, batch, memory, keep, t):
-    """Take one step from the parameters ``at``; returns the loss, without the term.
+def step(network, at, w, moments, formula, term, batch, grad, keep, t):
+    """Take one step from the parameters ``at``; returns the batch's mean loss, without the term.
 
     Args:
-        layers: see ``accumulate``.
-        front: see ``accumulate``.
+        network: see ``Program.with_memory``; its rows hold the batch's inputs.
         at: [P]; may be w.
         w: receives the result, [P].
         moments: velocity or running mean, and running square, [P] each; updated.
         formula: one of the rules above, lr, and the rule's four numbers.
         term: s and b of (s/2) ||x||² + <b, x>; b is empty for zero.
-        batch: see ``accumulate``.
-        memory: buffers for ``accumulate``, and for a gradient, [P].
+        batch: labels [B] or targets [B, O]; the other has no numbers.
+        grad: memory for a gradient, [P].
         keep: 1 to write the new parameters to w, 0 to write only the change, with the rule ``PLAIN``.
         t: number of this step for bias correction, 0 for no correction.
     """
-    (first, second), (rule, lr, numbers), (s, b), (own, grad) = moments, formula, term, memory
-    one, heavy = np.float32(1), rule == VELOCITY and numbers[1] == 0 and s == 0 and len(b) == 0
+    (first, second), (rule, lr, numbers), (s, b), (label, y) = moments, formula, term, batch
+    stages, now, rows, (out, end), after = network
+    T, one = len(w) - len(after), np.float32(1)  # running statistics follow the trained numbers
+    heavy = rule == VELOCITY and numbers[1] == 0 and s == 0 and len(b) == 0
     source, target, beta, alpha = at, grad, s, one
     if rule == PLAIN:  # accumulate the gradient into the parameters
         source, target, beta, alpha = at, w, keep - lr * s, -lr
     elif heavy:  # or into the velocity
         source, target, beta, alpha = first, first, numbers[0], one
-    loss = accumulate(layers, front, at, source, target, beta, alpha, batch, own)
-    for j in range(len(b)):
+    copy(at[T:], after)
+    forward(stages, now[0], at, len(y))
+    loss = mean_loss(rows[: len(y), out:end], label, y)
+    backward(stages, now[0], source, target, beta, alpha)
+    for j in range(min(T, len(b))):
         target[j] += alpha * b[j]
+    if rule != PLAIN and address(at) != address(w):
+        copy(
+            at, w
+        )  # the compiler would use no vectors for a loop over two arrays that turn out to be the same
     if heavy:
-        for j in range(len(w)):
-            w[j] = at[j] - lr * numbers[2] * first[j]
+        for j in range(T):
+            w[j] -= lr * numbers[2] * first[j]
     elif rule == VELOCITY:
-        move(at, w, first, grad, numbers, lr)
+        move(w[:T], first, grad, numbers, lr)
     elif rule != PLAIN:
-        square(rule, second, grad, numbers[1])
-        scaled_move(at, w, first, second, grad, numbers, lr, corrections(numbers, t))
+        square(rule, second, grad[:T], numbers[1])
+        scaled_move(w[:T], first, second, grad, numbers, lr, corrections(numbers, t))
+    for j in range(len(after)):
+        w[T + j] = after[j] if keep else after[j] - at[T + j]
     return loss

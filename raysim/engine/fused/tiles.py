@@ -32,8 +32,8 @@ RUN = 128 if WIDE else 64
 """Columns in a tile of ``sparse_mixture``, which has one row."""
 MARKS = 16
 """Rows whose factors ``marks`` has room for."""
-PLACES = 8
-"""Places in a tile of ``responses``."""
+TALL, PLACES = 8 if WIDE else 6, 8
+"""Rows in a tile of ``products`` with 16 columns, and with 8."""
 PIECES = 10
 """Pieces of 8 numbers in a tile of ``add_scaled``, or half as many."""
 
@@ -130,36 +130,45 @@ def sparse_mixture(
 
 
 @intrinsic
-def responses(
-    context: Any,
-    columns: Any,
-    places: Any,
-    x: Any,
-    runs: Any,
-    number: Any,
-    length: Any,
-    w: Any,
-    lw: Any,
-    z: Any,
-) -> Any:
-    """z[m] <- w[0] + Σ_r Σ_t x[places[m] + runs[r] + t] w[1 + r length + t] for ``PLACES`` rows and 8 or 16 columns.
+def products(
+    context: Any, rows: Any, columns: Any, number: Any, a: Any, a_at: Any, k_at: Any, y: Any, ly: Any, biased: Any,
+    z: Any, z_at: Any,
+) -> Any:  # fmt: skip
+    """Add Σ_k a[a_at[m] + k_at[k]] y[k] to z[z_at[m]] for a ``number`` of k, row after row.
 
-    A filter reads ``number`` runs of adjacent numbers, each of this length. Rows of z are as far apart as those of w.
+    A tile has ``TALL`` rows m of 16 columns, or ``PLACES`` rows of 8 if there are no more ``columns``; those beyond
+    ``rows`` are computed but not written. If ``biased``, y has a further first row, which takes the place of z.
     """
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
-        columns, places, x, runs, number, length, w, lw, z = arguments
-        whole, rows = b.icmp_signed(">=", columns, INT(LANES)), PLACES if WIDE else PLACES // 2
-        with b.if_else(whole) as (wide, narrow):
+        rows, columns, *others = arguments
+        with b.if_else(b.icmp_signed(">", columns, INT(HALF))) as (wide, narrow):
             with wide:
-                for m in range(0, PLACES, rows):
-                    at, to = b.add(places, INT(8 * m)), _behind(b, z, (lw, m))
-                    _responses(b, rows, VECTOR, (at, x), (runs, number, length), (w, lw), to)
+                _products(b, TALL, VECTOR, rows, *others)
             with narrow:
-                _responses(b, PLACES, SHORT, (places, x), (runs, number, length), (w, lw), z)
+                _products(b, PLACES, SHORT, rows, *others)
         return context.get_dummy_value()
 
-    return types.void(*[types.int64] * 9), emit
+    return types.void(*[types.int64] * 11), emit
+
+
+@intrinsic
+def weighted(context: Any, columns: Any, items: Any, factors: Any, number: Any, x: Any, y: Any) -> Any:
+    """Y[c] <- Σ_i factors[i] x[items[i] + c] for a ``number`` of i, and these columns c, 8 at a time."""
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        columns, items, factors, number, x, y = arguments
+        with cgutils.for_range_slice(b, INT(0), columns, INT(HALF)) as (c, _):
+            total = _Sum(b, SHORT)
+            with cgutils.for_range(b, number) as loop:
+                factor = _splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
+                total.add(
+                    factor, _load(b, _behind(b, x, (_integer(b, items, loop.index), 1), (c, 1)), kind=SHORT)
+                )
+            _store(b, total.value, _behind(b, y, (c, 1)))
+        return context.get_dummy_value()
+
+    return types.void(*[types.int64] * 6), emit
 
 
 @intrinsic
@@ -223,23 +232,28 @@ def prefetch(context: Any, rows: Any, row: Any, column: Any) -> Any:
     return types.void(*[types.int64] * 3), emit
 
 
-def _responses(b: Builder, M: int, kind: Any, inputs: Any, runs: Any, w: Any, z: Value) -> None:
-    """A tile of ``responses`` with M places."""
-    (places, x), (runs, number, length), (w, lw) = inputs, runs, w
-    bias, row = _load(b, w, kind=kind), cgutils.alloca_once(b, INT)
-    sums = [_Sum(b, kind, bias) for _ in range(M)]
-    b.store(_behind(b, w, (lw, 1)), row)
-    bases = [_behind(b, x, (_integer(b, places, m), 1)) for m in range(M)]
-    with cgutils.for_range(b, number) as run:
-        begin = _integer(b, runs, run.index)
-        with cgutils.for_range(b, length) as t:
-            at, place = b.load(row, typ=INT), b.add(begin, t.index)
-            weights = _load(b, at, kind=kind)
-            for m in range(M):
-                sums[m].add(_splat(b, _number(b, _behind(b, bases[m], (place, 1))), kind.count), weights)
-            b.store(_behind(b, at, (lw, 1)), row)
-    for m in range(M):
-        _store(b, sums[m].value, _behind(b, z, (lw, m)))
+def _products(
+    b: Builder, M: int, kind: Any, rows: Value, number: Value, a: Value, a_at: Value, k_at: Value, y: Value, ly: Value,
+    biased: Value, z: Value, z_at: Value,
+) -> None:  # fmt: skip
+    """A tile of ``products`` with M rows."""
+    has_bias, zeros = b.icmp_signed("!=", biased, INT(0)), ir.Constant(kind, [0.0] * kind.count)
+    begin, y = b.select(has_bias, _load(b, y, kind=kind), zeros), _behind(b, y, (ly, biased))
+    sums = [_Sum(b, kind, begin) for _ in range(M)]
+    bases = [_behind(b, a, (_integer(b, a_at, m), 1)) for m in range(M)]
+    with cgutils.for_range(b, number) as loop:
+        row, k = _load(b, _behind(b, y, (ly, loop.index)), kind=kind), _integer(b, k_at, loop.index)
+        for base, total in zip(bases, sums, strict=True):
+            pointer = b.gep(b.inttoptr(base, FLOAT.as_pointer()), [k], source_etype=FLOAT)
+            total.add(_splat(b, b.load(pointer, typ=FLOAT), kind.count), row)
+    for m, total in enumerate(sums):
+        with b.if_then(b.icmp_signed("<", INT(m), rows), likely=True):
+            target = _behind(b, z, (_integer(b, z_at, m), 1))
+            with b.if_else(has_bias) as (anew, onto):
+                with anew:
+                    _store(b, total.value, target)
+                with onto:
+                    _store(b, b.fadd(_load(b, target, kind=kind), total.value), target)
 
 
 def _add_scaled(

@@ -1,7 +1,7 @@
 """Local training client by client, compiled by Numba. Each client's data and parameters stay in the core's cache.
 
 These functions release Python's global interpreter lock. Shape letters: N examples of all clients, C clients here, K
-steps, B examples of a batch, I and O a layer's inputs and outputs, L layers, P parameters.
+steps, B examples of a batch, I and O a layer's inputs and outputs, D dropouts, P parameters.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import numpy as np
 
 from raysim.engine.fused.arrays import address, copy, numbers_at
 from raysim.engine.fused.compile import inlined, inner, kept
-from raysim.engine.fused.front import memory_for
-from raysim.engine.fused.gradient import backward, forward, mean_loss, spread
+from raysim.engine.fused.losses import mean_loss
+from raysim.engine.fused.passes import backward, forward
 from raysim.engine.fused.steps import PLAIN, VELOCITY, step
 
 TOGETHER = 96
@@ -21,14 +21,11 @@ AHEAD = 64
 
 
 @inlined
-def room_for(layers, examples, B):
-    """Memory for B examples, and for their outputs and gradients in every layer."""
-    (x_NI, label_N, y_NO), f4, widest = examples, np.float32, 0
-    for l in range(len(layers)):
-        widest = max(widest, layers[l, 1])
-    size, label = (len(layers), B, spread(widest)), np.empty(B if len(label_N) else 0, np.int64)
-    room = np.empty((B, spread(x_NI.shape[1])), f4), label, np.empty((B, y_NO.shape[1]), f4)
-    return room, (np.empty(size, f4), np.empty(size, f4))
+def room_for(network, examples):
+    """Memory for a batch: the network's rows, which begin with the inputs; labels; and targets."""
+    (_, label_N, y_NO), rows = examples, network[2]
+    B = len(rows)
+    return rows, np.empty(B if len(label_N) else 0, np.int64), np.empty((B, y_NO.shape[1]), np.float32)
 
 
 @inner
@@ -58,15 +55,14 @@ def row_of(rows, c):
 
 
 @kept
-def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, part):
+def train(network, examples, batches, rows, formula, term, pull, loss_C, part):
     """Take all steps of some clients.
 
     Args:
-        layers: see ``accumulate``.
-        before: the layers before the linear ones: convolutions as ``describe`` in ``stages.py`` returns them, a
-            ``Table`` of ``tokens.py``, or None.
+        network: see ``Program.with_memory``.
         examples: inputs [N, I], and labels [N] or targets [N, O]; the other is empty.
-        batches: examples of each step, [K, C, B]; their number, [C, K]; and number of steps of each client, [C].
+        batches: examples of each step, [K, C, B]; their number, [C, K]; number of steps of each client, [C]; and
+            the keys of dropouts, [C, K, D] or empty.
         rows: x, [C, >= P], receives the trained rows. With the address of the row that each client starts from, [C], x
             receives the change from it instead. Both moments are rows like x, or empty if all clients start with the
             last entry, [2, P].
@@ -77,12 +73,11 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
         loss_C: receives the sum of each client's losses.
         part: the clients begin..end-1.
     """
-    (index_KCB, size_CK, steps_C), (x_CP, start_C, first, second, fresh_2P) = batches, rows
+    (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh_2P) = batches, rows
     (rule, numbers_C5, taken_C), (s_C, linear), (strength, towards) = formula, term, pull
     (K, _, B), P = index_KCB.shape, fresh_2P.shape[1]
-    room, own = room_for(layers, examples, B)
-    grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
-    memory_before = memory_for(before, B, layers[0, 0])
+    room, grad_P, coming_B = room_for(network, examples), np.empty(P, np.float32), np.empty(B, np.int64)
+    this = network[1][0]
     own_2P = np.empty_like(fresh_2P)
     for c in range(part[0], part[1]):
         w, b, z = x_CP[c, :P], row_of(linear, c), row_of(towards, c)
@@ -101,17 +96,16 @@ def train(layers, before, examples, batches, rows, formula, term, pull, loss_C, 
             now = min(k, K - 1)  # full batches are listed once for all steps
             n = size_CK[c, now]
             gather(examples, index_KCB[now, c, :n], room, 0)
-            batch = room[0][:n], room[1][:n], room[2][:n]
+            batch = room[1][:n], room[2][:n]
             # The next batch: this client's, or else the first of the next client.
             then, d, coming = (min(k + 1, K - 1), c, 0) if k + 1 < steps_C[c] else (0, c + 1, 0)
             if d < part[1]:
                 coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)
-            memory = (own[0], own[1], coming_B[:coming]), grad_P
+            this.coming, this.ahead = address(coming_B), coming
+            this.keys = address(key_CKD[c, k]) if len(key_CKD) else 0
             at, t = begin if k == 0 and len(begin) else w, taken_C[c] + k + 1 if len(taken_C) else 0
             own_formula = rule, lr, (numbers[0], numbers[1], numbers[2], numbers[3])
-            loss_C[c] += step(
-                layers, memory_before, at, w, moments, own_formula, (s_C[c], b), batch, memory, keep, t
-            )
+            loss_C[c] += step(network, at, w, moments, own_formula, (s_C[c], b), batch, grad_P, keep, t)
             for j in range(len(z)):
                 w[j] += strength * (z[j] - w[j])
         if keep:
@@ -129,11 +123,11 @@ def end_of_group(start_C, size_C, first, last, most):
 
 
 @kept
-def sum_gradients(layers, examples, batch, start_C, factor_C, total_P, loss_C, part):
+def sum_gradients(network, examples, batch, start_C, factor_C, total_P, loss_C, part):
     """Add the gradients of some clients, each at its own model and times its factor, without a row for each.
 
     Args:
-        layers: see ``accumulate``; there are none before them.
+        network: a perceptron, with memory for ``TOGETHER`` examples and for each client's; see ``train``.
         examples: see ``train``.
         batch: each client's examples, [C, B], and their number, [C].
         start_C: address of each client's model.
@@ -142,10 +136,10 @@ def sum_gradients(layers, examples, batch, start_C, factor_C, total_P, loss_C, p
         loss_C: receives each client's loss.
         part: the clients begin..end-1.
     """
-    (index_CB, size_C), (first, last), O, one = batch, part, layers[-1, 1], np.float32(1)
-    most = max(TOGETHER, index_CB.shape[1])
-    room, (outputs, grads) = room_for(layers, examples, most)
-    (x, label, y), out, coming_B = room, outputs[len(layers) - 1], np.empty(most + AHEAD, np.int64)
+    (index_CB, size_C), (first, last), one = batch, part, np.float32(1)
+    (stages, now, rows, (begin, stop), _), room = network, room_for(network, examples)
+    (_, label, y), out, most, I = room, rows[:, begin:stop], len(rows), examples[0].shape[1]
+    coming_B, this = np.empty(most + AHEAD, np.int64), now[0]
     while first < last:
         end, n, coming = end_of_group(start_C, size_C, first, last, most), 0, 0
         for c in range(first, end):
@@ -154,18 +148,19 @@ def sum_gradients(layers, examples, batch, start_C, factor_C, total_P, loss_C, p
         for c in range(end, end_of_group(start_C, size_C, end, last, most)):
             coming = locate(examples[0], index_CB[c, : size_C[c]], coming_B, coming)
         if end < last and start_C[end] != start_C[first]:
-            for o in range(min(AHEAD, layers[0, 1])):  # rows of the next model, as long as the inputs
-                coming_B[coming] = start_C[end] + 4 * (layers[0, 4] + o * layers[0, 0])
+            for o in range(min(AHEAD, len(total_P) // I)):  # rows of the next model, as long as the inputs
+                coming_B[coming] = start_C[end] + 4 * o * I
                 coming += 1
         w = numbers_at(start_C[first], len(total_P))
-        forward(layers, w, x[:n], outputs)
+        forward(stages, this, w, n)
         a = 0
         for c in range(first, end):
             b = a + size_C[c]
-            loss_C[c] = mean_loss(out[a:b], label[a:b], y[a:b], O)
+            loss_C[c] = mean_loss(out[a:b], label[a:b], y[a:b])
             for i in range(a, b):
-                for j in range(O):
+                for j in range(stop - begin):
                     out[i, j] *= factor_C[c]
             a = b
-        backward(layers, None, w, total_P, total_P, one, one, x[:n], (outputs, grads, coming_B[:coming]))
+        this.coming, this.ahead = address(coming_B), coming
+        backward(stages, this, total_P, total_P, one, one)
         first = end

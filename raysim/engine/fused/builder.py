@@ -1,0 +1,169 @@
+"""Collect the records of a network's stages, and give each array of numbers its place in memory."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from raysim.engine.fused.compile import Callee
+from raysim.engine.fused.tiles import LANES
+
+
+def whole_number(number: int, of: int) -> int:
+    """Round up to a multiple."""
+    return -(-number // of) * of
+
+
+def channels_last(channels: int, pixels: int) -> np.ndarray:
+    """Return where each number of an image in torch's order is if the channels of a pixel are adjacent."""
+    return (np.arange(channels)[:, None] + channels * np.arange(pixels)).reshape(-1)
+
+
+@dataclass(eq=False)
+class Memory:
+    """Room for float32 numbers, which are zero at first. Kernels may read and write a vector beyond the last.
+
+    Args:
+        size: their number.
+        each: whether each example has its own; otherwise examples use it in turn.
+        place: where it begins, once all stages are known.
+    """
+
+    size: int
+    each: bool = False
+    place: int = 0
+
+
+@dataclass(eq=False)
+class Values:
+    """The numbers of an example between two stages.
+
+    Args:
+        order: where each is in memory, in torch's order.
+        x: the numbers.
+        dx: their gradients.
+    """
+
+    order: np.ndarray
+    x: Memory
+    dx: Memory
+
+
+@dataclass
+class _Stage:
+    record: np.dtype
+    fields: dict[str, Any]
+    kernels: tuple[Callee, Callee | None]
+    whole: bool
+
+
+@dataclass
+class Builder:
+    """The stages so far.
+
+    Attributes:
+        last: the outputs of the last stage.
+        trains: whether a stage so far has parameters.
+        dropouts: the purposes of each dropout's key.
+    """
+
+    inputs: int
+    trains: bool = False
+    dropouts: list[tuple[tuple[int | str, ...], ...]] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self._stages = list[_Stage]()
+        self.last = self.values(np.arange(self.inputs))
+        self._first = self.last
+        self._first.x.each = True
+
+    @property
+    def size(self) -> int:
+        """Numbers in the outputs of the last stage."""
+        return len(self.last.order)
+
+    def values(self, order: np.ndarray, size: int = 0) -> Values:
+        """Return memory for a stage's outputs in this order; ``size`` if they are spread over more numbers."""
+        return Values(order, Memory(size or len(order)), Memory(size or len(order)))
+
+    def add(
+        self,
+        record: np.dtype,
+        forward: Callee,
+        backward: Callee,
+        out: Values | None = None,
+        trains: bool = False,
+        whole: bool = False,
+        **fields: Any,
+    ) -> None:
+        """Add a stage.
+
+        Args:
+            record: the type of its record.
+            forward: its kernel that computes y from x.
+            backward: its kernel that computes dx from dy, and the gradient of its parameters.
+            out: its outputs; None if they replace its inputs.
+            trains: whether it has parameters.
+            whole: whether it takes a batch at once.
+            **fields: of its record: numbers, ``Memory`` for its place, and arrays for their address.
+        """
+        last, out, needed = self.last, out or self.last, self.trains or trains
+        if whole:
+            last.x.each = last.dx.each = out.x.each = out.dx.each = True
+        fields |= {"x": last.x, "y": out.x, "size": self.size, "passes": self.trains}
+        fields |= {"dx": last.dx if self.trains else 0, "dy": out.dx if needed else 0}
+        if out is last:
+            fields["dx"] = fields["dy"]
+        self._stages.append(_Stage(record, fields, (forward, backward if needed else None), whole))
+        self.last, self.trains = out, needed
+
+    def finish(self) -> Built:
+        """Compile the kernels or load them, and place all memory. The loss replaces the outputs by their gradient."""
+        self.last.x.each = True
+        for stage in self._stages:
+            stage.fields = {name: self.last.x if v is self.last.dx else v for name, v in stage.fields.items()}
+        used = (v for stage in self._stages for v in stage.fields.values() if isinstance(v, Memory))
+        memories, end, shared = dict.fromkeys([self._first.x, *used]), 0, 0
+        for each in (False, True):
+            shared = end
+            for memory in memories:
+                if memory.each == each:
+                    memory.place, end = end, end + whole_number(memory.size, LANES) + LANES
+        # An odd number of the cache's lines, so that examples do not all map to the same sets
+        row = LANES * ((end - shared) // LANES | 1)
+        arrays: list[np.ndarray] = []
+
+        def number(value: Any) -> Any:
+            if isinstance(value, np.ndarray):
+                arrays.append(np.ascontiguousarray(value))
+                return arrays[-1].ctypes.data
+            return value.place if isinstance(value, Memory) else value
+
+        table = []
+        for stage in self._stages:
+            record = np.array(
+                [tuple(number(stage.fields[n]) for n in stage.record.names or ())], stage.record
+            )
+            table.append([number(record), *(k.address if k else 0 for k in stage.kernels), stage.whole])
+        return Built(np.array(table, np.int64), shared, row, self.last.x.place - shared, arrays)
+
+
+@dataclass(frozen=True)
+class Built:
+    """All stages of a network.
+
+    Args:
+        stages: their table, [S, 4]; see ``passes.py``.
+        shared: numbers that examples use in turn.
+        row: numbers of each example, which begin with its inputs.
+        out: where its outputs are among them.
+        arrays: what the addresses in the table and the records point to.
+    """
+
+    stages: np.ndarray
+    shared: int
+    row: int
+    out: int
+    arrays: list[np.ndarray]
