@@ -160,7 +160,7 @@ class Fused(Form):
                 steps_C,
                 program.keys(key_C if key_C is None else key_C[:, None]),
             ),
-            (_rows(grad_CP), starts.address_C, *_moments({}, C, P)),
+            (_rows(grad_CP), starts.address_C, *_moments(PLAIN, {}, C, P)),
             _numbers(Velocity(), -1.0, {}, C),
             (_column(0.0, C), _shared_rows(None, P)),
             (np.float32(0), _shared_rows(None, P)),
@@ -269,9 +269,14 @@ class Fused(Form):
         assert program is not None
         term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
+        numbers = _numbers(formula, step.lr, state, C)
         arguments = (
-            (_rows(x_CP), starts.address_C if starts else np.empty(0, np.int64), *_moments(state, C, P)),
-            _numbers(formula, step.lr, state, C),
+            (
+                _rows(x_CP),
+                starts.address_C if starts else np.empty(0, np.int64),
+                *_moments(numbers[0], state, C, P),
+            ),
+            numbers,
             (_column(formula.decay + term.scale, C), _shared_rows(term.linear, P)),
             (np.float32(pull.strength if pull else 0), _shared_rows(pull and pull.towards, P)),
             loss_C,
@@ -338,16 +343,18 @@ def _shared_rows(t: Tensor | None, P: int) -> np.ndarray:
     return np.empty((0, P), np.float32) if t is None else t.reshape(-1, P).contiguous().numpy()
 
 
-def _moments(state: Rows, C: int, P: int) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """The optimiser's velocity or mean, and its squares: a row for each client, or the same row for all in [2, P]."""
-    kept, fresh_2P = [], np.zeros((2, P), np.float32)
-    for i, names in enumerate((("velocity", "mean"), ("square",))):
+def _moments(rule: int, state: Rows, C: int, P: int) -> tuple[Any, ...]:
+    """The optimiser's velocity or mean, and its squares, as ``train`` takes them: for each client, or one for all."""
+    kept, fresh = [], []
+    for names, needed in ((("velocity", "mean"), rule != PLAIN), (("square",), rule > VELOCITY)):
         rows = next((state[name] for name in names if name in state), None)
-        own = rows is not None and len(rows) == C
-        if rows is not None and not own:
-            fresh_2P[i] = rows[0].numpy()
-        kept.append(_rows(rows) if rows is not None and own else np.empty((0, P), np.float32))
-    return kept[0], kept[1], fresh_2P
+        if rows is not None and len(rows) == C:
+            kept.append(_rows(rows))
+            fresh.append(np.empty(0, np.float32))
+        else:
+            kept.append(np.empty((0, P), np.float32))
+            fresh.append(np.zeros(P * needed, np.float32) if rows is None else rows[0].contiguous().numpy())
+    return *kept, tuple(fresh), P
 
 
 def _numbers(formula: Formula, lr: Coefficient, state: Rows, C: int) -> tuple[int, np.ndarray, np.ndarray]:

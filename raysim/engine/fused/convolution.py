@@ -22,6 +22,7 @@ from raysim.engine.fused.tiles import HALF, LANES, PIECES, PLACES, TALL
 from raysim.network.stages import NONE, Convolution, Pooling
 
 products: Any = tiles.products
+add_rows: Any = tiles.add_rows
 add_scaled: Any = tiles.add_scaled  # Numba supplies their first argument
 
 CONVOLUTION = record(
@@ -146,10 +147,8 @@ def _begin_back(stage, now, i):
         _clear(biases)
     if stage.passes:
         _clear(seen(now, stage.dx, i, stage.padded))
-    for q in range(stage.pooled if stage.bias != NONE else 0):
-        dy = seen(now, stage.dy + q * O, i, O)
-        for o in range(O):
-            biases[o] += dy[o]
+    if stage.bias != NONE:
+        add_rows(O, stage.pooled, at(now, stage.dy, i), at(now, stage.biases, 0))
 
 
 @inner

@@ -26,7 +26,7 @@ prefetch: Any = tiles.prefetch
 mixtures: Any = tiles.mixtures  # Numba supplies their first argument
 PANEL, STRIP = 1024, 32  # columns and rows at a time, which fix the order of sums
 SPARSE = 128  # zeros are skipped in a multiple of this many columns, whatever the width of a tile
-BATCH = 24  # examples at a time, whose inputs stay in the second-level cache
+OUTPUTS, BATCH = 16, 2 * DOTS[0]  # rows at a time: of weights in the second-level cache, of x in the first
 LINEAR = record("inputs outputs weight bias sparse sums")
 
 
@@ -43,13 +43,13 @@ def place(builder: Builder, stage: Linear, sparse: bool) -> None:
 def multiply(B, I, O, x, lx, w, z, lz):
     """Z <- z + x w^T for x [B, I], contiguous w [O, I] and z [B, O], given as in ``tiles.py``."""
     M, N = DOTS
-    for first in range(0, B, BATCH):
-        last = min(B, first + BATCH)
-        for o in range(0, O, N):
-            for p in range(0, I, PANEL):
-                for b in range(first, last, M):
-                    x_b, w_o, z_b = x + 4 * (b * lx + p), w + 4 * (o * I + p), z + 4 * (b * lz + o)
-                    dots(min(M, last - b), min(N, O - o), min(PANEL, I - p), x_b, lx, w_o, I, z_b, lz)
+    for p in range(0, I, PANEL):
+        for begin in range(0, O, OUTPUTS):
+            for first in range(0, B, BATCH):
+                for o in range(begin, min(O, begin + OUTPUTS), N):
+                    for b in range(first, min(B, first + BATCH), M):
+                        x_b, w_o, z_b = x + 4 * (b * lx + p), w + 4 * (o * I + p), z + 4 * (b * lz + o)
+                        dots(min(M, B - b), min(N, O - o), min(PANEL, I - p), x_b, lx, w_o, I, z_b, lz)
 
 
 @inner

@@ -10,6 +10,8 @@ from raysim.engine.fused.losses import mean_loss
 from raysim.engine.fused.passes import backward, forward
 
 PLAIN, VELOCITY, MEAN, BOUNDED, SUM = range(5)
+PIECE = 1024
+"""Numbers that pass through all operations of an update while they are in the first-level cache."""
 
 
 @inner
@@ -68,49 +70,81 @@ def corrections(numbers, t):
     return np.float32(c1), np.float32(c1 / np.sqrt(1 - power(np.float64(numbers[1]), t)))
 
 
+@inner
+def begin_from(source, target):
+    """Copy unless both are the same. The compiler would use no vectors in a loop over two arrays that are."""
+    if address(source) != address(target):
+        copy(source, target)
+
+
+@inner
+def update(formula, heavy, corrected, at, w, before, moments, grad):
+    """Move a piece of the parameters by a rule with moments; arguments as for ``step``."""
+    (rule, lr, numbers), (first, second) = formula, moments
+    begin_from(at, w)
+    if heavy:  # the backward pass has updated the velocity
+        for j in range(len(w)):
+            w[j] -= lr * numbers[2] * first[j]
+        return
+    begin_from(before[0], first)
+    if rule == VELOCITY:
+        move(w, first, grad, numbers, lr)
+        return
+    begin_from(before[1], second)
+    square(rule, second, grad, numbers[1])
+    scaled_move(w, first, second, grad, numbers, lr, corrected)
+
+
+@inner
+def finish(w, strength, towards, begin):
+    """Pull a piece of the parameters, and subtract where they began; each of the two rows may be empty."""
+    for j in range(len(towards)):
+        w[j] += strength * (towards[j] - w[j])
+    for j in range(len(begin)):
+        w[j] -= begin[j]
+
+
 @inlined
-def step(network, at, w, moments, formula, term, batch, grad, keep, t):
-    """Take one step from the parameters ``at``; returns the batch's mean loss, without the term.
+def step(network, parameters, state, formula, term, pull, batch, grad, t):
+    """Take one step; returns the batch's mean loss, without the term.
 
     Args:
         network: see ``Program.with_memory``; its rows hold the batch's inputs.
-        at: [P]; may be w.
-        w: receives the result, [P].
-        moments: velocity or running mean, and running square, [P] each; updated.
+        parameters: where the step begins, [P]; the row for its result, which may be the same; and a row to subtract
+            from the result, or an empty one.
+        state: velocity or running mean, and running square, [P] each, before the step; and rows for them after it,
+            which may be the same.
         formula: one of the rules above, lr, and the rule's four numbers.
         term: s and b of (s/2) ||x||² + <b, x>; b is empty for zero.
+        pull: strength a and row z of a move x <- x + a (z - x) after the step; z is empty for no move.
         batch: labels [B] or targets [B, O]; the other has no numbers.
         grad: memory for a gradient, [P].
-        keep: 1 to write the new parameters to w, 0 to write only the change, with the rule ``PLAIN``.
         t: number of this step for bias correction, 0 for no correction.
     """
-    (first, second), (rule, lr, numbers), (s, b), (label, y) = moments, formula, term, batch
-    stages, now, rows, (out, end), after = network
+    (at, w, begin), (before, (first, second)), (rule, lr, numbers) = parameters, state, formula
+    (stages, now, rows, (out, end), after), (s, b), (strength, z), (label, y) = network, term, pull, batch
     T, one = len(w) - len(after), np.float32(1)  # running statistics follow the trained numbers
+    # The change of a single plain step is written directly.
+    change = rule == PLAIN and len(z) == 0 and len(begin) > 0 and address(begin) == address(at)
     heavy = rule == VELOCITY and numbers[1] == 0 and s == 0 and len(b) == 0
     source, target, beta, alpha = at, grad, s, one
     if rule == PLAIN:  # accumulate the gradient into the parameters
-        source, target, beta, alpha = at, w, keep - lr * s, -lr
+        source, target, beta, alpha = at, w, np.float32(not change) - lr * s, -lr
     elif heavy:  # or into the velocity
-        source, target, beta, alpha = first, first, numbers[0], one
+        source, target, beta, alpha = before[0], first, numbers[0], one
     copy(at[T:], after)
     forward(stages, now[0], at, len(y))
     loss = mean_loss(rows[: len(y), out:end], label, y)
     backward(stages, now[0], source, target, beta, alpha)
     for j in range(min(T, len(b))):
         target[j] += alpha * b[j]
-    if rule != PLAIN and address(at) != address(w):
-        copy(
-            at, w
-        )  # the compiler would use no vectors for a loop over two arrays that turn out to be the same
-    if heavy:
-        for j in range(T):
-            w[j] -= lr * numbers[2] * first[j]
-    elif rule == VELOCITY:
-        move(w[:T], first, grad, numbers, lr)
-    elif rule != PLAIN:
-        square(rule, second, grad[:T], numbers[1])
-        scaled_move(w[:T], first, second, grad, numbers, lr, corrections(numbers, t))
-    for j in range(len(after)):
-        w[T + j] = after[j] if keep else after[j] - at[T + j]
+    begin, corrected = begin[:0] if change else begin, corrections(numbers, t)
+    for a in range(0, T if rule != PLAIN or len(z) or len(begin) else 0, PIECE):
+        e = min(T, a + PIECE)
+        if rule != PLAIN:
+            old, new = (before[0][a:e], before[1][a:e]), (first[a:e], second[a:e])
+            update(formula, heavy, corrected, at[a:e], w[a:e], old, new, grad[a:e])
+        finish(w[a:e], strength, z[a:e], begin[a:e])
+    copy(after, w[T:])
+    finish(w[T:], strength, z[T:], at[T:] if change else begin[T:])
     return loss

@@ -153,6 +153,23 @@ def products(
 
 
 @intrinsic
+def add_rows(context: Any, columns: Any, rows: Any, x: Any, y: Any) -> Any:
+    """Add the rows of a contiguous matrix x to y, one after the other and 8 columns at a time."""
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        columns, rows, x, y = arguments
+        with cgutils.for_range_slice(b, INT(0), columns, INT(HALF)) as (c, _):
+            total = _Sum(b, SHORT, _load(b, _behind(b, y, (c, 1)), kind=SHORT))
+            with cgutils.for_range(b, rows) as loop:
+                row = _load(b, _behind(b, x, (columns, loop.index), (c, 1)), kind=SHORT)
+                total.add(_splat(b, FLOAT(1.0), HALF), row)
+            _store(b, total.value, _behind(b, y, (c, 1)))
+        return context.get_dummy_value()
+
+    return types.void(*[types.int64] * 4), emit
+
+
+@intrinsic
 def weighted(context: Any, columns: Any, items: Any, factors: Any, number: Any, x: Any, y: Any) -> Any:
     """Y[c] <- Σ_i factors[i] x[items[i] + c] for a ``number`` of i, and these columns c, 8 at a time."""
 

@@ -12,7 +12,7 @@ from raysim.engine.fused.arrays import address, copy, numbers_at
 from raysim.engine.fused.compile import inlined, inner, kept
 from raysim.engine.fused.losses import mean_loss
 from raysim.engine.fused.passes import backward, forward
-from raysim.engine.fused.steps import PLAIN, VELOCITY, step
+from raysim.engine.fused.steps import step
 
 TOGETHER = 96
 """Examples of clients with the same model that ``sum_gradients`` takes at once, unless one client has more."""
@@ -64,8 +64,8 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, part):
         batches: examples of each step, [K, C, B]; their number, [C, K]; number of steps of each client, [C]; and
             the keys of dropouts, [C, K, D] or empty.
         rows: x, [C, >= P], receives the trained rows. With the address of the row that each client starts from, [C], x
-            receives the change from it instead. Both moments are rows like x, or empty if all clients start with the
-            last entry, [2, P].
+            receives the change from it instead. Both moments are rows like x, or empty; then all clients start with the
+            pair that follows, [P] each, or empty if the rule has no such moment. The last entry is P.
         formula: the rule; lr and its numbers for every client, [C, 5]; and earlier steps, [C], for bias correction, or
             empty for no correction.
         term: s for every client, [C], and rows b.
@@ -73,44 +73,34 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, part):
         loss_C: receives the sum of each client's losses.
         part: the clients begin..end-1.
     """
-    (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh_2P) = batches, rows
+    (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh, P) = batches, rows
     (rule, numbers_C5, taken_C), (s_C, linear), (strength, towards) = formula, term, pull
-    (K, _, B), P = index_KCB.shape, fresh_2P.shape[1]
-    room, grad_P, coming_B = room_for(network, examples), np.empty(P, np.float32), np.empty(B, np.int64)
-    this = network[1][0]
-    own_2P = np.empty_like(fresh_2P)
+    (K, _, B), room, this = index_KCB.shape, room_for(network, examples), network[1][0]
+    grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
+    own = np.empty_like(fresh[0]), np.empty_like(fresh[1])
     for c in range(part[0], part[1]):
-        w, b, z = x_CP[c, :P], row_of(linear, c), row_of(towards, c)
+        w, own_term, own_pull = x_CP[c, :P], (s_C[c], row_of(linear, c)), (strength, row_of(towards, c))
         begin = numbers_at(start_C[c], P) if len(start_C) else w[:0]
-        if rule != PLAIN and len(first) == 0:
-            copy(fresh_2P[0], own_2P[0])
-        if rule > VELOCITY and len(second) == 0:
-            copy(fresh_2P[1], own_2P[1])
-        moments = first[c, :P] if len(first) else own_2P[0], second[c, :P] if len(second) else own_2P[1]
-        lr, numbers = numbers_C5[c, 0], numbers_C5[c, 1:]
-        single = rule == PLAIN and steps_C[c] == 1 and len(z) == 0  # then the change is written directly
-        keep = np.float32(0 if single and len(begin) else 1)
-        if steps_C[c] == 0 and len(begin):
-            copy(begin, w)
+        moments = first[c, :P] if len(first) else own[0], second[c, :P] if len(second) else own[1]
+        before = moments[0] if len(first) else fresh[0], moments[1] if len(second) else fresh[1]
+        numbers = numbers_C5[c]
+        own_formula = rule, numbers[0], (numbers[1], numbers[2], numbers[3], numbers[4])
+        for j in range(0 if steps_C[c] else len(begin)):
+            w[j] = 0
         for k in range(steps_C[c]):
-            now = min(k, K - 1)  # full batches are listed once for all steps
+            now, last = min(k, K - 1), k + 1 == steps_C[c]  # full batches are listed once for all steps
             n = size_CK[c, now]
             gather(examples, index_KCB[now, c, :n], room, 0)
-            batch = room[1][:n], room[2][:n]
             # The next batch: this client's, or else the first of the next client.
-            then, d, coming = (min(k + 1, K - 1), c, 0) if k + 1 < steps_C[c] else (0, c + 1, 0)
+            then, d, coming = (0, c + 1, 0) if last else (min(k + 1, K - 1), c, 0)
             if d < part[1]:
                 coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)
             this.coming, this.ahead = address(coming_B), coming
             this.keys = address(key_CKD[c, k]) if len(key_CKD) else 0
-            at, t = begin if k == 0 and len(begin) else w, taken_C[c] + k + 1 if len(taken_C) else 0
-            own_formula = rule, lr, (numbers[0], numbers[1], numbers[2], numbers[3])
-            loss_C[c] += step(network, at, w, moments, own_formula, (s_C[c], b), batch, grad_P, keep, t)
-            for j in range(len(z)):
-                w[j] += strength * (z[j] - w[j])
-        if keep:
-            for j in range(len(begin)):
-                w[j] -= begin[j]
+            parameters = begin if k == 0 and len(begin) else w, w, begin if last else begin[:0]
+            state, batch = (moments if k else before, moments), (room[1][:n], room[2][:n])
+            t = taken_C[c] + k + 1 if len(taken_C) else 0
+            loss_C[c] += step(network, parameters, state, own_formula, own_term, own_pull, batch, grad_P, t)
 
 
 @inner
