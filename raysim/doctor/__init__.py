@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raysim.doctor import cluster, machine
+from raysim.doctor import cluster, form, machine
 from raysim.doctor.finding import Finding, asked, report
 
 if TYPE_CHECKING:
@@ -20,10 +20,11 @@ def examine(
 
     Args:
         address: Ray cluster to check ("auto" or host:port); None starts Ray on this machine briefly.
-        simulation: experiment that should fit on the cluster.
+        simulation: experiment to check, which should fit on the cluster if there is one.
         storage: path or URL that all nodes of the cluster should share.
     """
     findings = [asked(check) for check in machine.CHECKS]
+    findings += form.examine(simulation, here=address is None) if simulation else []
     if address is None:
         return [*findings, asked(machine.ray_runs, "ray starts")]
     return findings + cluster.examine(address, simulation, storage)

@@ -29,10 +29,9 @@ Calling the network:
 
 Networks that train without autograd:
     chain.py                 forward and backward pass of chains of linear layers
-    recorded_layers.py       records the layers that a network applies
-    plain_chain.py           recognises perceptrons that are not an ``nn.Sequential``
-    image_chain.py           recognises small convolutional networks
-    token_chain.py           recognises an embedding followed by linear layers
+    stages.py                the layers that compiled loops train, as sizes and positions
+    stage_table.py           the table of torch's functions that have a stage
+    recording.py             finds a network's stages by calling it, or names the layer that has none
 
 Utilities:
     export.py                saves a network as weights, or as a program that runs without raysim

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
@@ -50,15 +51,24 @@ def find_stages(network: NetworkFunction, training: bool = True) -> list[Stage]:
         torch_generator.seeded(streams.key(0, "recording")),  # F.dropout draws from it
         network.parameters.at(initial, train=True),
     ):
-        try:
-            return _Recorder(network).record(x_n)
-        except NoStages:
-            raise
-        except Exception as error:  # also an error of the network itself, which other checks explain
-            layer = failing_layer(network.module, lambda: _Recorder(network).record(x_n))
-            what = str(error) if isinstance(error, NotImplementedError) else f"fails ({first_line(error)})"
-            layer = layer.replace(StreamDropout.__name__, "Dropout")
-            raise NoStages(f"{layer or 'the network'} {what}") from None
+        stages, alone = _recorded(network, x_n), _recorded(network, x_n[:1])
+    sizes = lambda stage: (type(stage), [v for v in vars(stage).values() if not isinstance(v, np.ndarray)])
+    if list(map(sizes, stages)) != list(map(sizes, alone)):
+        raise NoStages("the network computes something else for a single example")
+    return stages
+
+
+def _recorded(network: NetworkFunction, x_n: Tensor) -> list[Stage]:
+    try:
+        return _Recorder(network).record(x_n)
+    except NoStages:
+        raise
+    except Exception as error:  # also an error of the network itself, which other checks explain
+        layer = failing_layer(network.module, lambda: _Recorder(network).record(x_n))
+        what = str(error) if isinstance(error, NotImplementedError) else f"fails ({first_line(error)})"
+        raise NoStages(
+            f"{layer.replace(StreamDropout.__name__, 'Dropout') or 'the network'} {what}"
+        ) from None
 
 
 def _inputs(network: NetworkFunction) -> Tensor:

@@ -181,8 +181,8 @@ def test_other_optimisers_train_in_place():
 
 
 def test_unsupported_experiments_are_refused():
-    with refused(r"'fused' .*network.*'auto'"):
-        fused(model=rs.models.CNN(norm="group")).run(None)
+    with refused(r"'fused' cannot train this network: layer '2' \(PReLU\) calls prelu.*'auto'"):
+        fused(model=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 10), nn.PReLU())).run(None)
     frozen = nn.Sequential(nn.Flatten(), nn.Linear(64, 10), nn.Linear(10, 10))
     frozen[1].requires_grad_(False)
     with refused("frozen"):
@@ -302,15 +302,19 @@ def test_the_loops_read_only_rows_of_the_model():
 @pytest.mark.parametrize("beta", [0.0, 0.9])
 @pytest.mark.parametrize("zeros", [0.0, 0.5, 1.0])
 def test_skipping_zeros_and_loading_ahead_change_no_bit(shape, beta, zeros):
-    from raysim.engine.fused.gradient import accumulate_weight
+    import numba
+
+    from raysim.engine.fused.linear import mix
 
     (O, B, I), rng = shape, np.random.default_rng(0)
     z, h, old = (rng.standard_normal(size, np.float32) for size in ((B, O + 3), (B, I + 5), (O * I,)))
     z[rng.random(z.shape) < zeros] = 0
     coming, factors = h.ctypes.data + h.strides[0] * np.arange(B), (np.float32(beta), np.float32(-0.1))
     dense, sparse = np.full((2, O * I), np.nan, np.float32)
-    accumulate_weight(z, h, old, dense, (B, O, I), *factors)
-    accumulate_weight(z, h, old, sparse, (B, O, I), *factors, 1, coming.ctypes.data, B)
+    call = numba.njit(lambda given: mix(*given))
+    for target, options in ((dense, (0, 0, 0)), (sparse, (1, coming.ctypes.data, B))):
+        matrices = z.ctypes.data, 1, O + 3, h.ctypes.data, I + 5, old.ctypes.data, target.ctypes.data, I
+        call((O, B, I, *matrices, *factors, *options))
     assert sparse.tobytes() == dense.tobytes()
     expected = beta * old - 0.1 * (z[:, :O].T.astype(float) @ h[:, :I]).ravel()
     np.testing.assert_allclose(sparse, expected, atol=1e-5)

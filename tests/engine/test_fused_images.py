@@ -9,12 +9,8 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.core.losses import CrossEntropy
-from raysim.engine.examples_on_disk import examples_of
-from raysim.engine.execution import choose_form
 from raysim.network.function import NetworkFunction
 from raysim.runtime.conduct import coordinator_of
-from raysim.runtime.prepare import prepare
 from tests import laws
 from tests.experiments import digits, same
 from tests.plain import Calling
@@ -83,8 +79,11 @@ SINGLE_GRADIENTS = {
 
 
 @pytest.mark.parametrize("name", SINGLE_GRADIENTS)
-def test_single_gradients_equal_torchs(name, monkeypatch):
-    sim = images(*NETWORKS["two layers, a rest"], **SINGLE_GRADIENTS[name])
+@pytest.mark.parametrize("dropout", [False, True])
+def test_single_gradients_equal_torchs(name, dropout, monkeypatch):
+    sim = images(
+        *NETWORKS["two layers, a rest"], *[lambda: nn.Dropout(0.25)] * dropout, **SINGLE_GRADIENTS[name]
+    )
     if name == "augmented":
         sim = sim.replaced(data=replace(sim.data, augment=(rs.data.augmentations.RandomFlip(),)))
     loop = sim.replaced(execution=rs.Execution(form="loop")).run(None)
@@ -95,35 +94,27 @@ def test_single_gradients_equal_torchs(name, monkeypatch):
     torch.testing.assert_close(loop.x_P, fused.server.x_P, rtol=1e-4, atol=1e-5)
 
 
+STATEFUL = (
+    *NETWORKS["one channel"],
+    lambda: nn.BatchNorm2d(3),
+    lambda: nn.Dropout2d(0.2),
+    nn.GELU,
+    nn.Dropout,
+)
+
+
 def test_same_bits_on_any_number_of_hosts(tmp_path):
     changes = {"execution": rs.Execution(form="fused", block=1), "rounds": 3}
-    laws.assert_same_everywhere(images(*NETWORKS["one channel"], **changes), tmp_path)
+    laws.assert_same_everywhere(images(*STATEFUL, **changes), tmp_path)
 
 
 def test_same_bits_on_any_number_of_threads():
     run = lambda n: images(
-        *NETWORKS["one channel"], execution=rs.Execution(form="fused"), placement=rs.Placement(threads=n)
+        *STATEFUL, execution=rs.Execution(form="fused"), placement=rs.Placement(threads=n)
     ).run(None)
     one, two, three = map(run, (1, 2, 3))
     assert same(one, two)
     assert same(one, three)
-
-
-class Guided(torch.autograd.Function):
-    """ReLU with a gradient of its own."""
-
-    @staticmethod
-    def forward(ctx, x):
-        return F.relu(x)
-
-    @staticmethod
-    def backward(ctx, grad):
-        return grad.clamp(min=0)
-
-
-def watched(layers, x):
-    x.register_hook(lambda grad: 2 * grad)
-    return x
 
 
 LAYERS = nn.Conv2d(1, 4, 3), nn.Conv2d(4, 4, 3, padding=1), nn.Linear(36, 3)
@@ -132,17 +123,6 @@ LIKE = {
     "methods": lambda l, x: l[2](l[1](F.avg_pool2d(l[0](x).tanh(), 2)).relu_().view(x.size(0), -1)),
     "view": lambda l, x: l[2](l[1](F.max_pool2d(l[0](x), kernel_size=2, stride=[2, 2])).view(-1, 36)),
 }
-UNLIKE = {
-    "residual": lambda l, x: l[2]((h := F.max_pool2d(l[0](x), 2)).add(l[1](h)).flatten(1)),
-    "twice": lambda l, x: l[2](l[1](l[1](F.max_pool2d(l[0](x), 2))).flatten(1)),
-    "unused": lambda l, x: l[2](F.max_pool2d(l[0](x), 2).flatten(1)),
-    "scaled": lambda l, x: l[2](l[1](F.max_pool2d(l[0](x), 2)).flatten(1)) / 2,
-    "detached": lambda l, x: l[2](l[1](F.max_pool2d(l[0](x), 2).detach()).flatten(1)),
-    "own gradient": lambda l, x: l[2](Guided.apply(l[1](F.max_pool2d(l[0](x), 2))).flatten(1)),
-    "hook": lambda l, x: l[2](watched(l, l[1](F.max_pool2d(l[0](x), 2))).flatten(1)),
-    "branch": lambda l, x: l[2](l[1](F.max_pool2d(l[0](x), 2)).flatten(1) if x.mean() < 9 else x),
-    "other filters": lambda l, x: l[2](F.conv2d(F.max_pool2d(l[0](x), 2), 2 * l[1].weight, padding=1).flatten(1)),
-}  # fmt: skip
 
 
 @pytest.mark.parametrize("forward", LIKE)
@@ -152,29 +132,3 @@ def test_a_network_with_its_own_forward_equals_the_loop(forward):
         images((1, 8, 8), model=model, execution=rs.Execution(form=f)).run(None) for f in ("loop", "fused")
     )
     torch.testing.assert_close(loop.x_P, fused.x_P, rtol=1e-4, atol=1e-5)
-
-
-@pytest.mark.parametrize("forward", UNLIKE)
-def test_other_networks_are_not_taken_for_layers_in_a_row(forward):
-    net = Calling(UNLIKE[forward], *LAYERS)
-    net(x := torch.randn(2, 1, 8, 8))
-    assert NetworkFunction(net, CrossEntropy(), inputs=x).compound is None
-
-
-def test_auto_chooses_it_where_it_is_faster():
-    """For long rounds, and networks with max pooling after every convolution."""
-
-    def chosen(passes, **changes):
-        ready = prepare(digits(**changes))
-        examples, local = examples_of(ready.setup.dataset, ready.shards), ready.simulation.local
-        return choose_form(rs.Execution(), ready.network, examples, "cpu", local, passes)
-
-    pooled, unpooled = (
-        lambda: nn.Sequential(nn.Conv2d(1, 8, 3), nn.ReLU(), pool(2)(), nn.Flatten(), nn.Linear(72, 10)),
-        lambda: nn.Sequential(nn.Conv2d(1, 8, 3), nn.ReLU(), nn.Flatten(), nn.Linear(288, 10)),
-    )
-    assert chosen(1e7, model=rs.models.Custom(pooled)) == "fused"
-    assert chosen(1e7, model=rs.models.Custom(unpooled)) == "loop"
-    assert chosen(1, model=rs.models.Custom(pooled)) == "loop"
-    armijo = rs.Local(rs.optimizers.Armijo(lr=1.0), steps=1)
-    assert chosen(1e7, model=rs.models.Custom(pooled), local=armijo) == "loop"

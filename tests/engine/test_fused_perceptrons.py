@@ -6,20 +6,15 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.core.losses import CrossEntropy
-from raysim.network.function import NetworkFunction
-from raysim.runtime.prepare import prepare
 from tests.experiments import arrays, digits
 from tests.plain import Calling
 
 SGD = rs.optimizers.SGD(0.2)
-UNLIKE = {
-    "another order": lambda l, x: l[0](l[1](x).relu()),
-    "a layer twice": lambda l, x: l[1](l[0](l[0](x))),
-    "a layer never": lambda l, x: l[0](x),
-    "residual": lambda l, x: l[1](l[0](x).relu() + x),
-    "dropout": lambda l, x: l[1](F.dropout(l[0](x))),
-    "other in tests": lambda l, x: l[1](l[0](x).relu() if l[0].training else l[0](x).tanh()),
+OTHERS = {
+    "dropout in tests too": lambda l, x: l[1](F.dropout(l[0](x))),
+    "other in tests": lambda l, x: l[1](l[0](x).tanh() * (1 if l[0].training else 2)),
+    "no stages in tests": lambda l, x: l[1](l[0](x).tanh() if l[0].training else l[0](x).sin()),
+    "features too": lambda l, x: {"features": (h := l[0](x).relu()), "logits": l[1](h)},
 }
 
 
@@ -34,7 +29,17 @@ def experiment(model, **changes):
     )
 
 
-@pytest.mark.parametrize("model", [own, lambda: nn.Linear(5, 3)], ids=["own forward", "one layer"])
+MODELS = {
+    "own forward": own,
+    "one layer": lambda: nn.Linear(5, 3),
+    "another order": lambda: Calling(lambda l, x: l[0](l[1](x).tanh()), nn.Linear(7, 3), nn.Linear(5, 7)),
+    "dropout": lambda: nn.Sequential(
+        nn.Dropout(0.1), nn.Linear(5, 9), nn.Dropout(), nn.GELU(), nn.Linear(9, 3)
+    ),
+}
+
+
+@pytest.mark.parametrize("model", MODELS.values(), ids=MODELS)
 @pytest.mark.parametrize(
     "changes",
     [
@@ -52,12 +57,13 @@ def test_equals_the_loop(model, changes):
     torch.testing.assert_close(fused.x_P, loop.x_P)
 
 
-def test_only_long_rounds_load_the_loops():
-    form = lambda steps: prepare(experiment(lambda: own(2000), local=rs.Local(SGD, steps=steps))).form
-    assert (form(1), form(1000)) == ("stacked", "fused")
-
-
-@pytest.mark.parametrize("forward", UNLIKE)
-def test_other_networks_are_not_taken_for_it(forward):
-    net = Calling(UNLIKE[forward], nn.Linear(5, 5), nn.Linear(5, 5))
-    assert NetworkFunction(net, CrossEntropy(), inputs=torch.ones(2, 5)).compound is None
+@pytest.mark.parametrize("forward", OTHERS)
+@pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedGA(beta=0.5)], ids=["steps", "all data"])
+@pytest.mark.filterwarnings("ignore:The model uses randomness outside training")
+def test_gradients_outside_training_are_those_of_that_mode(forward, rule):
+    model = lambda: Calling(OTHERS[forward], nn.Linear(5, 7), nn.Linear(7, 3))
+    fields = {"rule": rule, "local": rs.Local(SGD, steps=2)}
+    loop, fused = (
+        experiment(model, execution=rs.Execution(f), **fields).run(None) for f in ("loop", "fused")
+    )
+    torch.testing.assert_close(fused.x_P, loop.x_P)

@@ -161,7 +161,7 @@ def test_all_forms_agree(case):
 @pytest.mark.parametrize("case", ["focal", "several"])
 def test_the_fused_form_refuses_other_losses(case):
     ready = prepare(sim_of(*TRAINED[case]))
-    assert "cross-entropy or squared loss" in lacks(ready.network)
+    assert "not CrossEntropy or SquaredError" in lacks(ready.network)
     examples = examples_of(ready.setup.dataset, ready.shards)
     local = ready.simulation.local
     assert choose_form(rs.Execution(), ready.network, examples, "cpu", local, 1e15) == "inplace"

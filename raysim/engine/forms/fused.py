@@ -68,6 +68,15 @@ def lacks(network: NetworkFunction) -> str:
     return ""
 
 
+def _outside_training(network: NetworkFunction) -> list[Stage]:
+    """Return the stages for losses and gradients on all data; none if they would need keys, or if there are none."""
+    try:
+        stages = stages_of(network, training=False)
+    except NoStages:
+        return []
+    return [] if any(isinstance(stage, Dropout) for stage in stages) else stages
+
+
 def has_formula(local: Local) -> bool:
     """Return whether the compiled loops support these local steps."""
     optimizer = local.optimizer
@@ -94,26 +103,21 @@ class Fused(Form):
             ) from None
         # torch's threads keep spinning after each operation and would slow down ours
         torch.set_num_threads(1)
-        chain = network.chain or chain_of(self._stages, network.loss)
+        self._outside = self._stages if network.chain else _outside_training(network)
+        alike = self._outside == self._stages
+        chain = network.chain or (chain_of(self._stages, network.loss) if alike else None)
         self._other = InPlace(network, objective, chain) if chain else Loop(network, objective)
         self._single = not chain and not any(isinstance(stage, Embedding) for stage in self._stages)
-        self._programs: dict[bool, Program | None] = {}
+        self._programs: dict[bool, Program] = {}
 
     def _program(self, training: bool) -> Program | None:
         """The compiled stages for a mode; None if the network does something outside training that they cannot."""
         from raysim.engine.fused.program import Program
 
-        training = training or self.network.chain is not None  # which is the same in both, and gets no keys
-        if training not in self._programs:
-            try:
-                stages = self._stages if training else stages_of(self.network, training=False)
-            except NoStages:
-                stages = []
-            assert self.network.few is not None
-            known = stages and (training or not any(isinstance(stage, Dropout) for stage in stages))
-            shape, statistics = self.network.few.shape[1:], self.network.statistics
-            self._programs[training] = Program(stages, shape, statistics) if known else None
-        return self._programs[training]
+        stages, few = self._stages if training else self._outside, self.network.few
+        if stages and few is not None and training not in self._programs:
+            self._programs[training] = Program(stages, few.shape[1:], self.network.statistics)
+        return self._programs.get(training)
 
     # ---- gradients -------------------------------------------------------------------------------------------
 

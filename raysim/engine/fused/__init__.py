@@ -1,14 +1,18 @@
 """Loops compiled by Numba, which train small networks for the form ``fused`` and read rows of files.
 
-training.py     all local steps of some clients, or the sum of their gradients; steps.py takes one step of an optimiser
-gradient.py     loss and gradient of the linear layers
-front.py        dispatches to the layers before the linear ones
-images.py       convolutions and pooling; stages.py describes their geometry as tables
-tokens.py       embeddings
-tiles.py        small matrix products with a fixed order of summation, and loads into the cache
-arrays.py       addresses, views and copies
-activations.py  activations and their derivatives
-exponential.py  exp and log with the same bits on every CPU
-file_rows.py    reads rows of a file
-compile.py      decorators that compile once per machine; cache.py locates Numba's cache
+training.py       all local steps of some clients, or the sum of their gradients; steps.py takes a step of an optimiser
+passes.py         the forward and backward pass through the stages of a network; losses.py comes between them
+program.py        turns the stages of ``network/stages.py`` into records and memory, with builder.py
+
+The kinds of stages, each with a function that places it and a kernel for each pass:
+    linear.py, convolution.py, pooling.py, normalisation.py, activations.py, dropout.py, softmax.py, embedding.py
+    moving.py     changes the order of numbers between two stages
+
+tiles.py          small matrix products with a fixed order of summation, and loads into the cache
+arrays.py         addresses, views and copies
+exponential.py    exp and log with the same bits on every CPU
+file_rows.py      reads rows of a file
+compile.py        decorators that compile once per machine; cache.py locates Numba's cache
+
+A new layer is an entry in ``network/stage_table.py``. A new activation also has a function in ``activations.py``.
 """

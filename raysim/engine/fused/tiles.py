@@ -26,7 +26,7 @@ ZEROS = ir.Constant(VECTOR, [0.0] * LANES)
 WIDE = binding.get_host_cpu_features().get("avx512f", False)  # 32 registers of 16 numbers, not 16 of 8
 DOTS = (4, 4) if WIDE else (3, 2)
 """Rows of each matrix in a tile of ``dots``."""
-ROWS = 8 if WIDE else 4
+ROWS = 8 if WIDE else 6
 """Rows in a tile of ``mixtures``, which has 16 columns."""
 RUN = 128 if WIDE else 64
 """Columns in a tile of ``sparse_mixture``, which has one row."""

@@ -1,0 +1,71 @@
+"""Decide whether the form ``fused`` is the fastest for an experiment on a CPU, from sizes alone.
+
+Times are counted in floating-point operations of one core. The constants were measured with ``raysim bench drawn`` and
+with larger networks.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+import torch
+
+from raysim.core.local import Local
+from raysim.engine.forms.fused import has_formula, stages_of
+from raysim.network.function import NetworkFunction
+from raysim.network.recording import NoStages
+from raysim.network.stages import Convolution, Linear, Stage
+
+COMPILED_FROM = 1.5e9
+"""Operations in a round, about 30 ms, above which loading compiled loops pays off.
+
+The threshold is per round, not per run: a run that is extended must give the same bits as one planned that long.
+"""
+STEP = 5e7
+"""Python's part of a client's step through torch's layers, which the loops save."""
+APART = 1.8
+"""For each multiplication by a weight, what the loops save in a convolution, and lose in a linear layer."""
+PASSES = 24
+"""Examples up to which that loss is smaller than torch's passes over a weight, or over one of its moments."""
+REORDERING, CACHED, LOADING = 600, 1 << 16, 80
+"""Operations to reorder a filter's weight in a step; weights that stay in the cache; to load others for an example."""
+
+
+def against_fused(network: NetworkFunction, local: Local, batch: float, passes: float = math.inf) -> str:
+    """Return the reason why another form is to train a network on a CPU; "" if there is none.
+
+    Args:
+        network: the network and its loss.
+        local: local training.
+        batch: examples in a usual batch.
+        passes: examples that pass through the network in a round.
+    """
+    try:
+        stages = stages_of(network)
+    except NoStages as error:
+        return str(error)
+    if not has_formula(local):
+        part = local.objective or local.optimizer
+        return f"the compiled loops have no formula for {type(part).__name__}"
+    moments = sum(rows.shape[1] > 1 for rows in local.optimizer.init(torch.zeros(1, 2)).values())
+    if _saved(stages, batch, moments) <= 0:
+        return f"torch's kernels are as fast for layers this large, on batches of {batch:,.0f}"
+    if network.chain is not None:  # the form "inplace" has no such steps
+        work = 6 * network.P * passes
+    else:
+        products = sum(stage.products for stage in stages if isinstance(stage, (Linear, Convolution)))
+        work = passes * (6 * products + STEP / max(batch, 1))
+    return "" if work >= COMPILED_FROM else "a round is too short for loading compiled loops to pay"
+
+
+def _saved(stages: Sequence[Stage], batch: float, moments: int) -> float:
+    """Return what the loops save in a client's step; below zero where torch is faster."""
+    saved = STEP
+    for stage in stages:
+        if isinstance(stage, Linear):
+            saved += APART * stage.products * (PASSES * (1 + moments) - batch)
+        elif isinstance(stage, Convolution):
+            saved += APART * stage.products * batch
+            saved -= stage.weights * (REORDERING + LOADING * batch * (stage.weights > CACHED))
+    return saved
