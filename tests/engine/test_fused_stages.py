@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn import functional as F
 
 from raysim.core import streams
-from raysim.core.losses import SquaredError
+from raysim.core.losses import CrossEntropy, SquaredError
 from raysim.engine.forms import Fused, Loop
 from raysim.engine.forms.fused import lacks
 from raysim.network import stage_table
@@ -187,6 +187,18 @@ def test_convolutions_of_any_shape(seed):
         layers += more
     last = [nn.Flatten(), nn.Linear(out[0].numel(), 3), calling(lambda x: x * 1)]
     assert_equals_torch(S(*layers, *last) if seed % 4 or not layers else S(*layers), shape, pick([3, 4, 7]))
+
+
+@pytest.mark.parametrize("scale", [1.0, 1e4])
+def test_cross_entropy_of_scores_of_any_size(scale):
+    net, x, y = S(nn.Linear(7, 9), calling(lambda x: scale * x)), torch.randn(6, 7), torch.arange(6)
+    network = NetworkFunction(net, CrossEntropy(), inputs=x[:2])
+    got = Fused(network)._compiled_gradient(
+        network.initial()[None], Batch(x[None], y[None]), torch.empty_like
+    )
+    loss = F.cross_entropy(net(x), y)
+    gradient = torch.cat([g.flatten() for g in torch.autograd.grad(loss, list(net.parameters()))])
+    torch.testing.assert_close(got, (loss.detach()[None], gradient[None]), rtol=1e-5, atol=1e-6 * scale)
 
 
 def test_a_client_that_has_diverged_leaves_nothing_for_the_next():

@@ -231,7 +231,7 @@ REFUSED = (
     ("the vote goes down in a bit or two", "rule", ("majority",), "downlink", ("top-k",)),
     ("clients' running statistics are not averaged", "rule", NOT_AVERAGED, "model", ("normalised",)),
     ("there are no running statistics", "model", ("linear",), "statistics", ("reestimated",)),
-    ("these forms take perceptrons", "form", ("in place", "fused"), "model", ("normalised",)),
+    ("this form takes perceptrons", "form", ("in place",), "model", ("normalised",)),
     ("the loops know two losses", "form", ("fused",), "loss", ("balanced", "smoothed", "focal", "Huber")),
     ("numbers have no labels", "loss", ("squared", "Huber"), "uplink", ("wrong labels",)),
 )

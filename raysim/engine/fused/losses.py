@@ -14,7 +14,7 @@ def cross_entropy(out, label_B):
     (B, O), total = out.shape, 0.0
     for i in range(B):
         largest, mass = np.float64(out[i, 0]), 0.0
-        for j in range(1):
+        for j in range(1, O):
             largest = max(largest, np.float64(out[i, j]))
         total += largest - out[i, label_B[i]]
         for j in range(O):
