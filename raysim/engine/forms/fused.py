@@ -281,7 +281,7 @@ class Fused(Form):
                 *_moments(numbers[0], state, C, P),
             ),
             numbers,
-            (_column(formula.decay + term.scale, C), _shared_rows(term.linear, P)),
+            (_column(formula.decay + term.scale, C), _shared_rows(term.linear, P - self.network.statistics)),
             (np.float32(pull.strength if pull else 0), _shared_rows(pull and pull.towards, P)),
             loss_C,
         )

@@ -115,7 +115,7 @@ def step(network, parameters, state, formula, term, pull, batch, grad, t):
         state: velocity or running mean, and running square, [P] each, before the step; and rows for them after it,
             which may be the same.
         formula: one of the rules above, lr, and the rule's four numbers.
-        term: s and b of (s/2) ||x||² + <b, x>; b is empty for zero.
+        term: s and b of (s/2) ||x||² + <b, x>; b has the trained numbers alone, and is empty for zero.
         pull: strength a and row z of a move x <- x + a (z - x) after the step; z is empty for no move.
         batch: labels [B] or targets [B, O]; the other has no numbers.
         grad: memory for a gradient, [P].
@@ -136,7 +136,7 @@ def step(network, parameters, state, formula, term, pull, batch, grad, t):
     forward(stages, now[0], at, len(y))
     loss = mean_loss(rows[: len(y), out:end], label, y)
     backward(stages, now[0], source, target, beta, alpha)
-    for j in range(min(T, len(b))):
+    for j in range(len(b)):
         target[j] += alpha * b[j]
     begin, corrected = begin[:0] if change else begin, corrections(numbers, t)
     for a in range(0, T if rule != PLAIN or len(z) or len(begin) else 0, PIECE):
