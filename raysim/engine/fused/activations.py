@@ -20,7 +20,7 @@ from raysim.engine.fused.passes import kernel, record, seen
 from raysim.network.stages import Activation
 
 SLOPES = record("slopes", "a b")
-ZERO, HALF, ONE, TWO, THREE = np.float32([0, 0.5, 1, 2, 3])
+ZERO, HALF, ONE, TWO, THREE = map(np.float32, [0, 0.5, 1, 2, 3])
 KERNELS: dict[str, Callee] = {}
 """The forward kernels by the names of the activations."""
 
@@ -117,10 +117,10 @@ def elu(x, a, b):
 
 
 DENSITY = np.float32(1 / math.sqrt(2 * math.pi))
-P, B1, B2, B3, B4, B5 = np.float32(
-    [0.2316419, 0.31938153, -0.356563782, 1.781477937, -1.821255978, 1.330274429]
+P, B1, B2, B3, B4, B5 = map(
+    np.float32, [0.2316419, 0.31938153, -0.356563782, 1.781477937, -1.821255978, 1.330274429]
 )
-SCALE, CUBIC = np.float32([2 * math.sqrt(2 / math.pi), 0.044715])
+SCALE, CUBIC = map(np.float32, [2 * math.sqrt(2 / math.pi), 0.044715])
 
 
 @activation

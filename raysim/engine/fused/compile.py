@@ -42,7 +42,8 @@ class Callee:
     def address(self) -> int:
         """Where its machine code is."""
         with _LOCK, _in_folder(), _by_one_process(self.name):
-            compile = cfunc(self._signature, cache=FOLDER is not None, error_model="numpy", _nrt=False)
+            options: Any = {"error_model": "numpy", "_nrt": False}
+            compile = cfunc(self._signature, cache=FOLDER is not None, **options)
             _CALLEES.append(compile(self._function))
             return _CALLEES[-1].address
 

@@ -67,9 +67,9 @@ def _power_of_two(context: Any, shifted: Any) -> Any:
 fma: Any = _fma
 power_of_two: Any = _power_of_two  # Numba supplies their first argument
 
-ONE, LOG2E, SHIFT = np.float32([1, 1 / LN2, 3 << 22])  # adding SHIFT rounds to an integer
-LN2_HIGH, LN2_LOW = np.float32([-0.693359375, 0.693359375 - LN2])
-C2, C3, C4, C5, C6, C7 = np.float32([1 / math.factorial(n) for n in range(2, 8)])
+ONE, LOG2E, SHIFT = map(np.float32, [1, 1 / LN2, 3 << 22])  # adding SHIFT rounds to an integer
+LN2_HIGH, LN2_LOW = map(np.float32, [-0.693359375, 0.693359375 - LN2])
+C2, C3, C4, C5, C6, C7 = map(np.float32, [1 / math.factorial(n) for n in range(2, 8)])
 FAR = np.float32(60)  # beyond it nothing changes that matters, and products would be slow subnormal numbers
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import numpy as np
 
 from raysim.engine.fused.arrays import positions_at
@@ -23,7 +25,10 @@ def arrange(builder: Builder, order: np.ndarray, size: int = 0) -> None:
     breaks = np.flatnonzero((np.diff(origins) != 1) | (np.diff(ends) != 1)) + 1
     length = int(np.gcd.reduce(np.append(breaks, len(order))))
     out = builder.values(order, size)
-    tables = {"origins": origins[::length].astype(np.uint32), "ends": ends[::length].astype(np.uint32)}
+    tables: dict[str, Any] = {
+        "origins": origins[::length].astype(np.uint32),
+        "ends": ends[::length].astype(np.uint32),
+    }
     builder.add(MOVE, move, move_back, out, runs=len(order) // length, length=length, **tables)
 
 
