@@ -9,7 +9,10 @@ whose products and sums wrap around, with the shifts made logical by a mask.
 from __future__ import annotations
 
 import contextlib
+import functools
+import math
 import zlib
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -52,7 +55,8 @@ def key(*parts: int | str | Tensor, device: torch.device | str | None = None) ->
     devices = {part.device.type for part in numbers if isinstance(part, Tensor)}
     if device is None and devices <= {"cpu"} and not torch.compiler.is_compiling():
         with contextlib.suppress(RuntimeError):  # vmap and grad do not allow .numpy()
-            return _key_on_cpu(numbers)
+            hashed = _hashed([part.numpy() if isinstance(part, Tensor) else part for part in numbers])
+            return torch.from_numpy(np.asarray(hashed, np.uint64).view(np.int64))
     z = torch.zeros((), dtype=torch.int64, device=device)
     for part in numbers:
         value = part if isinstance(part, Tensor) else torch.tensor(_signed(part), device=device)
@@ -60,17 +64,16 @@ def key(*parts: int | str | Tensor, device: torch.device | str | None = None) ->
     return z
 
 
-def _key_on_cpu(parts: list[int | Tensor]) -> Tensor:
-    """Compute a key with Python's integers and NumPy's unsigned ones, which are far quicker for few numbers."""
+def _hashed(parts: Sequence[Any]) -> Any:
+    """Compute a key from Python's integers and NumPy's arrays, which are far quicker than torch for few numbers."""
     z: Any = 0
-    for part in parts:
-        value: Any = part.numpy() if isinstance(part, Tensor) else part
+    for value in parts:
         z = z ^ (value.astype(np.uint64) if getattr(value, "ndim", 0) else int(value) & _ALL)
         z = (z + (GOLDEN & _ALL)) & _ALL  # then as in ``mix``, where shifts need masks
         z = (z ^ z >> 30) * (_MUL1 & _ALL) & _ALL
         z = (z ^ z >> 27) * (_MUL2 & _ALL) & _ALL
         z ^= z >> 31
-    return torch.from_numpy(np.asarray(z, np.uint64).view(np.int64))
+    return z
 
 
 def bits(key: Tensor, *shape: int) -> Tensor:
@@ -98,6 +101,69 @@ def uniform(key: Tensor, *shape: int) -> Tensor:
         .to(torch.float32)
         .mul_(2.0**-24)
     )
+
+
+def mask(parts: Sequence[int | str | Tensor], p: float, values: tuple[float, float], *shape: int) -> Tensor:
+    """Return float32: the first value where ``uniform(key(*parts), *shape) < p``, and the second elsewhere.
+
+    Args:
+        parts: of one key; tensors among them are single numbers.
+        p: probability of the first value.
+        values: the two values.
+        shape: of the result.
+    """
+    if 2.0**-24 < p < 1 - 2.0**-24 and not torch.compiler.is_compiling():
+        numbers = _as_integers(parts)
+        if numbers is not None:
+            return torch.from_numpy(
+                _mask_on_cpu(_hashed(numbers), p, values, math.prod(shape)).reshape(shape)
+            )
+    return torch.where(uniform(key(*parts), math.prod(shape)) < p, *values).to(torch.float32).view(shape)
+
+
+def _as_integers(parts: Sequence[int | str | Tensor]) -> list[int] | None:
+    """Return the parts of a key as integers; None on a GPU, and under vmap, where a tensor is several numbers."""
+    numbers = []
+    for part in parts:
+        if isinstance(part, str):
+            part = zlib.crc32(part.encode())
+        elif not isinstance(part, int):
+            if not part.is_cpu:
+                return None
+            try:
+                part = int(part.item())
+            except RuntimeError:
+                return None
+        numbers.append(part)
+    return numbers
+
+
+_STEPS = np.arange(1, 1 + (1 << 14), dtype=np.uint64) * np.uint64(GOLDEN & _ALL)
+_ROUNDS = [
+    (np.array(shift, np.uint64), np.array(by & _ALL, np.uint64)) for shift, by in ((30, _MUL1), (27, _MUL2))
+]
+
+
+def _mask_on_cpu(key: int, p: float, values: tuple[float, float], count: int) -> np.ndarray:
+    """Compute a mask with NumPy's unsigned integers, in pieces that stay in the cache: several times as quick."""
+    bound, first, difference = _choice(p, values)
+    found = np.empty(count, np.uint32)
+    for begin in range(0, count, len(_STEPS)):
+        z = _STEPS[: count - begin] + np.array((key + begin * GOLDEN) & _ALL, np.uint64)
+        for shift, factor in _ROUNDS:  # the last shift of ``mix`` does not change the 24 bits that count
+            z ^= z >> shift
+            z *= factor
+        np.multiply(z >= bound, difference, out=found[begin : begin + len(z)])
+    found ^= first
+    return found.view(np.float32)
+
+
+@functools.lru_cache(maxsize=64)
+def _choice(p: float, values: tuple[float, float]) -> tuple[np.ndarray, ...]:
+    """Return the hash from which ``uniform`` is at least ``p``, the first value's bits, and those that differ."""
+    first, second = np.array(values, np.float32).view(np.uint32)
+    bound = math.ceil(float(np.float32(p)) * 2**24) << 40
+    return np.array(bound, np.uint64), np.array(first), np.array(first ^ second)
 
 
 def normal(key: Tensor, *shape: int) -> Tensor:

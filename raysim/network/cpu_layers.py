@@ -14,7 +14,10 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
+from torch.overrides import TorchFunctionMode
 
+from raysim.core.interfaces import Loss
+from raysim.core.losses import CrossEntropy
 from raysim.network.recurrent import is_packed, recurrent
 from raysim.network.torch_functions import ReplacedFunctions
 
@@ -22,6 +25,8 @@ WHOLE = 8
 """Numbers in a vector of a CPU."""
 HEAVY = 1 << 18
 """Weights of a convolution from which reordering them for channels last takes longer than it saves."""
+SHALLOW = 3
+"""Convolutions up to which channels last only pays with max pooling or batch normalisation."""
 LIGHT = 1 << 13
 """Weights of a shortcut up to which a matrix product for each image is faster than torch's convolution."""
 LARGE = 1 << 11
@@ -36,7 +41,7 @@ class CpuLayers:
     - 2d convolutions return their outputs channels last. Torch then adds, pools and normalises vectors of channels, and
       need not reorder images for each convolution. Networks with channels that do not fill whole vectors, as the 6 of
       LeNet or those of a small group in ``nn.GroupNorm``, would be slower and keep torch's usual format. So do
-      all layers from the first ``HEAVY`` one on.
+      all layers from the first ``HEAVY`` one on, and ``SHALLOW`` networks without the layers that gain most.
     - 1d convolutions, GRUs and, in the usual format, the shortcuts of ResNets use the functions in ``FASTER``.
 
     Args:
@@ -67,6 +72,18 @@ class CpuLayers:
         for layer in replaceable:
             layer.forward = functools.partial(self._forward, layer.forward)
 
+    def gains_from_channels_last(self, forward: Callable[[], object]) -> bool:
+        """Return whether channels last saves more than reordering takes, for the network that ``forward`` calls."""
+        with _Called() as called:
+            forward()
+        return called.names.count("conv2d") > SHALLOW or any(
+            name.startswith(("max_pool2d", "batch_norm")) for name in called.names
+        )
+
+    def takes_mean(self, loss: Loss, out: Tensor, y_B: Tensor) -> bool:
+        """Return whether ``F.cross_entropy`` gives the mean loss: the same gradient in a third of the operations."""
+        return self.active and type(loss) is CrossEntropy and out.is_cpu and out.dim() == 2 and y_B.dim() == 1
+
     def _in_format(self, layout: torch.memory_format, layer: nn.Module, inputs: Any, out: Tensor) -> Tensor:
         changes = self.active and self.channels_last and out.dim() == 4
         return out.contiguous(memory_format=layout) if changes else out
@@ -76,6 +93,18 @@ class CpuLayers:
             return forward(*args, **named)
         with ReplacedFunctions(FASTER):
             return forward(*args, **named)
+
+
+class _Called(TorchFunctionMode):
+    """Records the names of torch's functions that are called."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.names: list[str] = []
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        self.names.append(getattr(func, "__name__", ""))
+        return func(*args, **(kwargs or {}))
 
 
 def _is_heavy(layer: nn.Conv2d) -> bool:

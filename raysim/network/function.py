@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor, nn
 from torch.func import functional_call, vmap
+from torch.nn import functional as F
 
 from raysim import old_names
 from raysim.core import streams
@@ -36,7 +37,7 @@ from raysim.network.image_chain import ImageChain, find_image_chain
 from raysim.network.modes import held_layers
 from raysim.network.packed_inputs import arguments, unpack
 from raysim.network.plain_chain import PlainChain, find_plain_chain
-from raysim.network.random_functions import KeyedRandomness, replace_dropout
+from raysim.network.random_functions import KeyedRandomness, replace_dropout, with_key
 from raysim.network.recurrent import IN_HALF_ON_CPUS, ON_GPUS, keep_weights_in_place
 from raysim.network.running_statistics import RunningStatistics, row_of
 from raysim.network.stacked_attention import leave_masks_unread
@@ -263,6 +264,8 @@ class NetworkFunction:
                     "Execution.form to 'loop' or 'auto', which do not pad batches, and leave Local.objective out."
                 )
             return self._on_device(self.loss.whole_batch, outputs, unwritten(self.loss, y_B)).sum()
+        if weight_B is None and self.on_cpu.takes_mean(self.loss, outputs, y_B):
+            return F.cross_entropy(outputs, y_B)
         loss_B = self._on_device(self.loss.per_example, outputs, unwritten(self.loss, y_B))
         require_per_example(self.loss, loss_B, len(x_B))
         return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
@@ -313,11 +316,12 @@ class NetworkFunction:
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None
     ) -> Any:
         self.running.begin(real_B)
-        if state is self.parameters.present:  # functional_call would take a tenth of a small network's step
+        present = state is self.parameters.present
+        if present:  # functional_call would take a tenth of a small network's step
             state = {}
         elif self.tied:
             state = state | {alias: state[name] for alias, name in self.tied.items()}
-        if key is not None:
+        if key is not None and not present:
             state = state | {f"{name}.key": key for name in self.dropouts}
         for layer in self._reused:
             layer.use = 0
@@ -331,7 +335,7 @@ class NetworkFunction:
             if not state
             else lambda: functional_call(self.module, state, args, named, tie_weights=False)
         )
-        with self._trainable():
+        with self._trainable(), with_key(self.dropouts.values(), key if present else None):
             if not axes:
                 return call()
             with KeyedRandomness(streams.key(EVALUATION, device=x_B.device) if key is None else key, axes):
@@ -388,19 +392,8 @@ class NetworkFunction:
 
         The columns of running statistics receive their values after the batch.
         """
-
-        def by(state: dict[str, Tensor]) -> tuple[Tensor, Sequence[Tensor | None]]:
-            loss = self.loss_at(state, x_B, y_B, weight_B, key)
-            grads = torch.autograd.grad(loss, list(state.values()), allow_unused=True)
-            return loss, list(map(accumulated, state.values(), grads)) if self.hooked else grads
-
-        with torch.enable_grad(), self.parameters.at(self.named(x_P.detach()), train=True) as state:
-            loss, found = self.strictly(by, state)
-            self.unused = [name for name, g in zip(self.columns, found, strict=False) if g is None]
-            grads = [
-                torch.zeros_like(p) if g is None else g for p, g in zip(state.values(), found, strict=True)
-            ]
-            after_S = self.running.after(state) if self.statistics else None
+        with self.parameters.at(self.named(x_P.detach()), train=True) as state:
+            loss, grads, after_S = self.gradients(state, x_B, y_B, key, weight_B)
         if all(g.is_contiguous() for g in grads):
             torch.cat([g.detach().view(-1) for g in grads], out=grad_P)
         else:  # channels last: flattening would copy them once more
@@ -409,6 +402,31 @@ class NetworkFunction:
         if after_S is not None:
             grad_P[-self.statistics :] = after_S
         return loss.detach()
+
+    def gradients(
+        self,
+        state: dict[str, Tensor],
+        x_B: Tensor,
+        y_B: Tensor,
+        key: Tensor | None,
+        weight_B: Tensor | None = None,
+    ) -> tuple[Tensor, list[Tensor], Tensor | None]:
+        """Return one client's loss, its gradient for each tensor of a row, and the running statistics after the batch.
+
+        Arguments are as for ``loss_at``; ``state`` is what ``parameters.at`` yields for training.
+        """
+        tensors = list(state.values())
+
+        def by() -> tuple[Tensor, Sequence[Tensor | None]]:
+            loss = self.loss_at(state, x_B, y_B, weight_B, key)
+            grads = torch.autograd.grad(loss, tensors, allow_unused=True)
+            return loss, list(map(accumulated, tensors, grads)) if self.hooked else grads
+
+        with torch.enable_grad():
+            loss, found = self.strictly(by)
+        self.unused = [name for name, g in zip(self.columns, found, strict=False) if g is None]
+        grads = [torch.zeros_like(p) if g is None else g for p, g in zip(tensors, found, strict=True)]
+        return loss, grads, self.running.after(state) if self.statistics else None
 
     def without_statistics(self, grad_CP: Tensor) -> Tensor | None:
         """Set the columns of running statistics in gradients to zero, and return what was there, [C, S], or None."""

@@ -179,8 +179,8 @@ class _Constant(KeyedRandomness):
 
     normal = uniform
 
-    def keeps(self, shape: Sequence[int], p: float) -> Tensor:
-        return torch.ones(tuple(shape), dtype=torch.bool)
+    def keeps(self, shape: Sequence[int], p: float, value: float = 1.0) -> Tensor:
+        return torch.full(tuple(shape), value)
 
     def replacement(self, function: Any) -> Callable[..., Any] | None:
         rolled = lambda n, **_: torch.arange(n).roll(1)

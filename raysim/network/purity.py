@@ -117,7 +117,8 @@ class Trial:
         )
         self._learn(writes_inputs=any(self._writes_inputs(training) for training in (True, False)))
         if self.network.on_cpu.has_images:
-            self._learn(channels_last=self._suits_cpu_layers())
+            gains = self.network.on_cpu.gains_from_channels_last(lambda: self._outputs_with(False, False))
+            self._learn(channels_last=gains and self._suits_cpu_layers())
         if self.network.on_cpu.has_replacements:
             self._learn(replaced=True)
             self._learn(replaced=self._suits_cpu_layers())

@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import functools
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
@@ -68,19 +70,41 @@ class StreamDropout(nn.Module):
         """Drop units in training mode."""
         if not self.training or self.p == 0:
             return x
-        key, axis = streams.key(self.key, self.layer), self.axes[0]
+        parts, axis = (self.key, self.layer), self.axes[0]
         if len(self.axes) > 1:
-            key, axis = (streams.key(key, self.use) if self.use else key), self.axes[self.use]
+            parts, axis = ((streams.key(*parts), self.use) if self.use else parts), self.axes[self.use]
             self.use = (self.use + 1) % len(self.axes)
-        draw = lambda shape: streams.uniform(key, x.numel()).view(shape)
-        keep = examples_first(axis, x.shape, draw) >= self.p
-        return x * keep / (1 - self.p) if self.p < 1 else x * keep
+        mask = lambda *values: examples_first(
+            axis, x.shape, lambda s: streams.mask(parts, self.p, values, *s)
+        )
+        if self.p == 1:
+            return x * 0
+        if x.dtype == torch.float32:  # the bits of the line below, in one operation
+            return x / mask(math.inf, 1 - self.p)
+        return x * mask(0.0, 1.0).to(x.dtype) / (1 - self.p)
 
     def drawing_from(self, key: Tensor) -> StreamDropout:
         """Return a new layer with the masks that this one has for a key."""
         layer = StreamDropout(self.p, self.layer)
         layer.axes, layer.key = self.axes, key
         return layer
+
+
+def with_key(layers: Collection[StreamDropout], key: Tensor | None) -> AbstractContextManager[None]:
+    """Return a context in which the layers draw from this key; None leaves them their own."""
+    return _with_key(layers, key) if layers and key is not None else nullcontext()
+
+
+@contextmanager
+def _with_key(layers: Collection[StreamDropout], key: Tensor) -> Iterator[None]:
+    before = [layer._buffers["key"] for layer in layers]
+    for layer in layers:
+        layer._buffers["key"] = key  # setting the attribute takes twenty times as long
+    try:
+        yield
+    finally:
+        for layer, own in zip(layers, before, strict=True):
+            layer._buffers["key"] = own
 
 
 def replace_dropout(module: nn.Module) -> dict[str, StreamDropout]:
@@ -125,6 +149,12 @@ class KeyedRandomness(ReplacedFunctions):
         self.key, self.axes = key, axes
         self.shapes: list[tuple[int, ...]] = []
 
+    def __torch_function__(self, func: Any, types_: Any, args: Any = (), kwargs: Any = None) -> Any:
+        """Call the usual layers at once: every call of the network comes here, which takes time."""
+        if func in _WITHOUT_DRAWS:
+            return func(*args, **kwargs) if kwargs else func(*args)
+        return super().__torch_function__(func, types_, args, kwargs)
+
     def replacement(self, function: Any) -> Callable[..., Any] | None:
         """Return a function that draws from the key.
 
@@ -141,24 +171,24 @@ class KeyedRandomness(ReplacedFunctions):
 
     def uniform(self, shape: Sequence[int]) -> Tensor:
         """Return uniform float32 numbers in [0, 1)."""
-        return self._next(streams.uniform, shape)
+        return self._next(lambda parts, *sizes: streams.uniform(streams.key(*parts), *sizes), shape)
 
     def normal(self, shape: Sequence[int]) -> Tensor:
         """Return standard normal float32 numbers."""
-        return self._next(streams.normal, shape)
+        return self._next(lambda parts, *sizes: streams.normal(streams.key(*parts), *sizes), shape)
 
-    def keeps(self, shape: Sequence[int], p: float) -> Tensor:
-        """Return which entries a dropout with probability ``p`` keeps."""
-        return self.uniform(shape) >= p
+    def keeps(self, shape: Sequence[int], p: float, value: float = 1.0) -> Tensor:
+        """Return float32: the value for entries that a dropout with probability ``p`` keeps, and 0 for the others."""
+        return self._next(lambda parts, *sizes: streams.mask(parts, p, (0.0, value), *sizes), shape)
 
     def _next(self, draw: Callable[..., Tensor], shape: Sequence[int]) -> Tensor:
         number, shape = len(self.shapes), tuple(int(n) for n in shape)
         self.shapes.append(shape)
-        key = streams.key(self.key, "network", number)
+        parts = (self.key, "network", number)
         if not shape:
-            return draw(key, 1)[0]
+            return draw(parts, 1)[0]
         axis = self.axes[number] if number < len(self.axes) else 0
-        return examples_first(axis, shape, lambda s: draw(key, *s))
+        return examples_first(axis, shape, lambda s: draw(parts, *s))
 
 
 # Every replacement gets the KeyedRandomness first, then the arguments of torch's function.
@@ -234,15 +264,30 @@ def _randperm(draws: KeyedRandomness, n: int, **named: Any) -> Tensor:
 
 
 def _dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else x * _scale(draws.keeps(x.shape, p), p, x.dtype)
+    return x if not train or p == 0 else x * _scale(draws, x.shape, p, x.dtype)
+
+
+def _functional_dropout(
+    draws: KeyedRandomness, input: Tensor, p: float = 0.5, training: bool = True, inplace: bool = False
+) -> Tensor:
+    if not 0 <= p <= 1:
+        return F.dropout(input, p)  # raises torch's error
+    return (_dropout_ if inplace else _dropout)(draws, input, p, training)
 
 
 def _dropout_(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else x.mul_(_scale(draws.keeps(x.shape, p), p, x.dtype))
+    return x if not train or p == 0 else x.mul_(_scale(draws, x.shape, p, x.dtype))
 
 
-def _scale(keep: Tensor, p: float, dtype: torch.dtype) -> Tensor:
-    return (keep / (1 - p) if p < 1 else keep).to(dtype)
+def _scale(draws: KeyedRandomness, shape: Sequence[int], p: float, dtype: torch.dtype) -> Tensor:
+    """Return the factors of a dropout: 0 and 1 / (1 - p), divided in float32."""
+    factors = draws.keeps(shape, p, _inverse(1 - p) if p < 1 else 0.0)
+    return factors if dtype == torch.float32 else factors.to(dtype)
+
+
+@functools.lru_cache(maxsize=64)
+def _inverse(share: float) -> float:
+    return float(np.float32(1) / np.float32(share))
 
 
 def _features(x: Tensor) -> tuple[int, ...]:
@@ -250,7 +295,7 @@ def _features(x: Tensor) -> tuple[int, ...]:
 
 
 def _feature_dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
-    return x if not train or p == 0 else x * _scale(draws.keeps(_features(x), p), p, x.dtype)
+    return x if not train or p == 0 else x * _scale(draws, _features(x), p, x.dtype)
 
 
 def _feature_dropout_(draws: KeyedRandomness, x: Tensor, p: float, train: bool) -> Tensor:
@@ -284,8 +329,8 @@ def _feature_alpha_dropout_(draws: KeyedRandomness, x: Tensor, p: float, train: 
 def _native_dropout(draws: KeyedRandomness, x: Tensor, p: float, train: bool | None) -> tuple[Tensor, Tensor]:
     if not train or p == 0:
         return x, torch.ones_like(x, dtype=torch.bool)
-    keep = draws.keeps(x.shape, p)
-    return x * _scale(keep, p, x.dtype), keep
+    factors = _scale(draws, x.shape, p, x.dtype)
+    return x * factors, factors > 0
 
 
 def _rrelu(
@@ -387,6 +432,7 @@ _REPLACEMENTS: dict[Any, Callable[..., Any]] = {
     Tensor.normal_: _normal_,
     Tensor.exponential_: _exponential_,
     F.scaled_dot_product_attention: _attention,
+    F.dropout: _functional_dropout,
     torch.dropout: _dropout,
     torch.dropout_: _dropout_,
     torch.feature_dropout: _feature_dropout,
@@ -401,6 +447,10 @@ _REPLACEMENTS: dict[Any, Callable[..., Any]] = {
     **{
         function: _recurrent(function) for function in (torch.lstm, torch.gru, torch.rnn_tanh, torch.rnn_relu)
     },
+}
+_WITHOUT_DRAWS = {
+    *(F.linear, F.conv2d, F.max_pool2d, F.avg_pool2d, F.batch_norm, F.group_norm, F.layer_norm),
+    *(F.relu, F.leaky_relu, F.gelu, torch.tanh, torch.sigmoid, F.softmax, F.log_softmax),
 }
 _REFUSED = {
     *(torch.multinomial, torch.poisson, torch.binomial, torch.randint_like),

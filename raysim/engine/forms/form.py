@@ -155,6 +155,15 @@ class Form:
         return total_C
 
 
+def skips_unused(optimizer: Optimizer, term: Term | None) -> bool:
+    """Return whether a step leaves out the parameters that have no gradient.
+
+    As in ``torch.optim``, neither weight decay nor momentum moves them. A term is a gradient for all parameters, and
+    only weight decay is a reason to hold them against it.
+    """
+    return term is None or not is_zero(getattr(optimizer, "weight_decay", 0.0))
+
+
 def put_back(saved: Saved) -> None:
     """Undo what has been written to some views."""
     for view, values in saved:
@@ -187,12 +196,8 @@ class BatchObjective:
     skipped: Saved = ()  # their parts that have no gradient, as they were
 
     def step(self, optimizer: Optimizer, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
-        """Take a step in place, and return the loss before it, [C], without the term.
-
-        As in ``torch.optim``, parameters without a gradient are skipped: neither weight decay nor momentum moves them.
-        A term is a gradient for all parameters, and only weight decay is a reason to hold them against it.
-        """
-        if self.term is None or not is_zero(getattr(optimizer, "weight_decay", 0.0)):
+        """Take a step in place, and return the loss before it, [C], without the term."""
+        if skips_unused(optimizer, self.term):
             self.moving = (x_CP, *state.values())
         loss_C = optimizer.step(self, x_CP, state, lr)
         put_back(self.skipped)

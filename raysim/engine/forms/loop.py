@@ -1,14 +1,20 @@
-"""The form ``loop``: one client after the other, by autograd. The reference, and fastest for convolutions on CPUs."""
+"""The form ``loop``: one client after the other, by autograd. The reference, and the usual form on CPUs."""
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
 
-from raysim.engine.forms.form import Form
+from raysim.core.optimizer import Rows
+from raysim.engine.forms.client_batches import client_by_client
+from raysim.engine.forms.form import Form, mean_loss, put_back, skips_unused
+from raysim.engine.forms.pieces import Pieces, by_coordinate
+from raysim.engine.formulas import needs_loss
+from raysim.engine.local_training import LocalStep, LocalTraining, Trained
 from raysim.network.batch import Batch
 
 
@@ -17,13 +23,87 @@ class Loop(Form):
 
     stacks: ClassVar[bool] = False
 
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._pieces: dict[bool, Pieces] = {}
+
+    def release(self) -> None:
+        """Free the memory for gradients."""
+        super().release()
+        self._pieces.clear()
+
+    @torch.no_grad()
+    def train(self, training: LocalTraining) -> Trained:
+        """Take one client after the other through all its steps, in one row that the network's parameters view.
+
+        Objectives and optimisers that evaluate the loss themselves work on all clients at once, step by step.
+        """
+        step, batches, kept, network = training.step, training.batches, training.kept, self.network
+        if self.objective is not None or needs_loss(step.optimizer) or not batches.steps:
+            return super().train(training)
+        x_CP, first = training.x_CP, step.rows(0, 1).optimizer
+        # A block of a large model has a single client, which needs no second row.
+        x_1P = x_CP if len(x_CP) == 1 else x_CP.new_empty(1, network.P)
+        whole = not by_coordinate(first, x_CP.device)
+        if whole not in self._pieces:
+            self._pieces[whole] = Pieces(network, whole)
+        network.on_cpu.active = True
+        network.train(batches.keys)
+        steps, total_C = client_by_client(batches), x_CP.new_zeros(len(x_CP))
+        reported = {name: torch.empty_like(total_C) for name in first.reported}
+        x_P, rows = x_1P[0], zip(x_CP, training.begin.expand_as(x_CP), total_C, strict=True)
+        with network.parameters.at(network.named(x_P), train=True) as parameters:
+            for c, (end_P, begin_P, total) in enumerate(rows):
+                now = step.rows(c, c + 1)
+                x_P.copy_(begin_P)
+                state = (
+                    now.optimizer.init(x_1P) if kept is None else {n: r[c : c + 1] for n, r in kept.items()}
+                )
+                for name in first.counted:
+                    state[name].zero_()
+                own = itertools.islice(steps, batches.steps_C[c])
+                self._take_steps(parameters, self._pieces[whole], x_1P, state, own, now, total)
+                if training.change:
+                    torch.sub(x_P, begin_P, out=end_P)
+                else:
+                    end_P.copy_(x_P)
+                for name, value_C in reported.items():
+                    value_C[c] = state[name][0, 0]
+        return training.trained(mean_loss(total_C, batches) | reported)
+
+    def _take_steps(
+        self,
+        parameters: dict[str, Tensor],
+        pieces: Pieces,
+        x_1P: Tensor,
+        state: Rows,
+        steps: Iterator[tuple[Tensor, Tensor, Tensor | None]],
+        step: LocalStep,
+        total: Tensor,
+    ) -> None:
+        """Train the row that ``parameters`` view on a client's batches, and add its losses to ``total``."""
+        network, cut, draws = self.network, pieces.of(x_1P, state), self.network.draws
+        moving = (x_1P, *state.values()) if skips_unused(step.optimizer, step.term) else ()
+        for x_B, y_B, key in steps:
+            loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key if draws else None)
+            self.unused = [(slice(None), network.columns[name]) for name in network.unused]
+            skipped = self.without_gradient(moving) if self.unused else ()
+            pieces.update(cut, gradients, step)
+            del gradients  # before the next ones are computed
+            put_back(skipped)
+            if after_S is not None:
+                x_1P[:, -len(after_S) :] = after_S
+            if step.pull is not None:
+                step.pull.apply(x_1P)
+            total.add_(loss)
+
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """A backward pass for each row."""
         network, losses = self.network, []
         key_C, grad_CP = network.ready_for(batch, alone=True), self.gradient_rows(x_CP)
         self.unused = []  # a network may branch on its inputs
-        for c, (x_P, of_client) in enumerate(zip(x_CP, self._clients(batch), strict=True)):
-            losses.append(network.gradient(x_P, *of_client, _at(key_C, c), grad_CP[c]))
+        for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
+            losses.append(network.gradient(x_P, *of_client, None, _at(key_C, c), grad_CP[c]))
             self.unused += [(slice(c, c + 1), network.columns[name]) for name in network.unused]
         return torch.stack(losses), grad_CP
 
@@ -32,26 +112,10 @@ class Loop(Form):
         """A forward pass for each row."""
         network, key_C = self.network, self.network.ready_for(batch, alone=True)
         losses = []
-        for c, (x_P, of_client) in enumerate(zip(x_CP, self._clients(batch), strict=True)):
+        for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
             with network.parameters.at(network.named(x_P)) as state:
-                losses.append(network.loss_at(state, *of_client, _at(key_C, c)))
+                losses.append(network.loss_at(state, *of_client, None, _at(key_C, c)))
         return torch.stack(losses)
-
-    def _clients(self, batch: Batch) -> Iterator[tuple[Tensor, Tensor, Tensor | None]]:
-        """Every client's inputs, targets and weights.
-
-        Without the padding at the end, where statistics of the batch are needed, which are faster to compute so,
-        where the loss takes a batch as a whole, or where padding would change the gradient.
-        """
-        x_CB, y_CB, weight_CB = batch.x_CB, batch.y_CB, batch.weight_CB
-        whole = self.network.loss.of_batch  # then all examples count alike
-        padded = self.network.facts.padded and not (self.network.statistics or whole)
-        if weight_CB is None or padded:
-            yield from ((x_CB[c], y_CB[c], _at(weight_CB, c)) for c in range(len(x_CB)))
-            return
-        for c, size in enumerate((weight_CB > 0).sum(1).tolist()):
-            weight_B = None if whole or size == len(x_CB[c]) else weight_CB[c, :size]
-            yield x_CB[c, :size], y_CB[c, :size], weight_B
 
     def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Gradient of the sum of a client's losses: an example's loss does not depend on the others."""
@@ -65,6 +129,17 @@ class Loop(Form):
                 return torch.autograd.grad(total, x_B, materialize_grads=True)[0]
 
         return torch.stack([network.strictly(of_client, c, x_P) for c, x_P in enumerate(x_CP)])
+
+
+def _clients(batch: Batch) -> Iterator[tuple[Tensor, Tensor]]:
+    """Yield every client's inputs and targets without the padding at their end. The other examples count alike."""
+    for c, size in enumerate(_sizes(batch)):
+        yield batch.x_CB[c, :size], batch.y_CB[c, :size]
+
+
+def _sizes(batch: Batch) -> list[int]:
+    C, B = batch.y_CB.shape[:2]
+    return [B] * C if batch.weight_CB is None else batch.weight_CB.count_nonzero(1).tolist()
 
 
 def _at(values_C: Tensor | None, c: int) -> Tensor | None:

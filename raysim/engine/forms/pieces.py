@@ -1,0 +1,104 @@
+"""Take an optimiser's step in a row piece by piece, from the gradients of its parameters as autograd returns them.
+
+Joining all gradients into a row would take a pass over memory, and a second vector. So a large parameter is a piece of
+its own, whose gradient is used where it is. Small ones are joined, since every piece takes some calls of torch.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from raysim.core.optimizer import Optimizer, Rows
+from raysim.engine.formulas import declares
+from raysim.engine.local_training import LocalStep
+from raysim.engine.terms import Term
+from raysim.network.function import NetworkFunction
+
+LARGE, LARGE_ON_GPUS = 1 << 15, 1 << 20
+"""Numbers in a parameter from which copying its gradient takes longer than the calls for another piece."""
+
+
+def by_coordinate(optimizer: Optimizer, device: torch.device) -> bool:
+    """Return whether an optimiser is known to treat each number of a row on its own, as all formulas do."""
+    if type(optimizer).formula is Optimizer.formula or not declares(optimizer, "formula"):
+        return False
+    return optimizer.formula(optimizer.init(torch.zeros(1, 1, device=device)), 1.0) is not None
+
+
+class Pieces:
+    """The pieces of a network's rows, with memory for the gradients of those that are joined.
+
+    Args:
+        network: the network.
+        whole: make a single piece, for an optimiser that needs the whole row.
+    """
+
+    def __init__(self, network: NetworkFunction, whole: bool) -> None:
+        sizes, least = network.sizes, LARGE if network.device.type == "cpu" else LARGE_ON_GPUS
+        self._hooked, self._trained = bool(network.hooked), network.P - network.statistics
+        self._large = [] if whole else [i for i, size in enumerate(sizes) if size >= least]
+        self._small = [i for i in range(len(sizes)) if i not in self._large]
+        cuts = sorted({0, len(sizes), *self._large, *(i + 1 for i in self._large)})
+        begins = list(itertools.accumulate(sizes, initial=0))
+        self._columns = [slice(begins[a], begins[b]) for a, b in itertools.pairwise(cuts)]
+        self._joined: list[Tensor | None] = []
+        self._places: list[Tensor] = []  # of the small gradients in ``_joined``
+        for a, b in itertools.pairwise(cuts):
+            joined_1P = None if a in self._large else torch.empty(1, sum(sizes[a:b]), device=network.device)
+            self._joined.append(joined_1P)
+            if joined_1P is not None:
+                self._places += map(Tensor.view, joined_1P[0].split(sizes[a:b]), network.shapes[a:b])
+
+    def of(self, x_1P: Tensor, state: Rows) -> list[tuple[Tensor, Rows, Rows]]:
+        """Return for each piece its part of a row, its part of the state, and the state that is not cut."""
+        if len(self._columns) == 1:
+            return [(x_1P, state, {})]
+        wide = [name for name, rows in state.items() if rows.shape == x_1P.shape]
+        others = {name: rows for name, rows in state.items() if name not in wide}
+        return [
+            (x_1P[:, part], {name: state[name][:, part] for name in wide}, others) for part in self._columns
+        ]
+
+    def update(
+        self, pieces: list[tuple[Tensor, Rows, Rows]], gradients: Sequence[Tensor], step: LocalStep
+    ) -> None:
+        """Take a step in what ``of`` returned, with a gradient for each tensor of the row; these may be overwritten."""
+        if self._small:
+            torch._foreach_copy_(self._places, [gradients[i] for i in self._small])
+        large = iter(self._writable([gradients[i] for i in self._large]))
+        for (x, state, others), joined, part in zip(pieces, self._joined, self._columns, strict=True):
+            grad = next(large) if joined is None else joined
+            if step.term is not None and (width := min(part.stop, self._trained) - part.start) > 0:
+                _cut(step.term, part.start, width).add_gradient(x[:, :width], grad[:, :width])
+            if (
+                part is not self._columns[-1]
+            ):  # every piece must find a step counter as it was before the step
+                others = {name: rows.clone() for name, rows in others.items()}
+            step.optimizer.update(x, grad, state | others, step.lr)
+
+    def _writable(self, gradients: list[Tensor]) -> list[Tensor]:
+        """Return gradients as rows that share no memory.
+
+        Autograd returns one tensor for both parameters of a sum, and a hook may keep the one that it has seen.
+        """
+        memories = [g.untyped_storage().data_ptr() for g in gradients]
+        shared = self._hooked or len(set(memories)) < len(memories)
+        return [
+            (g.clone(memory_format=torch.contiguous_format) if shared else g.contiguous()).view(1, -1)
+            for g in gradients
+        ]
+
+
+def _cut(term: Term, first: int, width: int) -> Term:
+    """Return the term for some columns, for its gradient only."""
+
+    def part(value: Any) -> Any:
+        wide = isinstance(value, Tensor) and value.dim() and value.shape[-1] > 1
+        return value[..., first : first + width] if wide else value
+
+    return Term(part(term.scale), part(term.linear))
