@@ -45,9 +45,10 @@ class Execution(Plugin):
     ``auto`` depends on the kind of device, the network and the sizes alone, so the same experiment always runs the same
     way: chains of linear layers on a CPU run as ``fused``, or as ``inplace`` if a round takes only milliseconds; small
     convolutional networks like LeNet, with max pooling after every convolution, linear layers on the embeddings of all
-    tokens, and perceptrons with their own ``forward`` as ``fused``, in long rounds; other networks on a CPU as ``loop``
-    if they have convolutions or recurrent layers, or if a client's parameters and activations take more than 2.6 MB;
-    everything else as ``stacked``. ``fastest`` times the forms on the first block instead and records its choice.
+    tokens, and perceptrons with their own ``forward`` as ``fused``, in long rounds; other networks on a CPU as
+    ``loop``, or as ``stacked`` if they are small, train four clients or more in a block, and have no convolutions,
+    recurrent layers or batch normalisation; on a GPU as ``stacked``. ``fastest`` times the forms on the first block
+    instead and records its choice.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
     ``Placement.threads`` threads. Its results have the same bits on any number of threads and on any CPU.
@@ -113,15 +114,20 @@ def choose_execution(
     """
     steps_N = local.steps_of(shards.sizes_N)
     batch_N = np.minimum(shards.sizes_N, local.batch_size or shards.sizes_N)
+
+    def block_of(form: str) -> int:
+        if execution.block:
+            return execution.block
+        state = local.optimizer.init(network.initial().unsqueeze(0))
+        row = network.P + sum(rows.shape[1] for rows in state.values())
+        most, steps = clients_at_once(dataset, local, shards.sizes_N), int(steps_N.max(initial=0))
+        return choose_block(cohort, row, device, steps, first_form(form), most)
+
     if form is None:
         passes = (1 if waits else 2) * cohort * float((steps_N * batch_N).mean())
-        form = choose_form(execution, network, examples_of(dataset, shards), device, local, passes)
-    if execution.block:
-        return form, execution.block
-    state = local.optimizer.init(network.initial().unsqueeze(0))
-    row = network.P + sum(rows.shape[1] for rows in state.values())
-    most, steps = clients_at_once(dataset, local, shards.sizes_N), int(steps_N.max(initial=0))
-    return form, choose_block(cohort, row, device, steps, first_form(form), most)
+        stack = min(cohort, block_of("stacked"))
+        form = choose_form(execution, network, examples_of(dataset, shards), device, local, passes, stack)
+    return form, block_of(form)
 
 
 def first_form(form: str) -> str:
@@ -141,8 +147,12 @@ SLOW_STACKED = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase)
 """Layers that are no faster under vmap on a CPU (convolutions become grouped) or do not run at all (recurrent)."""
 
 
-CACHED = 5 << 17
-"""Parameters and activations of a client up to which a stack is faster than a loop on a CPU (measured)."""
+BREAK_EVEN, SAVED, FULL_STACK = 3, 1 << 15, 11
+"""Where a stack is faster than a loop on a CPU (measured).
+
+Its calls take as long as those of ``BREAK_EVEN`` clients in a loop. Every further client, up to ``FULL_STACK``, saves
+the time that its slower arithmetic loses on ``SAVED`` parameters and activations of each client.
+"""
 
 
 def forms_to_time(network: NetworkFunction, device: str, precision: str) -> list[str]:
@@ -173,6 +183,7 @@ def choose_form(
     device: str,
     local: Local,
     passes: float,
+    stack: int = FULL_STACK,
 ) -> str:
     """The form to run in. Falls back to "loop" with a warning if the network cannot train as a stack.
 
@@ -183,6 +194,7 @@ def choose_form(
         device: "cpu" or "cuda".
         local: local training.
         passes: examples that pass through the network in a round.
+        stack: clients in a block of the form "stacked".
 
     Raises:
         ConfigError: the chosen form does not support this network or device.
@@ -202,7 +214,7 @@ def choose_form(
     if form == "auto":
         by_hand = execution.precision != "bfloat16"
         size = float(np.median(examples.shards.sizes_N))
-        form = _automatic(network, device, local, passes, min(size, local.batch_size or size), by_hand)
+        form = _automatic(network, device, local, passes, min(size, local.batch_size or size), by_hand, stack)
     if FORMS[form].stacks and not can_stack(network, examples, FORMS[form](network), device):
         return "loop"
     if form == "compiled" and (reason := _uncompilable(network, device)):
@@ -212,7 +224,13 @@ def choose_form(
 
 
 def _automatic(
-    network: NetworkFunction, device: str, local: Local, passes: float, batch: float, by_hand: bool
+    network: NetworkFunction,
+    device: str,
+    local: Local,
+    passes: float,
+    batch: float,
+    by_hand: bool,
+    stack: int,
 ) -> str:
     if device == "cpu" and network.chain is not None and by_hand:
         much = 6 * network.P * passes >= COMPILED_FROM
@@ -227,8 +245,10 @@ def _automatic(
         return "loop"
     if device != "cpu":
         return "stacked"
-    slow = any(isinstance(m, SLOW_STACKED) for m in network.module.modules())
-    return "loop" if slow or network.P + batch * network.activations() > CACHED else "stacked"
+    if network.statistics or any(isinstance(m, SLOW_STACKED) for m in network.module.modules()):
+        return "loop"
+    most = SAVED * (min(stack, FULL_STACK) - BREAK_EVEN)
+    return "stacked" if most >= network.P and most >= network.P + batch * network.activations() else "loop"
 
 
 def _uncompilable(network: NetworkFunction, device: str) -> str:

@@ -94,3 +94,22 @@ def test_numpy_and_torch_give_the_same_keys():
         key, same = streams.key(*parts), streams.key(*parts, device="cpu")
         assert key.dtype == same.dtype == torch.int64
         assert torch.equal(key, same)
+
+
+@pytest.mark.parametrize("p", [0.0, 1e-9, 2.0**-23, 0.1, 0.2, 0.5, 0.7, 1 - 2.0**-23, 1 - 1e-9, 1.0])
+@pytest.mark.parametrize("shape", [(), (0, 3), (7, 5), (3, 20_000)])
+def test_a_mask_follows_the_uniform_numbers(p, shape):
+    key_C = streams.key(3, torch.arange(4))
+    mask = lambda key: streams.mask((key, "network", 2), p, (math.inf, 0.75), *shape)
+    below = streams.uniform(streams.key(key_C, "network", 2), *shape) < p
+    expected = torch.where(below, math.inf, 0.75)
+    assert torch.equal(torch.stack([mask(key) for key in key_C]), expected)
+    assert torch.equal(torch.vmap(mask)(key_C), expected)
+
+
+def test_a_mask_changes_exactly_at_the_drawn_number():
+    for number in streams.uniform(streams.key(5), 50).tolist():
+        for p in (number, number + 2.0**-24, number + 2.0**-30, number - 2.0**-30):
+            assert torch.equal(
+                streams.mask((5,), p, (0.0, 1.0), 50) > 0, streams.uniform(streams.key(5), 50) >= p
+            )

@@ -69,13 +69,22 @@ def test_auto_is_a_function_of_the_network(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("width", "batch", "form"), [(2000, 8, "stacked"), (2000, 200, "loop"), (10_000, 1, "loop")]
+    ("width", "batch", "clients", "norm", "form"),
+    [
+        (500, 8, 10, nn.LayerNorm, "stacked"),
+        (500, 150, 10, nn.LayerNorm, "loop"),
+        (5000, 1, 10, nn.LayerNorm, "loop"),
+        (8, 8, 3, nn.LayerNorm, "loop"),
+        (8, 8, 10, nn.BatchNorm1d, "loop"),
+    ],
 )
-def test_auto_trains_clients_in_a_loop_if_one_fills_the_cache(width, batch, form):
-    net = lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, width), nn.GELU(), nn.Linear(width, 10))
-    local, partition = rs.Local(MOMENTUM, steps=2, batch_size=batch), rs.partitions.IID(4)
+def test_auto_stacks_only_several_small_clients(width, batch, clients, norm, form):
+    net = lambda: nn.Sequential(
+        nn.Flatten(), nn.Linear(64, width), norm(width), nn.PReLU(), nn.Linear(width, 10)
+    )
+    local, partition = rs.Local(MOMENTUM, steps=2, batch_size=batch), rs.partitions.IID(clients)
     sim = digits(model=rs.models.Custom(net), local=local, partition=partition, cohort=None)
-    assert coordinator_of(sim).ready.form == form
+    assert coordinator_of(sim.replaced(execution=rs.Execution())).ready.form == form
 
 
 def test_fastest_is_one_of_the_forms(tmp_path, monkeypatch):

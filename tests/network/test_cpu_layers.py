@@ -82,3 +82,20 @@ def test_the_memory_format_depends_on_the_shapes(channels, groups, expected):
     net = nn.Sequential(nn.Conv2d(channels, channels, 3), nn.GroupNorm(groups, channels))
     CpuLayers(net, "cpu").active = True
     assert net(torch.ones(2, channels, 5, 5)).is_contiguous(memory_format=torch.channels_last) == expected
+
+
+@pytest.mark.parametrize(
+    ("after", "expected"),
+    [
+        (lambda: [nn.AvgPool2d(2)], False),
+        (lambda: [nn.MaxPool2d(2)], True),
+        (lambda: [Calling(lambda _, x: torch.max_pool2d(x, 2))], True),
+        (lambda: [nn.BatchNorm2d(8)], True),
+        (lambda: [nn.Conv2d(8, 8, 3) for _ in range(3)], True),
+    ],
+)
+def test_shallow_networks_use_channels_last_only_for_layers_that_gain(after, expected):
+    net = nn.Sequential(nn.Conv2d(1, 8, 3), *after(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(8, 3))
+    y = torch.arange(60).numpy() % 3
+    dataset = Dataset(SERIES.numpy(), y, SERIES.numpy(), y, CrossEntropy(), 3)
+    assert prove_network(net, dataset).facts.channels_last == expected

@@ -1,7 +1,7 @@
 """Execution forms: one class for each way to compute local training. Their results agree within rounding.
 
 form.py      the interface, and the default training loop
-loop.py      one client after another, by autograd
+loop.py      one client after another, by autograd; client_batches.py has its batches, pieces.py its steps
 stacked.py   all clients at once, by ``vmap``
 inplace.py   chains of linear layers, with gradients written directly into parameters or momentum
 fused.py     small networks, client by client, in the Numba loops of ``engine/fused``
