@@ -305,7 +305,7 @@ def test_rounding_in_16_bits_is_no_difference():
         return last(base(first(x).bfloat16()).float())
 
     base = lambda: nn.Sequential(*(nn.Linear(5, 5) for _ in range(4))).bfloat16().requires_grad_(False)
-    assert prepare(experiment(around(frozen_in_half, base))).form == "stacked"
+    assert prepare(experiment(around(frozen_in_half, base), "stacked")).form == "stacked"
 
 
 # ---- evaluation mode -----------------------------------------------------------------------------------------
