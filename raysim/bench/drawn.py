@@ -113,7 +113,7 @@ class Draft:
         dropout = Layer(pick("dropout2d", "dropout2d", "dropout"), (self.dropout,))
         dropout_at, drops_in = pick(0, 1, 2), pick((), widths[-1:], widths)
         for i, channels in enumerate(widths):
-            inputs, size, _ = self.shape
+            inputs, size = self.shape[0], self.shape[-1]
             if size + 2 * padding < kernel:
                 break
             how = "" if first_keeps_size and i == 0 and len(widths) > 1 else shrinks
@@ -164,7 +164,7 @@ class Draft:
 
     def unusual_layer(self, pick: Picker) -> None:
         """Add a layer that keeps the shape, behind the last convolution or the last hidden layer."""
-        (width,) = self.shape
+        width = self.shape[0]
         if self._maps and (width > 512 or pick(False, True)):
             position, channels = self._maps
             self.layers.insert(position, pick(Layer("prelu"), Layer("residual2d", (channels,))))

@@ -147,6 +147,9 @@ SLOW_STACKED = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase)
 """Layers that are no faster under vmap on a CPU (convolutions become grouped) or do not run at all (recurrent)."""
 
 
+CACHED = 5 << 17
+"""Parameters and activations of a client beyond which no stack pays on a CPU, however many rows it has."""
+
 BREAK_EVEN, SAVED, FULL_STACK = 3, 1 << 15, 11
 """Where a stack is faster than a loop on a CPU (measured).
 
@@ -245,10 +248,15 @@ def _automatic(
         return "loop"
     if device != "cpu":
         return "stacked"
-    if network.statistics or any(isinstance(m, SLOW_STACKED) for m in network.module.modules()):
-        return "loop"
     most = SAVED * (min(stack, FULL_STACK) - BREAK_EVEN)
-    return "stacked" if most >= network.P and most >= network.P + batch * network.activations() else "loop"
+    return "stacked" if not network.statistics and suits_a_stack(network, batch, most) else "loop"
+
+
+def suits_a_stack(network: NetworkFunction, batch: float, most: int = CACHED) -> bool:
+    """Return whether a CPU can gain from a stack, if a client may have ``most`` parameters and activations."""
+    if network.loss.of_batch or any(isinstance(m, SLOW_STACKED) for m in network.module.modules()):
+        return False
+    return most >= network.P and most >= network.P + batch * network.activations()
 
 
 def _uncompilable(network: NetworkFunction, device: str) -> str:
