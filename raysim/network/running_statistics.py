@@ -147,8 +147,10 @@ class RunningStatistics:
             return _by_running(layer, x, kept)
         if self._real_B is None and x.numel() == x.shape[1]:
             self.alone[name] = True
-            zeros = x - x
-            return zeros if layer.bias is None else zeros + layer.bias.view(-1, *[1] * (x.dim() - 2))
+            # The weight gets a gradient of zero, as in a stack: without any, momentum would not move it.
+            out, shape = x - x, (-1, *[1] * (x.dim() - 2))
+            out = out if layer.weight is None else out * layer.weight.view(shape)
+            return out if layer.bias is None else out + layer.bias.view(shape)
         compute = _instance_norm if isinstance(layer, nn.modules.instancenorm._InstanceNorm) else _batch_norm
         real_B = None if self._real_B is None else _spread(self._real_B, len(x))
         out, self._after[name] = compute(layer, x, kept, real_B, layer.momentum or 0.0)

@@ -16,7 +16,7 @@ from raysim.engine.forms import Form, Loop, client_batches, pieces
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 from raysim.parts import Optimizer
-from tests.plain import Calling, X, Y, assert_as_in_torch, data, made
+from tests.plain import Calling, X, Y, assert_as_in_torch, data, made, with_batches
 
 o = rs.optimizers
 START_N = np.array([0, 23, 39, 48, 51])
@@ -154,3 +154,11 @@ def test_large_gradients_are_neither_copied_nor_kept(monkeypatch):
         execution=rs.Execution(form="loop"),
     ).run(None)
     assert used == [True] * 6
+
+
+@pytest.mark.filterwarnings("ignore:.*batch of one example")
+def test_a_last_batch_of_one_example_moves_a_normalisation_as_in_a_stack():
+    build = lambda: nn.Sequential(nn.Linear(6, 8, bias=False), nn.BatchNorm1d(8), nn.Tanh(), nn.Linear(8, 3))
+    local = rs.Local(o.SGD(lr=0.1, momentum=0.9), epochs=1, batch_size=7)
+    ends = [with_batches(made(build), form, local=local).run(None).x_P for form in ("loop", "stacked")]
+    torch.testing.assert_close(*ends, rtol=1e-4, atol=1e-5)
