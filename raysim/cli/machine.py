@@ -51,7 +51,10 @@ def _write_reference(folder: Path, program: Any) -> None:
 def doctor(
     address: Annotated[str | None, typer.Option(help="Check this Ray cluster (auto or host:port).")] = None,
     experiment: Annotated[
-        Path | None, typer.Option(help="Also check whether this experiment fits on the cluster.")
+        Path | None,
+        typer.Option(
+            help="Also check this experiment, name its form, and see whether it fits on the cluster."
+        ),
     ] = None,
     storage: Annotated[
         str | None, typer.Option(help="Also check whether all nodes of the cluster share this path or URL.")
@@ -65,8 +68,8 @@ def doctor(
     simulation = None if experiment is None else read(experiment)
     if address is None and simulation is not None:
         address = simulation.placement.address
-    if address is None and (experiment or storage):
-        raise config_error("--experiment and --storage check a cluster: add --address HOST:PORT.")
+    if address is None and storage:
+        raise config_error("--storage checks a cluster: add --address HOST:PORT.")
     if storage is not None and "://" not in storage and not Path(storage).is_absolute():
         raise config_error(
             f"--storage {storage!r} is a relative path, which differs between nodes. Give an absolute path."

@@ -20,7 +20,7 @@ def examine(simulation: Simulation, here: bool) -> list[Finding]:
         simulation: the experiment.
         here: whether it will run on this machine; otherwise its data may be missing here.
     """
-    from raysim.engine.execution import sizes_of
+    from raysim.engine.execution import usual_batch
     from raysim.engine.fused_choice import against_fused
     from raysim.runtime.prepare import prepare
 
@@ -30,14 +30,16 @@ def examine(simulation: Simulation, here: bool) -> list[Finding]:
             ready = prepare(simulation)
     except (ConfigError, DataError) as error:
         return [Finding("problem", "experiment", str(error))] if here else []
+    texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
     what, execution, advice = f"clients train in the form {ready.form!r}", simulation.execution, ""
     if ready.form == "fastest":
         what = f"the run will time the forms {', '.join(ready.forms)}"
     elif ready.form != "fused" and ready.device == "cpu" and execution.precision != "bfloat16":
-        sizes = sizes_of(ready.shards, simulation.local, ready.cohort, simulation.rule.waits)
-        if reason := against_fused(ready.network, simulation.local, *sizes):
+        local, failed = simulation.local, any("clients train in a loop" in text for text in texts)
+        if reason := against_fused(ready.network, local, usual_batch(ready.shards, local)):
             what += f", not 'fused': {reason}"
         elif execution.form != "auto":
-            advice = "With execution.form=auto they would train in the faster form 'fused'."
-    texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
+            advice = "The form 'fused' can train this network too; execution.form=auto takes the faster one."
+        elif not failed:
+            what += ", not 'fused': a round is too short for loading compiled loops to pay"
     return [Finding("ok", "form", what, advice), *(Finding("warning", "experiment", text) for text in texts)]

@@ -26,7 +26,8 @@ from raysim.engine.batches import Examples
 from raysim.engine.blocks import choose_block
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
-from raysim.engine.forms.fused import has_formula, lacks
+from raysim.engine.forms.fused import lacks
+from raysim.engine.fused_choice import suits_fused
 from raysim.engine.memory import clients_at_once
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
@@ -42,12 +43,11 @@ class Execution(Plugin):
     """Settings for computing local training. They change the speed, and results only within rounding.
 
     ``auto`` depends on the kind of device, the network and the sizes alone, so the same experiment always runs the same
-    way: chains of linear layers on a CPU run as ``fused``, or as ``inplace`` if a round takes only milliseconds; small
-    convolutional networks like LeNet, with max pooling after every convolution, linear layers on the embeddings of all
-    tokens, and perceptrons with their own ``forward`` as ``fused``, in long rounds; other networks on a CPU as
-    ``loop``, or as ``stacked`` if they are small, train four clients or more in a block, and have no convolutions,
-    recurrent layers or batch normalisation; on a GPU as ``stacked``. ``fastest`` times the forms on the first block
-    instead and records its choice.
+    way. On a CPU, small networks that apply the usual layers one after the other run as ``fused``, unless a round takes
+    only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as ``loop``, or as
+    ``stacked`` if they are small, train four clients or more in a block, and have no convolutions, recurrent layers or
+    batch normalisation. On a GPU networks run as ``stacked``. ``raysim doctor --experiment`` names the form, and the
+    layer that rules out ``fused``. ``fastest`` times the forms on the first block instead and records its choice.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
     ``Placement.threads`` threads. Its results have the same bits on any number of threads and on any CPU.
@@ -136,12 +136,6 @@ def first_form(form: str) -> str:
 
 # ---- forms ---------------------------------------------------------------------------------------------------
 
-COMPILED_FROM = 1.5e9
-"""Floating-point operations in a round, about 30 ms on one core, above which loading compiled loops pays off.
-
-The threshold is per round, not per run: a run that is extended must give the same bits as one planned that long.
-"""
-
 SLOW_STACKED = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase)
 """Layers that are no faster under vmap on a CPU (convolutions become grouped) or do not run at all (recurrent)."""
 
@@ -214,9 +208,10 @@ def choose_form(
             "Execution.form 'fused' runs on CPUs, and this experiment on a GPU. Use 'auto' instead."
         )
     if form == "auto":
-        by_hand = execution.precision != "bfloat16"
-        size = float(np.median(examples.shards.sizes_N))
-        form = _automatic(network, device, local, passes, min(size, local.batch_size or size), by_hand, stack)
+        by_hand = device == "cpu" and execution.precision != "bfloat16"
+        batch = usual_batch(examples.shards, local)
+        form = "inplace" if by_hand and network.chain else _by_torch(network, device, batch, stack)
+        form = "fused" if by_hand and suits_fused(network, local, batch, passes, form) else form
     if FORMS[form].stacks and not can_stack(network, examples, FORMS[form](network), device):
         return "loop"
     if form == "compiled" and (reason := _uncompilable(network, device)):
@@ -225,20 +220,14 @@ def choose_form(
     return form
 
 
-def _automatic(
-    network: NetworkFunction,
-    device: str,
-    local: Local,
-    passes: float,
-    batch: float,
-    by_hand: bool,
-    stack: int,
-) -> str:
-    if device == "cpu" and network.chain is not None and by_hand:
-        much = 6 * network.P * passes >= COMPILED_FROM
-        return "fused" if much and not lacks(network) and has_formula(local) else "inplace"
-    if device == "cpu" and by_hand and not lacks(network):
-        return "fused"
+def usual_batch(shards: Shards, local: Local) -> float:
+    """Return the number of examples in a batch of the median client."""
+    size = float(np.median(shards.sizes_N))
+    return min(size, local.batch_size or size)
+
+
+def _by_torch(network: NetworkFunction, device: str, batch: float, stack: int) -> str:
+    """Return the faster of the forms that call torch's layers."""
     if network.loss.of_batch:  # stacks pad batches
         return "loop"
     if device != "cpu":

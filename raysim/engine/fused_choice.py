@@ -6,7 +6,6 @@ with larger networks.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 
 import torch
@@ -22,6 +21,8 @@ COMPILED_FROM = 1.5e9
 
 The threshold is per round, not per run: a run that is extended must give the same bits as one planned that long.
 """
+FROM_THE_LOOP = 4e8
+"""The same in place of the form ``loop``, whose shortest rounds are slower than a loop by hand."""
 STEP = 5e7
 """Python's part of a client's step through torch's layers, which the loops save."""
 APART = 1.8
@@ -32,14 +33,13 @@ REORDERING, CACHED, LOADING = 600, 1 << 16, 80
 """Operations to reorder a filter's weight in a step; weights that stay in the cache; to load others for an example."""
 
 
-def against_fused(network: NetworkFunction, local: Local, batch: float, passes: float = math.inf) -> str:
-    """Return the reason why another form is to train a network on a CPU; "" if there is none.
+def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
+    """Return the reason why another form is to train a network on a CPU in rounds of any length; "" if there is none.
 
     Args:
         network: the network and its loss.
         local: local training.
         batch: examples in a usual batch.
-        passes: examples that pass through the network in a round.
     """
     try:
         stages = stages_of(network)
@@ -51,12 +51,26 @@ def against_fused(network: NetworkFunction, local: Local, batch: float, passes: 
     moments = sum(rows.shape[1] > 1 for rows in local.optimizer.init(torch.zeros(1, 2)).values())
     if _saved(stages, batch, moments) <= 0:
         return f"torch's kernels are as fast for layers this large, on batches of {batch:,.0f}"
-    if network.chain is not None:  # the form "inplace" has no such steps
-        work = 6 * network.P * passes
-    else:
-        products = sum(stage.products for stage in stages if isinstance(stage, (Linear, Convolution)))
-        work = passes * (6 * products + STEP / max(batch, 1))
-    return "" if work >= COMPILED_FROM else "a round is too short for loading compiled loops to pay"
+    return ""
+
+
+def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: float, otherwise: str) -> bool:
+    """Return whether a network is to train in the form ``fused`` on a CPU.
+
+    Args:
+        network: the network and its loss.
+        local: local training.
+        batch: examples in a usual batch.
+        passes: examples that pass through the network in a round.
+        otherwise: the form that would train it.
+    """
+    if otherwise == "inplace":  # which has no steps through torch's layers
+        return 6 * network.P * passes >= COMPILED_FROM and not against_fused(network, local, batch)
+    if against_fused(network, local, batch):
+        return False
+    products = sum(stage.products for stage in stages_of(network) if isinstance(stage, (Linear, Convolution)))
+    work = passes * (6 * products + STEP / max(batch, 1))
+    return work >= (FROM_THE_LOOP if otherwise == "loop" else COMPILED_FROM)
 
 
 def _saved(stages: Sequence[Stage], batch: float, moments: int) -> float:

@@ -13,7 +13,8 @@ from torch.utils.flop_counter import flop_registry
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.engine.blocks import GPU_BLOCK
-from raysim.engine.execution import COMPILED_FROM, Execution
+from raysim.engine.execution import Execution, usual_batch
+from raysim.engine.fused_choice import COMPILED_FROM, against_fused
 from raysim.engine.round_plan import Shards, number_of_blocks
 from raysim.network.function import NetworkFunction
 from raysim.network.tensors import as_tensor
@@ -74,5 +75,6 @@ def worth_gpu(
     alone = execution.form == "loop" or network.loss.of_batch
     stacks = cohort if alone else number_of_blocks(cohort, GPU_BLOCK)
     launches = LAUNCHES * number * int(steps_N.max()) * stacks
-    cores = CORES if network.chain is not None else 1
+    compiled = network.chain is not None or not against_fused(network, local, usual_batch(shards, local))
+    cores = CORES if compiled else 1
     return work >= COMPILED_FROM and work / (cores * CORE_FLOPS) >= launches * LAUNCH_S

@@ -22,7 +22,7 @@ from raysim.core.plugin import Plugin, Schedule, fields_of, shown
 from raysim.core.server import Server
 from raysim.engine import global_generators
 from raysim.engine.blocks import largest_block
-from raysim.engine.execution import suits_a_stack
+from raysim.engine.execution import suits_a_stack, usual_batch
 from raysim.engine.forms import FORMS
 from raysim.engine.measured_sets import TEST, VALIDATION
 from raysim.engine.round_plan import RoundPlan
@@ -270,11 +270,10 @@ class Population:
     def _prepare(self) -> Prepared:
         sim = self.simulations[0]
         ready = prepare(sim)
-        if ready.form == "loop" and sim.execution.form == "auto":
-            # The clients of a single run may be too few for a stack, but here those of all trials share it.
-            size = float(np.median(ready.shards.sizes_N))
-            if suits_a_stack(ready.network, min(size, sim.local.batch_size or size)):
-                ready = prepare(sim.replaced(execution=replace(sim.execution, form="stacked")))
+        # The clients of a single run may be too few for a stack, but here those of all trials share it.
+        chosen = ready.form == "loop" and sim.execution.form == "auto"
+        if chosen and suits_a_stack(ready.network, usual_batch(ready.shards, sim.local)):
+            ready = prepare(sim.replaced(execution=replace(sim.execution, form="stacked")))
         if not FORMS[ready.form].stacks:
             raise NotStackable(
                 f"its network trains one client after the other (execution.form is {ready.form})"
