@@ -210,7 +210,7 @@ class RuleTraits(Plugin):
     for β near 1. The flag holds for raysim's own rules, not for subclasses of them.
     """
     kept_rows: ClassVar[int] = 1
-    """Rows of state that each client keeps at most. It matters only with ``stacks``, to plan the memory of sweeps."""
+    """Rows of state that each client keeps at most. It serves to plan the memory of sweeps and of large models."""
 
     averages: ClassVar[bool] = True
     """Running statistics of batch normalisation are averaged over clients, since no gradient changes them."""

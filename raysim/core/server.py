@@ -12,6 +12,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from raysim.core import vectors
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import at_round
 
@@ -245,12 +246,12 @@ class Server:
         The optimiser's state is kept from round to round. Its step size may be a schedule over rounds.
         """
         if optimizer is None:
-            return self.at(self.x_P - grad_P, **state)
-        x_1P = self.x_P.clone().unsqueeze(0)
+            return self.at(vectors.add(self.x_P, grad_P, -1), **state)
+        x_1P = vectors.copy(self.x_P).unsqueeze(0)
         rows = optimizer.init(x_1P)
         for name in rows.keys() & self.state.optimizer.keys():
-            rows[name] = self.state.optimizer[name].clone().unsqueeze(0)
-        optimizer.update(x_1P, grad_P.clone().unsqueeze(0), rows, at_round(optimizer.lr, self.round))
+            rows[name] = vectors.copy(self.state.optimizer[name]).unsqueeze(0)
+        optimizer.update(x_1P, vectors.copy(grad_P).unsqueeze(0), rows, at_round(optimizer.lr, self.round))
         after = self.at(self.averaging(x_1P[0], grad_P, -1), **state)
         kept = {**self.state.optimizer, **{name: value[0] for name, value in rows.items()}}
         return replace(after, state=replace(after.state, optimizer=kept))

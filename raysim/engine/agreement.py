@@ -7,7 +7,7 @@ import re
 import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -29,6 +29,7 @@ from raysim.network.tensors import as_tensor
 
 LOSS, GRADIENT = 1e-3, 1e-2
 """Relative tolerances for a stack: errors are far larger than rounding."""
+PIECE = 1 << 20  # columns that are compared at once, so that large gradients are not copied
 WITHOUT_RULE = "torch has no batching rule for "
 
 
@@ -50,7 +51,8 @@ def failure_on(
     try:
         moved_network = NetworkFunction(module, dataset.loss, device, network.facts, few)
         examples = examples_of(dataset, shards, moved_network.device, streamed=True)
-        Loop(moved_network).gradient(*_two_clients(moved_network, examples))[1].cpu()
+        rows_3P, batch = _two_clients(moved_network, examples)
+        Loop(moved_network).gradient(rows_3P[:2], batch)[1].cpu()
     except Exception as error:
         return _reason(error)
     return ""
@@ -96,14 +98,16 @@ def disagreement(network: NetworkFunction, examples: Examples, form: Form) -> st
     """
     if network.hooked:  # a trial may not show it: a hook that clips does nothing to most gradients
         return f"its parameter '{network.hooked[0]}' has a hook on its gradient"
-    x_CP, batch = _two_clients(network, examples)
-    alone = None if network.autocast else Loop(network).gradient(x_CP, batch)
-    stack = lambda order: form.gradient(x_CP[order], batch.picked(torch.tensor(order)))
+    rows_3P, batch = _two_clients(network, examples)
+    x_CP = rows_3P[:2]
+    alone = None if network.autocast else _Alone.of(network, x_CP, batch)
+    stack = lambda order: form.gradient(rows_3P[order[0] :][: len(order)], batch.picked(torch.tensor(order)))
+    off = lambda order, got: alone and alone.distances(order, got)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         try:
             with network.parameters.unknown():
-                together = [tuple(t.clone() for t in stack(order)) for order in ORDERS]
+                together: list[Any] = [off(order, stack(order)) for order in ORDERS]
         except ConfigError:
             raise
         except Exception as error:  # the network passed its checks, so the stack caused this error
@@ -112,15 +116,15 @@ def disagreement(network: NetworkFunction, examples: Examples, form: Form) -> st
     if slow:  # vmap falls back to a loop that is slower than ours
         operation = slow[0][0] if slow[0] else "one of its operations"
         return f"{WITHOUT_RULE}{operation}{_where(network, lambda: stack(ORDERS[0]))}"
-    if alone is None or all(_close(alone, order, got) for order, got in zip(ORDERS, together, strict=True)):
+    if alone is None or all(map(alone.is_close, ORDERS, together)):
         return None
     # Normalisation by a few examples, and ReLUs that switch, amplify rounding until gradients differ by half.
-    noise = _distances(alone, Loop(network).gradient(x_CP * _nudge(x_CP), batch))
-    if all(_close(alone, order, got, noise) for order, got in zip(ORDERS, together, strict=True)):
+    noise = alone.distances(ORDERS[0], Loop(network).gradient(x_CP * _nudge(x_CP), batch))
+    if all(alone.is_close(order, far, noise) for order, far in zip(ORDERS, together, strict=True)):
         tested = replace(batch, key_C=None)  # outside training there is no such excuse
-        expected = tuple(t.clone() for t in Loop(network).gradient(x_CP, tested))
+        alone = _Alone.of(network, x_CP, tested)
         with network.parameters.unknown(), contextlib.suppress(RuntimeError):
-            if _close(expected, ORDERS[0], form.gradient(x_CP, tested)):
+            if alone.is_close(ORDERS[0], alone.distances(ORDERS[0], form.gradient(x_CP, tested))):
                 return None
     return "its gradients differ from those of a client alone"
 
@@ -156,6 +160,7 @@ ORDERS = ([0, 1], [1, 0], [1])
 def _two_clients(network: NetworkFunction, examples: Examples) -> tuple[Tensor, Batch]:
     """Two rows of different parameters, and a batch with the first two examples of two clients.
 
+    The first row is repeated after the second, so that no stack in ``ORDERS`` needs a copy.
     Networks with running statistics get four examples, the last of which is padding for the second client.
     """
     ids, few = np.arange(2) % examples.shards.number, 4 if network.statistics else 2
@@ -168,29 +173,44 @@ def _two_clients(network: NetworkFunction, examples: Examples) -> tuple[Tensor, 
     if network.statistics:
         weight_CB = torch.tensor([[1 / 4] * 4, [1 / 3] * 3 + [0.0]], device=examples.device)
     batch = Batch(x_CB, y_CB, weight_CB, key_C)
-    return torch.stack([trial_parameters(network, number) for number in (0, 1)]), batch
+    rows_3P = torch.empty(3, network.P, device=network.device)
+    rows_3P[::2] = trial_parameters(network, 0)
+    rows_3P[1] = trial_parameters(network, 1)
+    return rows_3P, batch
 
 
-def _distances(one: Sequence[Tensor], other: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
-    """The distance between two losses and between two gradients of each client, [C] each."""
-    return (one[0] - other[0]).abs(), (one[1] - other[1]).norm(dim=1)
+class _Alone(NamedTuple):
+    """Losses [C] and gradients [C, P] of single clients, and for which of them both are finite."""
 
+    loss_C: Tensor
+    grad_CP: Tensor
+    finite_C: Tensor
 
-def _close(
-    alone: Sequence[Tensor], order: list[int], got: Sequence[Tensor], noise: Sequence[Tensor] | None = None
-) -> bool:
-    """Return whether a stack's losses and gradients equal those of single clients, where these are finite.
+    @classmethod
+    def of(cls, network: NetworkFunction, x_CP: Tensor, batch: Batch) -> _Alone:
+        """Compute them in a loop."""
+        loss_C, grad_CP = Loop(network).gradient(x_CP, batch)
+        finite_C = torch.stack([part.isfinite().all(1) for part in grad_CP.split(PIECE, 1)]).all(0)
+        return cls(loss_C, grad_CP, loss_C.isfinite() & finite_C)
 
-    Args:
-        alone: losses [C] and gradients [C, P] of single clients.
-        order: the clients in the stack.
-        got: the stack's losses and gradients.
-        noise: distances that are rounding too, beside the relative tolerances.
-    """
-    expected_C, expected_CP = (part[order] for part in alone)
-    finite = expected_C.isfinite() & expected_CP.isfinite().all(1)
-    limits = LOSS * (expected_C.abs() + 1e-3), GRADIENT * (expected_CP.norm(dim=1) + 1e-6)
-    if noise is not None:
-        limits = tuple(limit + 3 * more[order] for limit, more in zip(limits, noise, strict=True))
-    loss_C, gradient_C = _distances((expected_C, expected_CP), got)
-    return bool(((loss_C <= limits[0]) & (gradient_C <= limits[1]) | ~finite).all())
+    def distances(self, order: list[int], got: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
+        """The distances to the losses and to the gradients of a stack with the clients ``order``, [C] each."""
+        pairs = zip(self.grad_CP.split(PIECE, 1), got[1].split(PIECE, 1), strict=True)
+        lengths = torch.stack([(own[order] - other).norm(dim=1) for own, other in pairs])
+        return (self.loss_C[order] - got[0]).abs(), lengths.norm(dim=0)
+
+    def is_close(
+        self, order: list[int], far: Sequence[Tensor], noise: Sequence[Tensor] | None = None
+    ) -> bool:
+        """Return whether a stack's losses and gradients equal these, where these are finite.
+
+        Args:
+            order: the clients in the stack.
+            far: the stack's ``distances``.
+            noise: distances that are rounding too, beside the relative tolerances.
+        """
+        limits = LOSS * (self.loss_C.abs() + 1e-3), GRADIENT * (self.grad_CP.norm(dim=1) + 1e-6)
+        if noise is not None:
+            limits = tuple(limit + 3 * more for limit, more in zip(limits, noise, strict=True))
+        close_C = (far[0] <= limits[0][order]) & (far[1] <= limits[1][order])
+        return bool((close_C | ~self.finite_C[order]).all())

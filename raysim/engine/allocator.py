@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import gc
 import os
 import platform
 from collections.abc import Iterator
@@ -32,6 +33,13 @@ def reuse_memory() -> None:
     if library := _glibc():
         for parameter, value in REUSING.items():
             library.mallopt(parameter, value)
+
+
+def give_back() -> None:
+    """Return to the system what is no longer in use, such as the copies of a large network after its checks."""
+    gc.collect()  # networks refer to themselves
+    if library := _glibc():
+        library.malloc_trim(0)
 
 
 @contextlib.contextmanager

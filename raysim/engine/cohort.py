@@ -18,6 +18,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim import old_names
+from raysim.core import vectors
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError
@@ -279,9 +280,10 @@ class Cohort:
     ) -> Tensor:
         """Train whole models, in the host's buffer or in ``into``, and report; see ``LocalTraining``."""
         host, local, optimizer = self.host, self.host.local, step.optimizer
+        kept = self._kept_state() if local.keep_state else None
+        if weight_C is not None and len(self) == 1:  # the row becomes the sum, which outlives this block
+            into = vectors.empty(torch.empty(0, device=self.device), (1, host.network.P))
         x_CP = host.buffer(len(self)) if into is None else into
-        fill = self._initial_state() if local.keep_state else {}
-        kept = {name: self.state.rows(f"optimizer.{name}", row) for name, row in fill.items()}
         batches = self.batches(0, len(self))
         if needs_loss(optimizer) and has_own_code(optimizer):  # it may call ``StepLoss.key``
             batches.key_C = host.keys(self.round, self.ids_C, self.tasks)
@@ -291,7 +293,7 @@ class Cohort:
             start=start,
             batches=batches,
             step=step,
-            kept=kept if local.keep_state else None,
+            kept=kept,
             change=change,
             weight_C=weight_C,
         )
@@ -327,10 +329,11 @@ class Cohort:
         """This round's batches of the block's clients a..b-1."""
         return self.host.batches(self.plan, self.begin + a, self.begin + b)
 
-    def _initial_state(self) -> dict[str, Tensor]:
-        """The optimiser's state before the first step, one row."""
-        probe = torch.zeros(1, self.host.network.P, device=self.device)
-        return {name: rows[0] for name, rows in cut(self.step.optimizer, 0, 1).init(probe).items()}
+    def _kept_state(self) -> dict[str, Tensor]:
+        """The optimiser's state that these clients keep; new clients get that before the first step."""
+        probe = vectors.zeros(torch.empty(0, device=self.device), (1, self.host.network.P))
+        fills = cut(self.step.optimizer, 0, 1).init(probe)
+        return {name: self.state.rows(f"optimizer.{name}", rows[0]) for name, rows in fills.items()}
 
     @torch.no_grad()
     def gradient(

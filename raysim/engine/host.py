@@ -18,7 +18,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim import old_names
-from raysim.core import streams
+from raysim.core import streams, vectors
 from raysim.core.gpu_arithmetic import Arithmetic, with_gpu_arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
@@ -38,7 +38,7 @@ from raysim.engine.round_plan import RoundPlan, Shards, Tasks
 from raysim.engine.row_store import RowStore
 from raysim.engine.sent_updates import SentUpdates
 from raysim.engine.stacks import Stacks, out_of_memory
-from raysim.network.function import FEW, NetworkFacts, NetworkFunction
+from raysim.network.function import FEW, NetworkFacts, NetworkFunction, tensor_named
 from raysim.network.tensors import as_tensor
 
 T = TypeVar("T")
@@ -121,6 +121,7 @@ class Host:
         self.arithmetic, self.seed, self.module = setup.arithmetic, setup.seed, setup.module
         few = as_tensor(data.x_train[:FEW])
         self.network = NetworkFunction(setup.module, data.loss, self.device, setup.facts, few)
+        share_initial(self.network, setup.module)
         self.network.autocast = setup.precision != "float32"
         self.streamed = not _fits(data, self.device)
         """True if the data stay in the host's memory, and batches are sent to the GPU."""
@@ -328,7 +329,7 @@ class Host:
         """Memory to train in, [rows, P]; every call returns the same memory."""
         if len(self._buffer) < rows:
             self._buffer = torch.empty(0)  # before the larger one is allocated
-            self._buffer = torch.empty(rows, self.network.P, device=self.device)
+            self._buffer = vectors.empty(self._buffer.to(self.device), (rows, self.network.P))
         return self._buffer[:rows]
 
     @contextlib.contextmanager
@@ -356,6 +357,19 @@ class Host:
         self.streamed = True
         self._load()
         return True
+
+
+def share_initial(network: NetworkFunction, module: nn.Module) -> None:
+    """Let a network use the initial parameters of the module that it was copied from, and free its own.
+
+    Nothing writes to them: clients bring their own, and a network that changes its parameters has been refused.
+    """
+    parameters = network.parameters
+    for name in network.columns:
+        own, same = parameters.named[name], tensor_named(module, name)
+        if own.device == same.device and own.stride() == same.stride():
+            own.data = same.data
+    parameters.initial = [p.data for p in parameters.named.values()]
 
 
 def _fits(dataset: Dataset, device: torch.device) -> bool:

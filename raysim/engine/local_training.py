@@ -10,6 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.core import vectors
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
 from raysim.engine.per_row import cut
@@ -91,7 +92,8 @@ class LocalTraining:
         step: the local step.
         kept: optimiser state that clients keep from round to round, updated in place; None for new state.
         change: the result is the change by training, not the trained rows.
-        weight_C: only the sum of the rows with these weights is needed; None for the rows.
+        weight_C: only the sum of the rows with these weights is needed; None for the rows. The sum of a single row
+            takes its place in ``x_CP``.
     """
 
     x_CP: Tensor
@@ -114,7 +116,11 @@ class LocalTraining:
 
     def trained(self, reports: dict[str, Tensor]) -> Trained:
         """The result once ``x_CP`` holds the trained rows."""
-        return Trained(reports, None if self.weight_C is None else weighted_sum(self.x_CP, self.weight_C))
+        if self.weight_C is None:
+            return Trained(reports, None)
+        if len(self.x_CP) == 1:
+            return Trained(reports, self.x_CP[0].mul_(self.weight_C[0]))
+        return Trained(reports, weighted_sum(self.x_CP, self.weight_C))
 
 
 class Trained(NamedTuple):
@@ -133,5 +139,5 @@ class Trained(NamedTuple):
 def weighted_sum(rows: Tensor, weight_C: Tensor) -> Tensor:
     """Σ_c w_c of the rows, of any shape."""
     if len(rows) == 1:  # a block of a large model, for which BLAS makes two passes
-        return rows[0] * weight_C[0]
+        return torch.mul(rows[0], weight_C[0], out=vectors.for_result(rows[0], weight_C[0]))
     return torch.mv(rows.flatten(1).t(), weight_C).view(rows.shape[1:])

@@ -40,7 +40,7 @@ class MeasuredSets:
         self._sets: dict[str, tuple[Tensor | AnyArray, Tensor]] = {
             TEST: (x if stays else aligned(as_tensor(x, examples.device)), y)
         }
-        self.examples, self._chunk = examples, _chunk(dataset)
+        self.examples, self._chunk = examples, examples_in_chunk(dataset)
 
     def size(self, part: str, number: int) -> int:
         """Number of examples in one chunk of a set."""
@@ -84,10 +84,11 @@ def chunks(dataset: Dataset, shards: Shards, part: str) -> list[int]:
     if part != TEST:
         start_N = shards.held[part].start_N
         number = int(start_N[-1] - start_N[0])
-    return list(range(-(-number // _chunk(dataset))))
+    return list(range(-(-number // examples_in_chunk(dataset))))
 
 
-def _chunk(dataset: Dataset) -> int:
+def examples_in_chunk(dataset: Dataset) -> int:
+    """Number of examples that are evaluated at once."""
     return min(CHUNK, outputs_at_once(dataset))
 
 

@@ -12,13 +12,14 @@ value may change from round to round.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from raysim.core import vectors
 from raysim.core.plugin import ConfigError
 from raysim.engine import gpu_memory, memory
 from raysim.engine.alignment import padded
@@ -119,7 +120,7 @@ class RowStore:
             ConfigError: one of them has no such row.
         """
         slots = self._found(ids)
-        held = (slots >= 0) & self._held[name][slots] if name in self.tensors else slots < -1
+        held = self._in_use(slots, name)
         if not held.all():
             without = ids[~held]
             raise ConfigError(
@@ -127,6 +128,9 @@ class RowStore:
                 f"{int(without[0])}. Call state.rows({name!r}, fill) for every client first."
             )
         return slots
+
+    def _in_use(self, slots: np.ndarray, name: str) -> np.ndarray:
+        return (slots >= 0) & self._held[name][slots] if name in self.tensors else slots < -1
 
     def pick(self, name: str, ids: np.ndarray) -> Tensor:
         """A copy of rows ``name`` of clients that all have one, [len(ids), width]."""
@@ -152,6 +156,10 @@ class RowStore:
         """Ids of the clients that have any row, in increasing order."""
         held = np.any(list(self._held.values()), axis=0) if self._held else np.empty(0, bool)
         return np.array(sorted(i for i, s in self.slot.items() if s < len(held) and held[s]), np.int64)
+
+    def holds(self, ids: np.ndarray, name: str) -> np.ndarray:
+        """Return whether each of these clients has a row ``name``, bool."""
+        return self._in_use(self._found(ids), name)
 
     def give(self, ids: Sequence[int] | np.ndarray) -> Kept:
         """Return the rows of these clients for another host, and delete them here."""
@@ -180,10 +188,12 @@ class RowStore:
         for name, (held, values) in rows.items():
             if not held.any():
                 continue
-            given = torch.from_numpy(np.array(values))
-            if name not in self.tensors:
-                self._new(name, given[0])
-            self.write(name, given, torch.from_numpy(slots[held]))
+            mine = torch.from_numpy(slots[held])
+            for some in pieces(len(mine), values.shape[1]):
+                given = torch.from_numpy(np.array(values[some]))
+                if name not in self.tensors:
+                    self._new(name, given[0])
+                self.write(name, given, mine[some])
             self._held[name][slots[held]] = True
 
     # ---- slots -----------------------------------------------------------------------------------------------
@@ -195,9 +205,10 @@ class RowStore:
             self.leave_device()
         if self.home.type == "cpu":
             memory.require_kept(clients, widths)
-        else:
+        if self.home.type != "cpu" or width * like.itemsize >= vectors.LARGE:
             rows = clients  # growing takes room for the old and the new tensor
-        self.tensors[name] = torch.zeros(rows, padded(width, like.dtype), dtype=like.dtype, device=self.home)
+        nothing = torch.empty(0, dtype=like.dtype, device=self.home)
+        self.tensors[name] = vectors.zeros(nothing, (rows, padded(width, like.dtype)))
         self.widths[name], self._held[name] = width, np.zeros(rows, bool)
 
     def bytes_on_device(self, width: int, clients: int = 0) -> int:
@@ -256,3 +267,9 @@ class RowStore:
                 self.tensors[name] = torch.cat([old, old.new_zeros(more, old.shape[1])])
                 self._held[name] = np.concatenate([self._held[name], np.zeros(more, bool)])
         self.slot.update(zip(new, slots, strict=True))  # once there is memory for them
+
+
+def pieces(rows: int, width: int) -> Iterator[slice]:
+    """Cut some rows into pieces that are cheap to copy: a few megabytes, or a single row."""
+    step = max(1, (1 << 20) // max(1, width))
+    return (slice(first, min(first + step, rows)) for first in range(0, rows, step))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-import torch
 from torch import Tensor
 
+from raysim.core import vectors
 from raysim.core.interfaces import Coefficient, Optimizer, Rows
 from raysim.core.plugin import BelowOne, NonNegative, Positive, Rate
 from raysim.engine.arithmetic import add, is_zero, one_minus_power, root_into, subtract_quotient
@@ -102,7 +102,9 @@ class AdamW(Optimizer):
 
 
 def _start(x_CP: Tensor, initial: Coefficient, counter: bool) -> Rows:
-    rows = {"mean": torch.zeros_like(x_CP), "square": torch.zeros_like(x_CP).add_(initial)}
+    rows = {"mean": vectors.zeros(x_CP), "square": vectors.zeros(x_CP)}
+    if not is_zero(initial):
+        rows["square"].add_(initial)
     return rows | {"step": x_CP.new_zeros(len(x_CP), 1)} if counter else rows
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-import torch
 from torch import Tensor
 
+from raysim.core import vectors
 from raysim.core.interfaces import Accumulation, Coefficient, Optimizer, Rows
 from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Rate
 from raysim.engine.arithmetic import add, decay_and_add, is_zero
@@ -50,7 +50,7 @@ class SGD(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """A velocity of zero if there is momentum; otherwise no state."""
-        return {} if is_zero(self.momentum) else {"velocity": torch.zeros_like(x_CP)}
+        return {} if is_zero(self.momentum) else {"velocity": vectors.zeros(x_CP)}
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
         """Take one step; overwrites the gradient."""

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 
 from raysim.channel.clients import Clients
+from raysim.core import vectors
 from raysim.core.interfaces import Optimizer
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
@@ -61,8 +62,8 @@ class Averaging(Weighted):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and send their update."""
-        delta_P = self.cohort_mean(clients, local_update, server.x_P)
-        return server.step(self.server, -delta_P)
+        gradient_P = vectors.negative(self.cohort_mean(clients, local_update, server.x_P))
+        return server.step(self.server, gradient_P)
 
 
 def local_update(cohort: Cohort, start: Tensor | Table, *, weight_C: Tensor | None = None) -> Tensor:

@@ -9,6 +9,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
+from raysim.core import vectors
 from raysim.core.plugin import BelowOne, Rate, Schedule, at_round
 from raysim.core.server import Server
 from raysim.rule import Rule
@@ -48,14 +49,13 @@ class DiLoCo(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x and send their update."""
-        gradient_P = -clients.mean(local_update, server.x_P, uniform=True)
+        gradient_P = vectors.negative(clients.mean(local_update, server.x_P, uniform=True))
         return outer_step(server, gradient_P, self.lr, self.momentum)
 
 
 def outer_step(server: Server, gradient_P: Tensor, lr: float | Schedule, momentum: float) -> Server:
     """The server after a step of Nesterov SGD: v <- momentum v + g, x <- x - lr (g + momentum v)."""
-    velocity_P = server.state.get("velocity", torch.zeros_like(gradient_P))
-    velocity_P = torch.add(gradient_P, velocity_P, alpha=momentum)
-    step_P = torch.add(gradient_P, velocity_P, alpha=momentum)
-    x_P = torch.add(server.x_P, step_P, alpha=-at_round(lr, server.round))
+    velocity_P = vectors.add(gradient_P, server.state.get("velocity", vectors.zeros(gradient_P)), momentum)
+    step_P = vectors.add(gradient_P, velocity_P, momentum)
+    x_P = torch.add(server.x_P, step_P, alpha=-at_round(lr, server.round), out=step_P)
     return server.at(x_P, velocity=velocity_P)

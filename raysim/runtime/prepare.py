@@ -14,12 +14,12 @@ from torch import Tensor, nn
 from raysim.channel.channel import Channel
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.devices import Devices
-from raysim.core import streams
+from raysim.core import streams, vectors
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError, Plugin, Schedule, at_round, field_types, shown
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
-from raysim.engine.host import Setup
+from raysim.engine.host import Setup, share_initial
 from raysim.engine.kernels import require_portable
 from raysim.engine.layout import Layout
 from raysim.engine.memory import visitors
@@ -101,12 +101,17 @@ class Prepared:
 
     def initial(self) -> Tensor:
         """Return the initial shared parameters, [P]."""
-        return self.layout.shared(self.network.initial())
+        return vectors.copy(self.layout.shared(self.network.initial()))
 
     @property
     def row(self) -> int:
         """Number of floats in a client's parameters and optimiser state."""
         return self.network.P + state_width(self.simulation, self.network.initial())
+
+    @property
+    def large(self) -> bool:
+        """True if vectors of the model's size take most of the run's memory."""
+        return 4 * self.network.P >= vectors.LARGE
 
     @property
     def shares(self) -> int:
@@ -161,6 +166,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     given = sim.given_model(dataset)
     module = copy_network(given)
     network = prove_network(module, dataset, known.get("network"), sim.model.output)
+    share_initial(network, module)
     layout = layout_of(network, sim.keep)
     fit_statistics(sim, network, dataset, shards, layout.statistics)
     channel = Channel(
