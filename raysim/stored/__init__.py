@@ -5,6 +5,7 @@ origin.py           records what a run begins with: experiment, data, network
 client_models.py    reads one client's own model from a checkpoint
 reading.py          reads a folder for results, figures and commands
 checkpoint.py       writes, uploads, finds and reads checkpoints
+row_files.py        writes and reads the rows that clients keep, without copying all of them
 owner.py            decides who may write and delete: one process, and only raysim's own files
 manifest.py         records what a run has written, and checks files against that record
 storage.py          reads and writes files on a disk or behind a URL, and uploads a working folder

@@ -11,6 +11,7 @@ written to a temporary folder, which is renamed once it is complete.
 from __future__ import annotations
 
 import contextlib
+import io
 import json
 import os
 import secrets
@@ -24,15 +25,15 @@ from typing import Any, Literal
 import numpy as np
 import torch
 from safetensors import SafetensorError
-from safetensors.numpy import load as load_arrays, load_file, save as save_arrays, save_file
 from safetensors.torch import load_file as load_tensors, save_file as save_tensors
 
+from raysim.core import vectors
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.row_store import Kept, RowStore
 from raysim.files.file_systems import StorageError, reason
 from raysim.files.folder_names import command
-from raysim.stored import owner, storage
+from raysim.stored import owner, row_files, storage
 from raysim.stored.manifest import (
     METRICS,
     CheckpointError,
@@ -145,9 +146,7 @@ def _write_files(
     """Write a checkpoint into a new folder, flushed to the disk, and return its manifest."""
     folder.mkdir()
     tensors = {"x_P": server.x_P, **server.state}
-    save_tensors(
-        {n: t.detach().contiguous().clone() for n, t in tensors.items()}, folder / "server.safetensors"
-    )
+    save_tensors({n: vectors.copy(t.detach()) for n, t in tensors.items()}, folder / "server.safetensors")
     facts = {"round": server.round, "row_files": save_rows(folder), **facts}
     written = sorted(folder.iterdir())
     facts["files"] = {file.name: file.stat().st_size for file in written}
@@ -402,26 +401,22 @@ def _complete_manifest(root: storage.Folder, name: str) -> dict[str, Any]:
 
 def rows_packed(store: RowStore) -> bytes:
     """Return all rows of a host as the content of a file; b"" if it has none."""
-    return save_arrays(_rows(store)) if len(store.keeping()) else b""
+    content = io.BytesIO()
+    if len(store.keeping()):
+        row_files.write(store, content)
+    return content.getvalue()
 
 
 def save_rows(store: RowStore, file: Path) -> int:
     """Write all rows of a host into a file, and return the number of files written: 0 if it has no rows."""
     if not len(store.keeping()):
         return 0
-    save_file(_rows(store), file)
+    with open(file, "wb") as content:
+        row_files.write(store, content)
     return 1
 
 
-def _rows(store: RowStore) -> dict[str, np.ndarray]:
-    """Return the ids of clients with rows and, for each kind of row, the rows and a mask of who holds one."""
-    ids = store.keeping()
-    kept = {n: both for n, both in store.peek(ids).items() if both[0].any()}
-    holders = {f"holds.{n}": held.astype(np.uint8) for n, (held, _) in kept.items()}
-    return {"ids": ids, **{f"row.{n}": rows for n, (_, rows) in kept.items()}, **holders}
-
-
-def load_rows(store: RowStore, files: Sequence[Path | bytes], clients: int) -> np.ndarray:
+def load_rows(store: RowStore, files: Sequence[Path | bytes | memoryview], clients: int) -> np.ndarray:
     """Replace a host's rows by those of a checkpoint, and return the ids of their clients.
 
     Args:
@@ -435,10 +430,10 @@ def load_rows(store: RowStore, files: Sequence[Path | bytes], clients: int) -> n
     store.clear()
     seen = np.empty(0, np.int64)
     for file in files:
-        name = "another node's checkpoint" if isinstance(file, bytes) else file
+        name = file if isinstance(file, Path) else "another node's checkpoint"
         try:
-            tensors = load_arrays(file) if isinstance(file, bytes) else load_file(file)
-        except (OSError, SafetensorError, TypeError, KeyError) as error:  # numpy lacks some types
+            tensors = row_files.read(file)
+        except (OSError, ValueError) as error:
             raise CheckpointError(f"The clients' rows in {name} cannot be read: {error}.") from None
         ids = tensors.get("ids", np.empty(0))
         seen = np.concatenate([seen, ids.reshape(-1).astype(np.int64)])
