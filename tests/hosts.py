@@ -32,6 +32,7 @@ class DirectPool(ActorPool):
 
     def __init__(self, setup, number):
         self.lines, self.near = [None] * number, [True] * number
+        self.nodes, self.heavy, self.evaluated = [""] * number, False, None
         self.kernels, self.form = [], setup.form
         self.actors = [Direct(setup) for _ in range(number)]
 

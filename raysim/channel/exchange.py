@@ -14,6 +14,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.transforms import Transform
+from raysim.core import vectors
 from raysim.core.plugin import ConfigError
 from raysim.engine.measured_sets import TEST, Scores
 from raysim.engine.mixing import Mixing
@@ -123,26 +124,37 @@ class Partial:
 class Tree:
     """Adds sums of blocks over a fixed binary tree, so that the bits depend only on the number of blocks.
 
-    Each host adds the siblings that it has, and sends the remaining nodes. They may arrive in any order.
+    Each host adds the siblings that it has, and sends the remaining nodes. They may arrive in any order. While it
+    trains the last of 2^k blocks, a host holds k sums.
     """
 
     def __init__(self, leaves: int) -> None:
         self.leaves = leaves
         self.nodes: dict[Node, tuple[Tensor, ...]] = {}
+        self._borrowed: set[Node] = set()
 
-    def add(self, node: Node, value: tuple[Tensor, ...]) -> None:
-        """Add a node; its tensors may be overwritten."""
+    def add(self, node: Node, value: tuple[Tensor, ...], borrowed: bool = False) -> None:
+        """Add a node; its tensors may be overwritten, unless they are ``borrowed``."""
         level, index = node
         while (1 << level) < self.leaves:
             sibling = (level, index ^ 1)
             if sibling in self.nodes:
                 other = self.nodes.pop(sibling)
-                left, right = (other, value) if index & 1 else (value, other)
-                value = tuple(a.add_(b) for a, b in zip(left, right, strict=True))
+                # The sum of two numbers is the same in either order.
+                own, more = (value, other) if sibling in self._borrowed else (other, value)
+                add = vectors.add if borrowed and sibling in self._borrowed else Tensor.add_
+                value, borrowed = tuple(add(a, b) for a, b in zip(own, more, strict=True)), False
             elif index & 1 or (index + 1) << level < self.leaves:
                 break  # the sibling is on another host, or has not arrived yet
             level, index = level + 1, index >> 1
         self.nodes[level, index] = value
+        if borrowed:
+            self._borrowed.add((level, index))
+
+    def owned(self) -> dict[Node, tuple[Tensor, ...]]:
+        """The nodes, with copies of those that are still borrowed."""
+        copies = lambda value: tuple(map(vectors.copy, value))
+        return {node: copies(v) if node in self._borrowed else v for node, v in self.nodes.items()}
 
     def total(self) -> tuple[Tensor, ...]:
         """The sum of all leaves, once all of them were added."""

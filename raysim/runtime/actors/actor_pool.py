@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 import warnings
+from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
@@ -34,6 +35,7 @@ from raysim.runtime.actors.transport import Line
 from raysim.runtime.cluster import placement_groups, reserving
 
 LOST = (RayActorError, ObjectLostError, OutOfMemoryError)
+HEAVY = 1 << 20  # bytes of a sum above which sending it takes longer than another call
 
 
 class ActorPool:
@@ -62,6 +64,8 @@ class ActorPool:
         """Direct connections to the actors on this machine."""
         self.near = [False] * placement.actors
         """For each actor, True if it is on this node and shares its files."""
+        self.nodes = [""] * placement.actors
+        """The id of each actor's node."""
         self.kernels: list[dict[str, str]] = []
         try:
             self.actors = list(self.reserved.actors or start_all(placement, self.reserved))
@@ -98,7 +102,11 @@ class ActorPool:
         self._arrays = [ray.put(a if isinstance(a, FileArray) else np.ascontiguousarray(a)) for a in arrays]
         nothing = np.empty(0)
         light = replace(data, x_train=nothing, y_train=nothing, x_test=nothing, y_test=nothing, groups=None)
-        self._light = ray.put(transport.carried(replace(setup, dataset=light)))
+        parameters = list(setup.module.parameters())
+        self._light = ray.put(transport.carried(replace(setup, dataset=light), parameters, read_only=True))
+        self.heavy = sum(p.nbytes for p in parameters if p.requires_grad) > HEAVY
+        self.evaluated: Any = None
+        """The model that was evaluated last, as it was sent: the next round usually begins with it."""
 
     def _arguments(self) -> tuple[Any, ...]:
         return self._light, self.placement.threads, self.placement.gpus_per_actor, *self._arrays
@@ -127,7 +135,7 @@ class ActorPool:
         if text := unlike(self.kernels):
             warnings.warn(text, stacklevel=2)
         for i, (place, _) in zip(indices, places, strict=True):
-            self.near[i] = place == here
+            self.nodes[i], self.near[i] = place, place == here
         near = [i for i in indices if self.near[i]]
         addresses = self.get([self.actors[i].listen.remote() for i in near])
         for i, address in zip(near, addresses, strict=True):
@@ -189,6 +197,11 @@ class ActorPool:
     def close(self) -> None:
         """End the actors, or let them wait for the next run if ``Reserved.again`` is set."""
         if self.reserved.again:
+            if self.heavy:
+                with contextlib.suppress(RayError):  # the cluster is gone
+                    for actor in self.actors:
+                        actor.forget.remote()
+            self._light = self.evaluated = None
             _idle.append(self)
         else:
             self.end()
@@ -202,33 +215,47 @@ class ActorPool:
 
     # ---- calls ---
 
+    @property
+    def by_node(self) -> list[int]:
+        """The actors, with those of a node next to each other."""
+        first: dict[str, int] = {}
+        places = [first.setdefault(node, i) for i, node in enumerate(self.nodes)]
+        return sorted(range(len(places)), key=places.__getitem__)
+
     def exchange(
         self, exchange: Exchange, parts: list[tuple[int, RoundPlan]]
     ) -> list[tuple[Partial, list[str]]]:
-        """Run an exchange on several actors at once.
+        """Run an exchange on several actors at once. On another node, the first of them adds their heavy sums.
 
         Args:
             exchange: the exchange; its plan is ignored.
             parts: actors, and the part of the cohort that each trains.
 
         Returns:
-            The result of each part, with the warnings raised by it.
+            The result of each part, with the warnings raised by it. The first has the sums of all.
 
         Raises:
             One of ``LOST``: actors have died.
         """
         memories = {i: line.memory if (line := self.lines[i]) else None for i, _ in parts}
-        shared = transport.packed(exchange.values, memories)
-        calls = []
+        shared, self.evaluated = transport.packed(exchange.values, memories, self.evaluated), None
+        heavy, blocks = self.heavy and exchange.reduce in ("mean", "sum"), exchange.plan.blocks
+        far = Counter(self.nodes[i] for i, _ in parts if heavy and not self.near[i])
+        calls, sums = [], {}
         for i, part in parts:
             values, beside = shared[i]
             call = transport.pickled(exchange.with_values(values, plan=part))
-            calls.append(self._call(i, call, beside))
+            if far[self.nodes[i]] > 1:
+                rest, apart = self.actors[i].exchange_apart.options(num_returns=2).remote(call, *beside)
+                sums.setdefault(self.nodes[i], (self.actors[i], []))[1].append(apart)
+                calls.append(rest)
+            else:
+                calls.append(self._call(i, call, beside))
+        of_nodes = [first.add.remote(blocks, *apart) for first, apart in sums.values()]
         answers = self._answers(calls)
-        return [
-            (transport.received(partial, memories[i]), texts)
-            for (i, _), (partial, texts) in zip(parts, answers, strict=True)
-        ]
+        found = [(partial, memories[i]) for (i, _), (partial, _) in zip(parts, answers, strict=True)]
+        found += [(Partial(nodes), None) for nodes in (self.get(of_nodes) if of_nodes else ())]
+        return list(zip(transport.received(found, blocks), (texts for _, texts in answers), strict=False))
 
     def _call(self, i: int, call: bytes, beside: list[Any]) -> Any:
         """Call ``exchange`` of an actor, over its line unless arrays must travel through the object store."""

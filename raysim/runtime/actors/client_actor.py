@@ -19,10 +19,11 @@ import ray.cloudpickle
 import torch
 
 from raysim.channel.answer import answer
-from raysim.channel.exchange import Partial
+from raysim.channel.exchange import Node, Partial
+from raysim.core import vectors
 from raysim.core.plugin import ConfigError
 from raysim.engine import gpu_memory
-from raysim.engine.allocator import reuse_memory
+from raysim.engine.allocator import give_back, reuse_memory
 from raysim.engine.file_array import AnyArray, FileArray
 from raysim.engine.host import Host, Setup
 from raysim.engine.kernels import kernels
@@ -112,7 +113,15 @@ class ClientActor:
         names = ("x_train", "y_train", "x_test", "y_test")
         dataset = replace(setup.dataset, **dict(zip(names, arrays, strict=True)))
         self.host = Host(replace(setup, dataset=dataset), "cuda" if fraction > 0 else "cpu")
+        if 4 * self.host.network.P >= vectors.LARGE:
+            give_back()
         return self.host.form_name
+
+    @one_at_a_time
+    def forget(self) -> None:
+        """Free the memory of the experiment, to wait for another."""
+        self.host = None
+        give_back()
 
     def pid(self) -> int:
         """Return the process id, which also shows that the actor is alive."""
@@ -146,6 +155,16 @@ class ClientActor:
         values = [transport.unpacked(value, memory, beside) for value in exchange.values]
         return transport.answered(answer(self.host, exchange.with_values(values)), memory)
 
+    def exchange_apart(self, call: bytes, *beside: np.ndarray) -> tuple[Any, Any]:
+        """As ``exchange``, with the sums as a second result, which stays on this node for ``add``."""
+        partial, texts = self.exchange(call, *beside)
+        return (replace(partial, nodes={}), texts), partial.nodes
+
+    def add(self, blocks: int, *sums: dict[Node, tuple[np.ndarray, ...]]) -> dict[Node, tuple[Any, ...]]:
+        """Add the sums of this node's actors, for a cohort of so many blocks, before they cross the network."""
+        nodes = transport.added(sums, blocks).nodes
+        return {node: tuple(t.numpy() for t in values) for node, values in nodes.items()}
+
     @one_at_a_time
     def call(self, method: str, *arguments: Any) -> Any:
         """Call a method of the host, such as "mix" or "rows.give". Its warnings wait for the next call that tells."""
@@ -166,7 +185,7 @@ class ClientActor:
     @one_at_a_time
     def load_rows(self, files: list[Path], *contents: np.ndarray) -> np.ndarray:
         """Replace this host's rows by those in files, or in the bytes of files. Return the ids of their clients."""
-        contained = [*files, *(c.tobytes() for c in contents)]
+        contained = [*files, *(c.data for c in contents)]
         return checkpoint.load_rows(self.host.rows, contained, self.host.examples.shards.number)
 
 

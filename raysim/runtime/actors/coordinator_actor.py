@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.report.events import Event
+from raysim.runtime.actors.transport import carried
 from raysim.runtime.conduct import conduct
 from raysim.runtime.events import EventLog
 from raysim.runtime.outcome import Outcome
@@ -39,7 +40,9 @@ class CoordinatorActor:
 
     def run(self) -> Outcome:
         """Run to the end."""
-        return conduct(self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved)
+        outcome = conduct(self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved)
+        parameters = outcome.module.parameters() if outcome.module is not None else ()
+        return carried(outcome, [*outcome.server.parts()[2:], *parameters])
 
     def events_since(self, number: int) -> list[Event]:
         """Return the events after the first ``number``."""

@@ -79,10 +79,11 @@ class RayFleet:
     def assigned(self, plan: RoundPlan) -> list[tuple[int, RoundPlan]]:
         """Assign the blocks of a round to the actors: each gets consecutive blocks, with about equal work.
 
-        Results do not depend on the assignment, because sums run over the blocks in a fixed order.
+        Results do not depend on the assignment, because sums run over the blocks in a fixed order. The actors of a node
+        get neighbouring blocks, whose sums they can add.
         """
         runs = blocks_by_actor(plan, self.setup.local, self.setup.shards, len(self.actors))
-        return [(i, plan.part(first, end)) for i, (first, end) in enumerate(runs) if end > first]
+        return [(i, plan.part(a, b)) for i, (a, b) in zip(self.pool.by_node, runs, strict=True) if b > a]
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """See ``Fleet``."""
@@ -166,7 +167,7 @@ class RayFleet:
         shares = np.array_split(
             np.array(chunks(self.setup.dataset, self.setup.shards, part)), len(self.actors)
         )
-        x = sent(x_P)
+        x = self.pool.evaluated = sent(x_P, self.pool.evaluated)
         for attempt in range(3):
             busy = [(a, s.tolist()) for a, s in zip(self.actors, shares, strict=True) if len(s)]
             try:

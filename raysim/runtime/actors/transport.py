@@ -4,11 +4,14 @@ Ray reaches actors on any machine. An actor on the coordinator's machine also ha
 small models: a Unix socket for calls (some 50 µs each, where Ray takes milliseconds), and memory that both processes
 map for arrays, which are copied once instead of being serialised. Ray still starts the actors and notices when they
 die.
+
+Large arrays go through Ray's object store, which brings each to a node once, however many actors read it there.
 """
 
 from __future__ import annotations
 
 import contextlib
+import io
 import math
 import mmap
 import os
@@ -17,7 +20,7 @@ import secrets
 import socket
 import threading
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from multiprocessing import AuthenticationError
 from multiprocessing.connection import Client, Listener
@@ -29,8 +32,10 @@ import ray.cloudpickle
 import torch
 from torch import Tensor
 
-from raysim.channel.exchange import Partial
+from raysim.channel.exchange import Node, Partial, Tree
+from raysim.core import vectors
 from raysim.core.plugin import ConfigError
+from raysim.engine.alignment import aligned
 from raysim.engine.table import LazyTable, Table
 from raysim.network import gradient_hooks
 from raysim.network.tensors import as_tensor
@@ -39,6 +44,7 @@ from raysim.user_code import import_paths
 
 SIDE = 4 << 20  # bytes of shared memory each way; for larger messages Ray's object store is as fast
 ALIGN = 64  # bytes, as in engine/alignment.py
+PIECE = 1 << 18  # bytes that are compared at once
 KEY = 32  # bytes of the socket's authentication key
 NUMBER = 8  # bytes of a call's number, which also prefixes its answer
 
@@ -111,17 +117,30 @@ class SharedMemory:
         return self._bytes[ref.offset : end].view(dtype).reshape(ref.shape)
 
 
-def sent(x: Tensor) -> Any:
+def sent(x: Tensor, stored: Any = None) -> Any:
     """Prepare a tensor as an argument for Ray: small ones become arrays, others go into the object store.
 
     Readers map numpy arrays in the store without copying; a torch tensor would be copied for each of them.
+
+    Args:
+        x: the tensor.
+        stored: an earlier result, which is used again if it has the same bits: the nodes have it already.
     """
     array = _array(x)
-    return ray.put(array) if array.nbytes > placement_groups.inline_bytes() else array
+    if array.nbytes <= placement_groups.inline_bytes():
+        return array
+    return stored if isinstance(stored, ray.ObjectRef) and _same(ray.get(stored), array) else ray.put(array)
+
+
+def _same(one: Any, other: np.ndarray) -> bool:
+    if (one.shape, one.dtype) != (other.shape, other.dtype):
+        return False
+    a, b = (array.reshape(-1).view(np.uint8) for array in (one, other))
+    return all(np.array_equal(a[i : i + PIECE], b[i : i + PIECE]) for i in range(0, len(a), PIECE))
 
 
 def packed(
-    shared: tuple[Any, ...], memories: dict[int, SharedMemory | None]
+    shared: tuple[Any, ...], memories: dict[int, SharedMemory | None], stored: Any = None
 ) -> dict[int, tuple[tuple[Any, ...], list[Any]]]:
     """Return the shared values of an exchange for each actor, and the arguments that are sent separately.
 
@@ -131,6 +150,7 @@ def packed(
     Args:
         shared: the values.
         memories: shared memory by actor.
+        stored: see ``sent``.
     """
     packed: dict[int, tuple[list[Any], list[Any]]] = {i: ([], []) for i in memories}
     for memory in memories.values():
@@ -147,7 +167,7 @@ def packed(
         for i, (values, beside) in packed.items():
             ref: Any = memory.put(0, arrays) if (memory := memories[i]) else None
             if ref is None:
-                by_ray = sent(table.rows_GP if table else value) if by_ray is None else by_ray
+                by_ray = sent(table.rows_GP if table else value, stored) if by_ray is None else by_ray
                 ref = StoreRef(len(beside))
                 beside.append(by_ray)
             values.append(TableRef(ref, table.group_N) if table else ref)
@@ -187,12 +207,33 @@ def answered(partial: Partial, memory: SharedMemory | None) -> Partial:
     return replace(partial, nodes=nodes, rows=[pack(values) for values in partial.rows])
 
 
-def received(partial: Partial, memory: SharedMemory | None) -> Partial:
-    """Copy an answer's arrays to tensors: shared memory is reused, and the object store is read-only."""
-    read = lambda v: torch.from_numpy(np.array(memory.get(v) if memory and isinstance(v, ArrayRef) else v))
-    copies = lambda values: tuple(read(v) for v in values)
-    nodes = {node: copies(values) for node, values in partial.nodes.items()}
-    return replace(partial, nodes=nodes, rows=[copies(values) for values in partial.rows])
+def received(answers: Sequence[tuple[Partial, SharedMemory | None]], blocks: int) -> list[Partial]:
+    """Return answers with tensors of their own: shared memory is reused, and the object store is read-only.
+
+    Sums are added where they lie instead of being copied first, and the first answer gets the result.
+
+    Args:
+        answers: each with the memory that it refers to.
+        blocks: number of blocks in the cohort.
+    """
+    sums, partials = [], []
+    for partial, memory in answers:
+        read = lambda v, memory=memory: memory.get(v) if memory and isinstance(v, ArrayRef) else v
+        sums.append({node: tuple(map(read, values)) for node, values in partial.nodes.items()})
+        rows = [tuple(torch.from_numpy(np.array(read(v))) for v in values) for values in partial.rows]
+        partials.append(replace(partial, nodes={}, rows=rows))
+    if partials:
+        partials[0].nodes = added(sums, blocks).owned()
+    return partials
+
+
+def added(sums: Iterable[dict[Node, tuple[np.ndarray, ...]]], blocks: int) -> Tree:
+    """Add the sums of some actors as far as the tree over so many blocks allows. Their arrays are only read."""
+    tree = Tree(blocks)
+    for nodes in sums:
+        for node, values in nodes.items():
+            tree.add(node, tuple(map(as_tensor, values)), borrowed=True)
+    return tree
 
 
 # ---- lines to actors on this machine ---
@@ -327,23 +368,69 @@ def pickled(value: Any) -> bytes:
 ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduced  # type: ignore[index]
 
 
-def carried(value: Any) -> Any:
-    """Wrap an experiment for Ray so that another process finds the same user modules as this one."""
-    return _Carried(value) if import_paths.added else value
+def carried(value: Any, tensors: Iterable[Tensor] = (), read_only: bool = False) -> Any:
+    """Wrap an experiment for Ray so that another process finds the same user modules as this one.
+
+    Args:
+        value: the experiment, or its outcome.
+        tensors: some that it holds. If they are large together, they travel as arrays: pickling copies them thrice.
+        read_only: the receiver never writes to these, so it may use them in its node's object store.
+    """
+    apart = {_place(t): t.detach() for t in tensors if _is_plain(t)}
+    if sum(t.nbytes for t in apart.values()) < vectors.LARGE:
+        apart = {}
+    return _Carried(value, apart, read_only) if import_paths.added or apart else value
 
 
+def _is_plain(t: Tensor) -> bool:
+    dense = type(t) in (Tensor, torch.nn.Parameter) and t.layout == torch.strided and not t.is_quantized
+    return dense and t.is_cpu and t.is_contiguous() and t.numel() > 1 and not (t.is_conj() or t.is_neg())
+
+
+def _place(t: Tensor) -> tuple[Any, ...]:
+    return t.data_ptr(), t.dtype, tuple(t.shape), t.stride()
+
+
+@dataclass(frozen=True)
 class _Carried:
-    def __init__(self, value: Any) -> None:
-        self.value = value
+    value: Any
+    apart: dict[tuple[Any, ...], Tensor]
+    read_only: bool
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _unwrapped, (tuple(import_paths.added), ray.cloudpickle.dumps(self.value))
+        file = io.BytesIO()
+        pickler = _Pickler(file, pickle.HIGHEST_PROTOCOL)
+        pickler.apart = self.apart
+        pickler.dump(self.value)
+        arrays = {place: t.view(-1).view(torch.uint8).numpy() for place, t in self.apart.items()}
+        return _unwrapped, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
 
 
-def _unwrapped(folders: tuple[str, ...], pickled: bytes) -> Any:
+class _Pickler(ray.cloudpickle.CloudPickler):
+    apart: dict[tuple[Any, ...], Tensor]
+
+    def persistent_id(self, obj: Any) -> Any:
+        """Name a tensor that travels apart. A parameter is pickled around a bare tensor, and keeps its hooks."""
+        bare = type(obj) is Tensor and not obj.requires_grad and not vars(obj) and _is_plain(obj)
+        return _place(obj) if bare and _place(obj) in self.apart else None
+
+
+class _Unpickler(pickle.Unpickler):
+    apart: dict[tuple[Any, ...], Tensor]
+
+    def persistent_load(self, pid: Any) -> Tensor:
+        """Return a tensor that travelled apart."""
+        return self.apart[pid]
+
+
+def _unwrapped(
+    folders: tuple[str, ...], pickled: bytes, arrays: dict[tuple[Any, ...], np.ndarray], read_only: bool
+) -> Any:
+    unpickler, own = _Unpickler(io.BytesIO(pickled)), aligned if read_only else Tensor.clone
+    unpickler.apart = {p: own(as_tensor(a)).view(p[1]).as_strided(*p[2:]) for p, a in arrays.items()}
     import_paths.add(folders)
     try:
-        return ray.cloudpickle.loads(pickled)
+        return unpickler.load()
     except ModuleNotFoundError as error:
         if not folders or error.name is None:
             raise
