@@ -59,7 +59,7 @@ class Ready(Event):
     """Data, network and hosts are ready.
 
     ``form`` and ``block`` describe how clients are trained, ``device`` is the hardware, and ``advice`` suggests faster
-    settings.
+    settings. For a large model on CPUs, ``memory`` estimates the run's peak on the coordinator's machine, in bytes.
     """
 
     kind: ClassVar[str] = "prepared"
@@ -72,6 +72,7 @@ class Ready(Event):
     rounds: int = 0
     device: str = ""
     advice: list[str] = field(default_factory=list)
+    memory: int = 0
 
 
 @dataclass(frozen=True, eq=False)

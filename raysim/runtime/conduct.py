@@ -9,11 +9,12 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from raysim.engine.allocator import reusing_memory
+from raysim.engine.allocator import give_back, reusing_memory
 from raysim.engine.fused.cache import is_filled
 from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.report.events import Ready, Timed, Waiting
+from raysim.runtime import footprint
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device_advice import advice, computes
@@ -107,14 +108,17 @@ def _started(
     fleet = start_fleet(ready, log, reserved)
     if fleet.form != ready.setup.form:
         ready = ready.running_as(fleet.form)
-    if ready.form == "fastest":
-        try:
+    try:
+        needed = _memory(ready, fleet)
+        if ready.form == "fastest":
             ready = _in_fastest_form(ready, fleet, log)
-        except BaseException:
-            fleet.close()
-            raise
+    except BaseException:
+        fleet.close()
+        raise
     coordinator = Coordinator(ready, fleet, log, record, *([telemetry] if telemetry else []))
-    coordinator.tell(_ready(ready, fleet, resumed=record is not None and record.last is not None))
+    if ready.large:
+        give_back()
+    coordinator.tell(_ready(ready, fleet, needed, resumed=record is not None and record.last is not None))
     return coordinator
 
 
@@ -134,6 +138,13 @@ def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:
     return RayFleet.start(ready.setup, place, lambda text: log.on_event(Waiting(text)), reserved)
 
 
+def _memory(ready: Prepared, fleet: Any) -> int:
+    """Check the memory that a large model on CPUs will take on this machine, and return it; 0 for other runs."""
+    if not ready.large or ready.device != "cpu":
+        return 0
+    return footprint.checked(ready, sum(fleet.pool.near) if ready.simulation.placement.actors else 0)
+
+
 def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:
     """Return the experiment in the execution form that trains its first block fastest."""
     seconds = fleet.choose_form(ready.forms, ready.plan(0))
@@ -141,7 +152,7 @@ def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:
     return ready.running_as(fleet.form)
 
 
-def _ready(ready: Prepared, fleet: Any, resumed: bool) -> Ready:
+def _ready(ready: Prepared, fleet: Any, memory: int, resumed: bool) -> Ready:
     return Ready(
         ready.shards.number,
         ready.cohort,
@@ -152,6 +163,7 @@ def _ready(ready: Prepared, fleet: Any, resumed: bool) -> Ready:
         ready.simulation.rounds,
         computes(ready, fleet.kernels),
         list(advice(ready, resumed)),
+        memory,
     )
 
 
