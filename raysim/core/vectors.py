@@ -1,7 +1,8 @@
-"""Memory for vectors of a large model's size, which comes straight from the system and returns to it when freed.
+"""Memory for vectors of a large model's size, which comes straight from the system.
 
-In the C library's heap, such vectors would leave holes of their own size. New pages are usually slow, since each is
-fetched at its first use; here they are huge pages where Linux offers them, which are 500 times fewer.
+In the C library's heap, such vectors would leave holes of their own size. New pages are slow, since each is fetched at
+its first use. So these are huge pages where Linux offers them, and during a run a new vector takes the place of a freed
+one: there are never more of them than were in use at once.
 
 Smaller tensors, and those on other devices, are torch's own.
 """
@@ -11,25 +12,35 @@ from __future__ import annotations
 import contextlib
 import math
 import mmap
+import weakref
 from collections.abc import Sequence
 
+import numpy as np
 import torch
 from torch import Tensor
 
 LARGE = 16 << 20
 """Bytes from which a vector is large: four million numbers."""
 
+_freed: list[mmap.mmap] | None = None
+
+
+def reuse(on: bool) -> None:
+    """Return freed vectors to the system, and from now on keep them for new ones, or not."""
+    global _freed
+    _freed = [] if on else None
+
 
 def empty(like: Tensor, shape: Sequence[int] | None = None) -> Tensor:
     """Return uninitialised contiguous memory with the type and device of a tensor, and by default its shape."""
     shape = like.shape if shape is None else shape
-    return _mapped(like, shape) if _is_large(like, shape) else like.new_empty(shape)
+    return _large(like, shape, zero=False) if _is_large(like, shape) else like.new_empty(shape)
 
 
 def zeros(like: Tensor, shape: Sequence[int] | None = None) -> Tensor:
     """Return zeros; arguments as for ``empty``. Large ones take neither time nor memory until they are written."""
     shape = like.shape if shape is None else shape
-    return _mapped(like, shape) if _is_large(like, shape) else like.new_zeros(shape)
+    return _large(like, shape, zero=True) if _is_large(like, shape) else like.new_zeros(shape)
 
 
 def copy(x: Tensor) -> Tensor:
@@ -52,19 +63,42 @@ def for_result(x: Tensor, *others: Tensor) -> Tensor | None:
     if not _is_large(x, x.shape):
         return None
     alike = all(t.shape in (x.shape, ()) and t.dtype == x.dtype and not t.requires_grad for t in (x, *others))
-    return _mapped(x, x.shape) if alike else None
+    return empty(x) if alike else None
 
 
 def _is_large(like: Tensor, shape: Sequence[int]) -> bool:
     return math.prod(shape) * like.itemsize >= LARGE and like.is_cpu
 
 
-def _mapped(like: Tensor, shape: Sequence[int]) -> Tensor:
+def _large(like: Tensor, shape: Sequence[int], zero: bool) -> Tensor:
     size = math.prod(shape) * like.itemsize
     try:
-        memory = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
-    except OSError:  # callers know torch's error for a lack of memory
+        memory = (None if zero else _reused(size)) or _mapped(size)
+    except (OSError, OverflowError):  # callers know torch's error for a lack of memory
         return like.new_zeros(shape)
+    array = np.frombuffer(memory, np.uint8)  # it lives as long as any view of the tensor
+    if not zero:  # zeros never take a freed vector, so they must not add one
+        weakref.finalize(array, _keep, memory)
+    return torch.frombuffer(array, dtype=like.dtype).view(*shape)
+
+
+def _mapped(size: int) -> mmap.mmap:
+    memory = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
     with contextlib.suppress(AttributeError, OSError):  # no huge pages here
         memory.madvise(mmap.MADV_HUGEPAGE)
-    return torch.frombuffer(memory, dtype=like.dtype).view(*shape)
+    return memory
+
+
+def _reused(size: int) -> mmap.mmap | None:
+    """Return a freed vector of this size. Those of other sizes that come first go back to the system."""
+    freed = _freed or []
+    with contextlib.suppress(IndexError):  # and not a test before, since another thread may take the last
+        while True:
+            if len(memory := freed.pop()) == size:
+                return memory
+    return None
+
+
+def _keep(memory: mmap.mmap) -> None:
+    if (freed := _freed) is not None:
+        freed.append(memory)

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from raysim.core import vectors
 from raysim.engine.allocator import give_back, reusing_memory
 from raysim.engine.fused.cache import is_filled
 from raysim.engine.threads import threads
@@ -67,6 +68,8 @@ def conduct(
                 coordinator = _started(ready, log, folder, telemetry, reserved)
                 stack.callback(coordinator.fleet.close)
                 stack.enter_context(reusing_memory())
+                vectors.reuse(True)
+                stack.callback(vectors.reuse, False)
                 coordinator.begin()
             return coordinator.run()
         except BaseException as error:

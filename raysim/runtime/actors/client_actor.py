@@ -115,12 +115,14 @@ class ClientActor:
         self.host = Host(replace(setup, dataset=dataset), "cuda" if fraction > 0 else "cpu")
         if 4 * self.host.network.P >= vectors.LARGE:
             give_back()
+        vectors.reuse(True)
         return self.host.form_name
 
     @one_at_a_time
     def forget(self) -> None:
         """Free the memory of the experiment, to wait for another."""
         self.host = None
+        vectors.reuse(False)
         give_back()
 
     def pid(self) -> int:

@@ -30,6 +30,8 @@ def start(cpus: int = 1) -> None:
 
     # With Ray's default of 15, clients would run after every other program of the machine.
     os.environ.setdefault("RAY_worker_niceness", "0")
+    # Ray would free objects once a second, and its store would hold the models and sums of two rounds.
+    os.environ.setdefault("RAY_free_objects_batch_size", "1")
     os.environ.setdefault(DIRECT, str(1 << 20))
     # Ray would also count Apple's GPU, and NVIDIA's beside a torch that cannot use them.
     gpus = torch.cuda.device_count() if torch.cuda.is_available() else 0
