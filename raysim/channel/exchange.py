@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, Protocol
@@ -28,6 +29,9 @@ Node = tuple[int, int]
 """(level, index): the sum of blocks index * 2^level .. (index + 1) * 2^level - 1."""
 
 ROWS_LIMIT = 4 << 30  # bytes of client rows that one process may gather
+HEAVY = (
+    1 << 20
+)  # bytes of a sum above which a node adds those of its actors: sending takes longer than a call
 
 
 @dataclass(frozen=True)
@@ -160,6 +164,18 @@ class Tree:
         """The sum of all leaves, once all of them were added."""
         (value,) = self.nodes.values()
         return value
+
+
+def sums_sent(blocks: int, senders: int) -> int:
+    """Return how many sums remain if each sender adds an equal run of blocks as far as the tree allows."""
+    sums = 0
+    for first, end in itertools.pairwise(-(-sender * blocks // senders) for sender in range(senders + 1)):
+        while first < end:
+            width = first & -first or 1 << blocks.bit_length()  # of the highest node that begins here
+            while min(first + width, blocks) > end:
+                width //= 2
+            first, sums = first + width, sums + 1
+    return sums
 
 
 def ask(fleet: Fleet, exchange: Exchange) -> Partial:

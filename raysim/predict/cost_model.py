@@ -30,7 +30,7 @@ import torch
 from pydantic import TypeAdapter
 from torch import Tensor
 
-from raysim.channel.exchange import ROWS_LIMIT, Exchange, Partial
+from raysim.channel.exchange import HEAVY, ROWS_LIMIT, Exchange, Partial, sums_sent
 from raysim.core.interfaces import Aggregator, Topology
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
@@ -758,6 +758,8 @@ class _Case:
             pairs += 2 * min(moving, self.actors * (self.actors - 1))
         large = each.sent_bytes > INLINE_BYTES * each.exchanges
         sums = busy * max(1.0, math.log2(self.blocks / busy))  # neighbouring blocks come back as one sum
+        if head and each.sum_bytes > HEAVY * each.exchanges:
+            sums = sums_sent(self.blocks, nodes)
         ids = CLIENT_BYTES * cohort * each.exchanges + EDGE_BYTES * edges
         down = each.sent_bytes * (nodes if large else busy) + ids
         up = sums * each.sum_bytes + cohort * each.client_bytes + each.fetched_bytes

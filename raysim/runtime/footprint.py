@@ -60,8 +60,9 @@ def footprint(ready: Prepared, near: int) -> Footprint:
     training = busy * (block + blocks_each.bit_length() - 1)  # with the sums that wait in the ``Tree``
     kept = hosts * keeping * state * sim.local.keep_state
     server, step = _server(ready)
-    in_store = 2 + busy if actors else 0  # Ray's object store has the module, the model and the answers
-    working = in_store + max(training, busy + step)  # hosts keep their gradients during the server's step
+    # In one process, the server's step reuses the vectors of training, but for the gradient.
+    in_store = 2 + busy  # Ray's object store has the module, the model and the answers
+    working = training + step + in_store if actors else max(training, 1 + step)
     rounds = vector * (1 + server + kept + working)  # with the module
 
     frozen = sum(p.nbytes for p in ready.setup.module.parameters() if not p.requires_grad)

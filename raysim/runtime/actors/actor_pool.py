@@ -21,7 +21,7 @@ from ray.exceptions import (
     RayTaskError,
 )
 
-from raysim.channel.exchange import Exchange, Partial
+from raysim.channel.exchange import HEAVY, Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine.file_array import FileArray
@@ -35,7 +35,6 @@ from raysim.runtime.actors.transport import Line
 from raysim.runtime.cluster import placement_groups, reserving
 
 LOST = (RayActorError, ObjectLostError, OutOfMemoryError)
-HEAVY = 1 << 20  # bytes of a sum above which sending it takes longer than another call
 
 
 class ActorPool:

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
+from raysim.channel.exchange import sums_sent
 from tests.experiments import digits, same
 from tests.runtime.cluster import nodes
 
@@ -32,6 +33,26 @@ try:
     print("said: " + json.dumps({"status": result.status}), flush=True)
 except HostLost as error:
     print("said: " + json.dumps({"status": type(error).__name__, "text": str(error)}), flush=True)
+"""
+
+COUNTING = """
+import json, sys, ray
+import raysim as rs
+from raysim.runtime.actors import transport
+from raysim.runtime.cluster import placement_groups
+from raysim.runtime.conduct import conduct
+put, received, down, up = ray.put, transport.received, [], []
+def counted(answers, blocks):
+    up.append(sum(array.nbytes for partial, _ in answers for sums in partial.nodes.values() for array in sums))
+    return received(answers, blocks)
+ray.put = lambda value: (down.append(getattr(value, "nbytes", 0)), put(value))[1]
+transport.received = counted
+sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
+placement_groups.connect(sim.placement)
+x_P = conduct(sim).server.x_P
+alone = conduct(sim.replaced(placement=rs.Placement())).server.x_P
+facts = {"same": x_P.equal(alone), "models": down.count(x_P.nbytes), "sums": [b / x_P.nbytes for b in up]}
+print("said: " + json.dumps(facts), flush=True)
 """
 
 
@@ -121,6 +142,19 @@ def written(tmp_path, **fields):
 
 def on(actors):
     return rs.Placement(actors=actors, address=f"{nodes.IP}:{nodes.PORT}")
+
+
+@pytest.mark.parametrize(("clients", "sums"), [(8, 2), (12, 4)])
+def test_a_model_is_stored_once_a_round_and_a_node_adds_the_sums_of_its_actors(
+    cluster, tmp_path, clients, sums
+):
+    """Four actors on two nodes. Of twelve blocks, a node has 0-3 and 4-5, and the other 6-7 and 8-11."""
+    fields = {"partition": rs.partitions.IID(clients=clients), "model": rs.models.MLP(hidden=(4000,))}
+    fields |= {"cohort": None, "execution": rs.Execution("inplace", block=1), "evaluate_every": 1}
+    _, file = written(tmp_path, rounds=3, placement=on(4), **fields)
+    with cluster.start(["-c", COUNTING, str(file)]) as driver:
+        assert said(driver.stdout) == {"same": True, "models": 1 + 3, "sums": [sums] * 3}
+    assert sums_sent(clients, 2) == sums
 
 
 def test_a_killed_driver_leaves_no_actors_and_its_run_is_resumed(cluster, tmp_path):
