@@ -7,9 +7,9 @@ import fsspec
 from fsspec.implementations.local import LocalFileSystem
 
 from raysim.core.interfaces import Rule
-from raysim.stored import checkpoint
+from raysim.stored import row_files
 
-save_file = checkpoint.save_file
+write = row_files.write
 
 
 class Refusing(LocalFileSystem):
@@ -50,9 +50,9 @@ class Averaging(Rule):
 
 def update(cohort, x_P, full):
     there = bool(full) and cohort.round >= 2 and Path(full).exists()
-    checkpoint.save_file = no_room if there else save_file
+    row_files.write = no_room if there else write
     return cohort.train(x_P).sub_(x_P)
 
 
-def no_room(tensors, file):
-    raise OSError(28, "No space left on device", str(file))
+def no_room(store, file):
+    raise OSError(28, "No space left on device")
