@@ -128,21 +128,30 @@ def by_hand(case: Case, rule: str, rounds: int) -> dict[str, Any]:
 
 def simulation(case: Case, rule: str, rounds: int, actors: int, form: Any = "auto") -> Simulation:
     """Return the same experiment for raysim. It is evaluated on one batch, at the start and at the end."""
-    import raysim as rs
+    # Imported here, since the loop by hand should not pay for them.
+    from raysim.core.local import Local
+    from raysim.core.placement import Placement
+    from raysim.data import Arrays
+    from raysim.data.partitions import IID
+    from raysim.engine.execution import Execution
+    from raysim.models import Custom
+    from raysim.optimizers import SGD, Adam, AdamW
+    from raysim.rules import Averaging, DiLoCo
+    from raysim.simulation import Simulation
 
-    sgd, adamw = rs.optimizers.SGD(lr=0.01), rs.optimizers.AdamW(beta2=0.95, **ADAMW)
-    server = rs.optimizers.Adam(lr=1e-4) if rule == "fedadam" else None
+    sgd, adamw = SGD(lr=0.01), AdamW(beta2=0.95, **ADAMW)
+    server = Adam(lr=1e-4) if rule == "fedadam" else None
     diloco, classes = rule == "diloco", case.llama[0] if case.llama else WIDTHS[-1]
-    return rs.Simulation(
-        data=rs.data.Arrays(*examples(case, case.workers * STEPS), *examples(case, 1), classes=classes),
-        partition=rs.partitions.IID(clients=case.workers),
-        model=rs.models.Custom(functools.partial(network, case.llama)),
-        rule=rs.rules.DiLoCo() if diloco else rs.rules.Averaging(server),
-        local=rs.Local(adamw if diloco else sgd, steps=STEPS, batch_size=case.batch, keep_state=diloco),
+    return Simulation(
+        data=Arrays(*examples(case, case.workers * STEPS), *examples(case, 1), classes=classes),
+        partition=IID(clients=case.workers),
+        model=Custom(functools.partial(network, case.llama)),
+        rule=DiLoCo() if diloco else Averaging(server),
+        local=Local(adamw if diloco else sgd, steps=STEPS, batch_size=case.batch, keep_state=diloco),
         rounds=rounds,
         evaluate_every=rounds,
-        execution=rs.Execution(form=form),
-        placement=rs.Placement(actors=actors, threads=1, device="cpu"),
+        execution=Execution(form=form),
+        placement=Placement(actors=actors, threads=1, device="cpu"),
     )
 
 
