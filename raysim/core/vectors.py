@@ -1,0 +1,104 @@
+"""Memory for vectors of a large model's size, which comes straight from the system.
+
+In the C library's heap, such vectors would leave holes of their own size. New pages are slow, since each is fetched at
+its first use. So these are huge pages where Linux offers them, and during a run a new vector takes the place of a freed
+one: there are never more of them than were in use at once.
+
+Smaller tensors, and those on other devices, are torch's own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import mmap
+import weakref
+from collections.abc import Sequence
+
+import numpy as np
+import torch
+from torch import Tensor
+
+LARGE = 16 << 20
+"""Bytes from which a vector is large: four million numbers."""
+
+_freed: list[mmap.mmap] | None = None
+
+
+def reuse(on: bool) -> None:
+    """Return freed vectors to the system, and from now on keep them for new ones, or not."""
+    global _freed
+    _freed = [] if on else None
+
+
+def empty(like: Tensor, shape: Sequence[int] | None = None) -> Tensor:
+    """Return uninitialised contiguous memory with the type and device of a tensor, and by default its shape."""
+    shape = like.shape if shape is None else shape
+    return _large(like, shape, zero=False) if _is_large(like, shape) else like.new_empty(shape)
+
+
+def zeros(like: Tensor, shape: Sequence[int] | None = None) -> Tensor:
+    """Return zeros; arguments as for ``empty``. Large ones take neither time nor memory until they are written."""
+    shape = like.shape if shape is None else shape
+    return _large(like, shape, zero=True) if _is_large(like, shape) else like.new_zeros(shape)
+
+
+def copy(x: Tensor) -> Tensor:
+    """Return a contiguous copy."""
+    return empty(x).copy_(x) if _is_large(x, x.shape) else x.clone(memory_format=torch.contiguous_format)
+
+
+def negative(x: Tensor) -> Tensor:
+    """Return -x."""
+    return torch.neg(x, out=for_result(x))
+
+
+def add(x: Tensor, y: Tensor, factor: float = 1) -> Tensor:
+    """Return x + factor y."""
+    return torch.add(x, y, alpha=factor, out=for_result(x, y))
+
+
+def for_result(x: Tensor, *others: Tensor) -> Tensor | None:
+    """Return ``out`` for an operation on each number of x: memory if the result is large and like x, else None."""
+    if not _is_large(x, x.shape):
+        return None
+    alike = all(t.shape in (x.shape, ()) and t.dtype == x.dtype and not t.requires_grad for t in (x, *others))
+    return empty(x) if alike else None
+
+
+def _is_large(like: Tensor, shape: Sequence[int]) -> bool:
+    return math.prod(shape) * like.itemsize >= LARGE and like.is_cpu
+
+
+def _large(like: Tensor, shape: Sequence[int], zero: bool) -> Tensor:
+    size = math.prod(shape) * like.itemsize
+    try:
+        memory = (None if zero else _reused(size)) or _mapped(size)
+    except (OSError, OverflowError):  # callers know torch's error for a lack of memory
+        return like.new_zeros(shape)
+    array = np.frombuffer(memory, np.uint8)  # it lives as long as any view of the tensor
+    if not zero:  # zeros never take a freed vector, so they must not add one
+        weakref.finalize(array, _keep, memory)
+    return torch.frombuffer(array, dtype=like.dtype).view(*shape)
+
+
+def _mapped(size: int) -> mmap.mmap:
+    memory = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
+    with contextlib.suppress(AttributeError, OSError):  # no huge pages here
+        memory.madvise(mmap.MADV_HUGEPAGE)
+    return memory
+
+
+def _reused(size: int) -> mmap.mmap | None:
+    """Return a freed vector of this size. Those of other sizes that come first go back to the system."""
+    freed = _freed or []
+    with contextlib.suppress(IndexError):  # and not a test before, since another thread may take the last
+        while True:
+            if len(memory := freed.pop()) == size:
+                return memory
+    return None
+
+
+def _keep(memory: mmap.mmap) -> None:
+    if (freed := _freed) is not None:
+        freed.append(memory)
