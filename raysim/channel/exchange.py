@@ -29,9 +29,8 @@ Node = tuple[int, int]
 """(level, index): the sum of blocks index * 2^level .. (index + 1) * 2^level - 1."""
 
 ROWS_LIMIT = 4 << 30  # bytes of client rows that one process may gather
-HEAVY = (
-    1 << 20
-)  # bytes of a sum above which a node adds those of its actors: sending takes longer than a call
+HEAVY = 1 << 20
+"""Bytes of a sum above which a node adds those of its actors: sending takes longer than a call."""
 
 
 @dataclass(frozen=True)

@@ -158,19 +158,19 @@ ORDERS = ([0, 1], [1, 0], [1])
 
 
 def _two_clients(network: NetworkFunction, examples: Examples) -> tuple[Tensor, Batch]:
-    """Two rows of different parameters, and a batch with the first two examples of two clients.
+    """Two rows of different parameters, and a batch with the first four examples of two clients.
 
     The first row is repeated after the second, so that no stack in ``ORDERS`` needs a copy.
-    Networks with running statistics get four examples, the last of which is padding for the second client.
+    The second client's last example is padding, which a loop leaves out, unless the loss takes a batch as a whole.
     """
-    ids, few = np.arange(2) % examples.shards.number, 4 if network.statistics else 2
+    ids = np.arange(2) % examples.shards.number
     start, size = (
         torch.from_numpy(a[ids])[:, None] for a in (examples.shards.start_N, examples.shards.sizes_N)
     )
-    x_CB, y_CB = examples.at(start + torch.arange(few) % size)
+    x_CB, y_CB = examples.at(start + torch.arange(4) % size)
     key_C = streams.key(0, "agreement", torch.arange(2, device=examples.device)) if network.keyed else None
     weight_CB = None
-    if network.statistics:
+    if not network.loss.of_batch:
         weight_CB = torch.tensor([[1 / 4] * 4, [1 / 3] * 3 + [0.0]], device=examples.device)
     batch = Batch(x_CB, y_CB, weight_CB, key_C)
     rows_3P = torch.empty(3, network.P, device=network.device)

@@ -68,7 +68,6 @@ class NetworkFacts:
         output: its scores or predictions among what it returns.
         replaced: some layers may use faster functions on a CPU (see ``CpuLayers``).
         unused: trainable parameters that got no gradient, as under ``torch.no_grad``.
-        padded: a loop may pass the examples that pad a batch through the network.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()
@@ -81,7 +80,6 @@ class NetworkFacts:
     output: Output = None
     replaced: bool = False
     unused: tuple[str, ...] = ()
-    padded: bool = True
 
     def to_json(self) -> dict[str, Any]:
         """Return plain data."""
@@ -101,7 +99,6 @@ class NetworkFacts:
             output=tree.get("output"),
             replaced=bool(tree.get("replaced", False)),
             unused=tuple(tree.get("unused", ())),
-            padded=bool(tree.get("padded", True)),
         )
 
 

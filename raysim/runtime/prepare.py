@@ -245,7 +245,7 @@ def _held_to_torch(
             raise
         warnings.warn(str(error), stacklevel=3)
         return forms
-    return forms if agreeing == tried and network.facts.padded else agreeing
+    return forms if agreeing == tried else agreeing
 
 
 def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:

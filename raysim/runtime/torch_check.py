@@ -63,7 +63,7 @@ def agreeing_forms(
 ) -> list[str]:
     """Return those of some forms that train a network as PyTorch does; ["loop"] with a warning if none does.
 
-    The network's facts change if only a loop without padding and with torch's own layers agrees.
+    The network's facts change if only a loop with torch's own layers agrees.
 
     Args:
         module: the user's network, as initialised; it is the same afterwards.
@@ -86,7 +86,7 @@ def agreeing_forms(
     if agreeing := [form for form, fault in faults.items() if not fault]:
         return agreeing
     if "loop" in faults or trial.fault("loop"):
-        network.set_facts(replace(network.facts, channels_last=False, replaced=False, padded=False))
+        network.set_facts(replace(network.facts, channels_last=False, replaced=False))
         if fault := trial.fault("loop"):
             layer = trial.plain.differing_layer(trial.start(0), trial.steps[-1][0])
             raise ConfigError(

@@ -95,9 +95,15 @@ class Masked(nn.Sequential):
 
 
 class Reversed(torch.autograd.Function):
+    generate_vmap_rule = True
+
     @staticmethod
-    def forward(ctx, x):
+    def forward(x):
         return x.view_as(x)
+
+    @staticmethod
+    def setup_context(ctx, inputs, output):
+        pass
 
     @staticmethod
     def backward(ctx, gradient):
@@ -157,6 +163,12 @@ UNUSUAL = {
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop")
 def test_unusual_networks_train_as_in_torch(name, form):
     assert_weights(experiment(UNUSUAL[name], form).run(None), by_torch(UNUSUAL[name]))
+
+
+def test_a_stack_is_held_to_the_loop_on_a_padded_batch():
+    """A GPU has only this check of its stacks."""
+    with pytest.warns(UserWarning, match="cannot train as a stack .its gradients differ"):
+        assert prepare(experiment(UNUSUAL["centred gradient"], "stacked")).form == "loop"
 
 
 @pytest.mark.parametrize("name", ["mask on a gradient", "backward hook", "experts"])
@@ -297,7 +309,6 @@ def test_rounding_in_deep_networks_is_no_difference(seed):
 
     ready = prepare(experiment(None, x=IMAGES, model=deep, seed=seed))
     assert ready.network.facts.channels_last
-    assert ready.network.facts.padded
 
 
 def test_rounding_in_16_bits_is_no_difference():

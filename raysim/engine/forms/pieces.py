@@ -75,9 +75,8 @@ class Pieces:
             grad = next(large) if joined is None else joined
             if step.term is not None and (width := min(part.stop, self._trained) - part.start) > 0:
                 _cut(step.term, part.start, width).add_gradient(x[:, :width], grad[:, :width])
-            if (
-                part is not self._columns[-1]
-            ):  # every piece must find a step counter as it was before the step
+            # Every piece must find a step counter as it was before the step.
+            if part is not self._columns[-1]:
                 others = {name: rows.clone() for name, rows in others.items()}
             step.optimizer.update(x, grad, state | others, step.lr)
 
