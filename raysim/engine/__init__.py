@@ -15,6 +15,7 @@ Rounds and hosts:
 Local training:
     local_training.py     a request to train: start, steps and result; single_steps.py runs one step at a time
     execution.py          chooses the form and the block size; agreement.py checks that a network can be stacked
+    fused_choice.py       decides whether the compiled loops are the fastest form
     forms/                the ways to compute local training: loop, stacked, inplace, fused, compiled
     fused/                the Numba loops of the form ``fused``
     formulas.py           formulas of optimisers' steps

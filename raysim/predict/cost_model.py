@@ -71,6 +71,9 @@ CLIENT_BYTES = 16  # of a call for each client: its id and weight
 EDGE_BYTES = 12  # of an entry of a mixing matrix
 EDGES = 10_000_000  # of a mixing matrix that is written out; larger ones are scaled up
 HEAD_CLIENT_BYTES = 330  # of the coordinator's memory for each client
+HEAD_VECTORS = (
+    6  # of the model's size: the network here and in the object store, the sent model, the server's step
+)
 ACTOR_CLIENT_BYTES = 16  # of every actor's memory for each client of the experiment, and
 OWN_CLIENT_BYTES = 120  # for each client that it has trained
 RAY_NODE_BYTES, RAY_HEAD_BYTES = 0.4e9, 0.8e9  # of Ray 2.60
@@ -495,6 +498,9 @@ def _on_actors(
         pids = lambda k: fleet.pool.get([actor.pid.remote() for actor in fleet.actors[:k]])
         one_s, all_s = (_typical_s(lambda k=k: pids(k)) for k in (1, number))
         process_bytes = float(np.mean([private_bytes(pid) for pid in pids(number)]))
+        if found.device != "cuda":
+            keeping = fleet.pool.get([actor.call.remote("rows.keeping") for actor in fleet.actors])
+            process_bytes = max(0.0, process_bytes - found.memory.row * sum(map(len, keeping)) / number)
     finally:
         fleet.close()
     actor_s = max(0.0, all_s - one_s) / (number - 1) if number > 1 else one_s / 2
@@ -813,7 +819,9 @@ class _Case:
         if not self.simulation.rule.waits:  # the model that each client at work began from, and its update
             answers += 2 * 4 * facts.parameters * self.cohort
         head = 2 * self.data_bytes + HEAD_CLIENT_BYTES * self.clients  # the object store has the data, too
-        head += calls.process_bytes + kept.server + answers + RAY_HEAD_BYTES
+        head += (
+            calls.process_bytes + kept.server + HEAD_VECTORS * 4 * facts.parameters + answers + RAY_HEAD_BYTES
+        )
         beside = self.data_bytes + RAY_NODE_BYTES if self.cluster.head else head
         gpu = CUDA_BYTES + self.data_bytes + rows + scratch if gpus else 0.0
         return Memory(actor, gpu, self.per_node * actor + beside, head)
