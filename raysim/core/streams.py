@@ -30,8 +30,8 @@ def _signed(x: int) -> int:
 
 _ALL = (1 << 64) - 1
 GOLDEN = _signed(0x9E3779B97F4A7C15)
-_MUL1 = _signed(0xBF58476D1CE4E5B9)
-_MUL2 = _signed(0x94D049BB133111EB)
+MUL1 = _signed(0xBF58476D1CE4E5B9)
+MUL2 = _signed(0x94D049BB133111EB)
 
 
 def _shifted(z: Any, bits: int) -> Any:
@@ -44,8 +44,8 @@ def mix(z: Any) -> Any:
     Args:
         z: a tensor or an array.
     """
-    z = (z ^ _shifted(z, 30)) * _MUL1
-    z = (z ^ _shifted(z, 27)) * _MUL2
+    z = (z ^ _shifted(z, 30)) * MUL1
+    z = (z ^ _shifted(z, 27)) * MUL2
     return z ^ _shifted(z, 31)
 
 
@@ -70,8 +70,8 @@ def _hashed(parts: Sequence[Any]) -> Any:
     for value in parts:
         z = z ^ (value.astype(np.uint64) if getattr(value, "ndim", 0) else int(value) & _ALL)
         z = (z + (GOLDEN & _ALL)) & _ALL  # then as in ``mix``, where shifts need masks
-        z = (z ^ z >> 30) * (_MUL1 & _ALL) & _ALL
-        z = (z ^ z >> 27) * (_MUL2 & _ALL) & _ALL
+        z = (z ^ z >> 30) * (MUL1 & _ALL) & _ALL
+        z = (z ^ z >> 27) * (MUL2 & _ALL) & _ALL
         z ^= z >> 31
     return z
 
@@ -87,8 +87,8 @@ def bits(key: Tensor, *shape: int) -> Tensor:
 
 def _mixed(z: Tensor) -> Tensor:
     """Apply ``mix`` in place, which saves a third of the time."""
-    z.bitwise_xor_((z >> 30).bitwise_and_((1 << 34) - 1)).mul_(_MUL1)
-    z.bitwise_xor_((z >> 27).bitwise_and_((1 << 37) - 1)).mul_(_MUL2)
+    z.bitwise_xor_((z >> 30).bitwise_and_((1 << 34) - 1)).mul_(MUL1)
+    z.bitwise_xor_((z >> 27).bitwise_and_((1 << 37) - 1)).mul_(MUL2)
     return z.bitwise_xor_((z >> 31).bitwise_and_((1 << 33) - 1))
 
 
@@ -140,7 +140,7 @@ def _as_integers(parts: Sequence[int | str | Tensor]) -> list[int] | None:
 
 _STEPS = np.arange(1, 1 + (1 << 14), dtype=np.uint64) * np.uint64(GOLDEN & _ALL)
 _ROUNDS = [
-    (np.array(shift, np.uint64), np.array(by & _ALL, np.uint64)) for shift, by in ((30, _MUL1), (27, _MUL2))
+    (np.array(shift, np.uint64), np.array(by & _ALL, np.uint64)) for shift, by in ((30, MUL1), (27, MUL2))
 ]
 
 

@@ -46,7 +46,7 @@ class Execution(Plugin):
     way. On a CPU, small networks that apply the usual layers one after the other run as ``fused``, unless a round takes
     only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as ``loop``, or as
     ``stacked`` if they are small, train four clients or more in a block, and have no convolutions, recurrent layers or
-    batch normalisation. On a GPU networks run as ``stacked``. ``raysim doctor --experiment`` names the form, and the
+    batch normalisation. On a GPU networks run as ``stacked``. The doctor names an experiment's form, and the
     layer that rules out ``fused``. ``fastest`` times the forms on the first block instead and records its choice.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on

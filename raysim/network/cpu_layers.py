@@ -82,7 +82,8 @@ class CpuLayers:
 
     def takes_mean(self, loss: Loss, out: Tensor, y_B: Tensor) -> bool:
         """Return whether ``F.cross_entropy`` gives the mean loss: the same gradient in a third of the operations."""
-        return self.active and type(loss) is CrossEntropy and out.is_cpu and out.dim() == 2 and y_B.dim() == 1
+        labels = y_B.dim() == 1 and y_B.dtype == torch.int64
+        return self.active and type(loss) is CrossEntropy and out.is_cpu and out.dim() == 2 and labels
 
     def _in_format(self, layout: torch.memory_format, layer: nn.Module, inputs: Any, out: Tensor) -> Tensor:
         changes = self.active and self.channels_last and out.dim() == 4

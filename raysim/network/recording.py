@@ -25,7 +25,7 @@ from raysim.network.stages import NONE, Dropout, Normalisation, Stage
 
 READING = {"size", "dim", "numel", "__len__", "__get__"}
 """Functions that only read a tensor's shape or another property."""
-BATCH_NORMS = (nn.BatchNorm1d, nn.BatchNorm2d)
+BATCH_NORMS = (nn.BatchNorm1d, nn.BatchNorm2d, nn.SyncBatchNorm)
 
 
 class NoStages(Exception):

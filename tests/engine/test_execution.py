@@ -58,7 +58,8 @@ def form_of(folder):
 def test_auto_is_a_function_of_the_network(tmp_path):
     cases = {
         "inplace": rs.models.MLP(hidden=(8,)),
-        "loop": rs.models.CNN(),
+        "fused": rs.models.CNN(),
+        "loop": lambda: nn.Sequential(nn.Conv2d(1, 4, 3), nn.PReLU(), nn.Flatten(), nn.Linear(144, 10)),
         "stacked": rs.models.Custom(
             factory=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 8), nn.GELU(), nn.Linear(8, 10))
         ),

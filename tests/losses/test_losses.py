@@ -165,7 +165,7 @@ def test_the_fused_form_refuses_other_losses(case):
     examples = examples_of(ready.setup.dataset, ready.shards)
     local = ready.simulation.local
     assert choose_form(rs.Execution(), ready.network, examples, "cpu", local, 1e15) == "inplace"
-    with pytest.raises(rs.ConfigError, match="'fused' needs"):
+    with pytest.raises(rs.ConfigError, match="'fused' cannot train"):
         sim_of(*TRAINED[case], "fused").run(None)
 
 

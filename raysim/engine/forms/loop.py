@@ -103,7 +103,7 @@ class Loop(Form):
         key_C, grad_CP = network.ready_for(batch, alone=True), self.gradient_rows(x_CP)
         self.unused = []  # a network may branch on its inputs
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
-            losses.append(network.gradient(x_P, *of_client, None, _at(key_C, c), grad_CP[c]))
+            losses.append(network.gradient(x_P, *of_client, _at(key_C, c), grad_CP[c]))
             self.unused += [(slice(c, c + 1), network.columns[name]) for name in network.unused]
         return torch.stack(losses), grad_CP
 
@@ -114,7 +114,7 @@ class Loop(Form):
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
             with network.parameters.at(network.named(x_P)) as state:
-                losses.append(network.loss_at(state, *of_client, None, _at(key_C, c)))
+                losses.append(network.loss_at(state, *of_client, _at(key_C, c)))
         return torch.stack(losses)
 
     def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor:
@@ -131,15 +131,16 @@ class Loop(Form):
         return torch.stack([network.strictly(of_client, c, x_P) for c, x_P in enumerate(x_CP)])
 
 
-def _clients(batch: Batch) -> Iterator[tuple[Tensor, Tensor]]:
-    """Yield every client's inputs and targets without the padding at their end. The other examples count alike."""
-    for c, size in enumerate(_sizes(batch)):
-        yield batch.x_CB[c, :size], batch.y_CB[c, :size]
-
-
-def _sizes(batch: Batch) -> list[int]:
-    C, B = batch.y_CB.shape[:2]
-    return [B] * C if batch.weight_CB is None else batch.weight_CB.count_nonzero(1).tolist()
+def _clients(batch: Batch) -> Iterator[tuple[Tensor, Tensor, Tensor | None]]:
+    """Yield every client's inputs, targets and weights; those of a plain mean as None, without the padding."""
+    x_CB, y_CB, weight_CB = batch.x_CB, batch.y_CB, batch.weight_CB
+    if weight_CB is None:
+        yield from ((x_B, y_B, None) for x_B, y_B in zip(x_CB, y_CB, strict=True))
+        return
+    for c, weights in enumerate(weight_CB.tolist()):
+        size = len(weights) - weights.count(0)
+        plain = size and all(abs(weight * size - 1) < 1e-6 for weight in weights[:size])
+        yield (x_CB[c, :size], y_CB[c, :size], None) if plain else (x_CB[c], y_CB[c], weight_CB[c])
 
 
 def _at(values_C: Tensor | None, c: int) -> Tensor | None:

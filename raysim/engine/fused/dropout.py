@@ -22,7 +22,7 @@ draw_of  table of the draw of each number; 0 if each has its own, in order
 key      which of the pass's keys is this one's
 least    the smallest of 2^24 integers that keeps a number
 """
-GOLDEN, FIRST, SECOND = np.array([streams.GOLDEN, streams._MUL1, streams._MUL2]).view(np.uint64)
+GOLDEN, FIRST, SECOND = np.array([streams.GOLDEN, streams.MUL1, streams.MUL2]).view(np.uint64)
 
 
 def place(builder: Builder, stage: Dropout) -> None:
