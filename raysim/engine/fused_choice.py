@@ -21,8 +21,8 @@ COMPILED_FROM = 1.5e9
 
 The threshold is per round, not per run: a run that is extended must give the same bits as one planned that long.
 """
-FROM_THE_LOOP = 4e8
-"""The same in place of the form ``loop``, whose shortest rounds are slower than a loop by hand."""
+FROM_THE_LOOP, TINY = 4e8, 1 << 14
+"""The same where short rounds would be slower than a loop by hand: in a loop, or in a stack of more parameters."""
 STEP = 5e7
 """Python's part of a client's step through torch's layers, which the loops save."""
 APART = 1.8
@@ -70,7 +70,7 @@ def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: fl
         return False
     products = sum(stage.products for stage in stages_of(network) if isinstance(stage, (Linear, Convolution)))
     work = passes * (6 * products + STEP / max(batch, 1))
-    return work >= (FROM_THE_LOOP if otherwise == "loop" else COMPILED_FROM)
+    return work >= (FROM_THE_LOOP if otherwise == "loop" or network.P > TINY else COMPILED_FROM)
 
 
 def _saved(stages: Sequence[Stage], batch: float, moments: int) -> float:

@@ -61,7 +61,7 @@ def test_auto_is_a_function_of_the_network(tmp_path):
         "fused": rs.models.CNN(),
         "loop": lambda: nn.Sequential(nn.Conv2d(1, 4, 3), nn.PReLU(), nn.Flatten(), nn.Linear(144, 10)),
         "stacked": rs.models.Custom(
-            factory=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 8), nn.GELU(), nn.Linear(8, 10))
+            factory=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 8), nn.PReLU(), nn.Linear(8, 10))
         ),
     }
     for form, model in cases.items():

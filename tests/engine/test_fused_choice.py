@@ -34,6 +34,7 @@ CHOSEN = {
     "a round of four steps": ("loop", experiment(convolutions(8), steps=1)),
     "a round of ten steps": ("fused", experiment(convolutions(8), steps=1, clients=10)),
     "a short round that stacks": ("stacked", experiment(perceptron(32, nn.GELU()), steps=1, clients=15)),
+    "a short round of a wider one": ("fused", experiment(perceptron(150, nn.GELU()), steps=1, clients=15)),
     "many filters for few pixels": ("loop", experiment(convolutions(256))),
     "a wide chain": ("fused", experiment(perceptron(1000))),
     "a wide chain on large batches": ("inplace", experiment(perceptron(1000), batch=200)),
