@@ -1,4 +1,4 @@
-"""Networks that nobody chose: all forms train them alike, and as ``torch.optim`` does."""
+"""Randomly drawn networks: all forms train them alike, and as ``torch.optim`` does."""
 
 import functools
 from dataclasses import replace

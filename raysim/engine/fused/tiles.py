@@ -266,10 +266,10 @@ def _products(
     for m, total in enumerate(sums):
         with b.if_then(b.icmp_signed("<", INT(m), rows), likely=True):
             target = _behind(b, z, (_integer(b, z_at, m), 1))
-            with b.if_else(has_bias) as (anew, onto):
-                with anew:
+            with b.if_else(has_bias) as (overwrite, add):
+                with overwrite:
                     _store(b, total.value, target)
-                with onto:
+                with add:
                     _store(b, b.fadd(_load(b, target, kind=kind), total.value), target)
 
 
