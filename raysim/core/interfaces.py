@@ -110,6 +110,8 @@ class Dataset:
         inputs: the network's inputs, if it has several. They are packed side by side in the rows of x, [n, width].
         categories: number of categories in each column of the input "categories".
         notes: how the arrays were made from the source, as plain data that runs record.
+        items: returns the training examples a..b-1 as a map-style data set of the user's own items, for
+            ``Local.train``; None if the arrays are all there is.
     """
 
     x_train: np.ndarray
@@ -125,6 +127,7 @@ class Dataset:
     inputs: tuple[Input, ...] = ()
     categories: tuple[int, ...] = ()
     notes: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    items: Callable[[int, int], Any] | None = None
 
     def __post_init__(self) -> None:
         """Accept ``augment`` and ``optimum`` in their old positions, before ``owners`` existed."""
