@@ -26,7 +26,8 @@ _MOVED = """
 raysim.cli.pictures            raysim.cli.plotting
 raysim.cli.predict             raysim.cli.plan
 raysim.config                  raysim.spec load=raysim.spec.load
-raysim.config.callable_parts   raysim.user_code.callable_parts _again=_again
+raysim.config.callable_parts   raysim.core.callable_parts _again=_again
+raysim.user_code.callable_parts raysim.core.callable_parts _again=_again
 raysim.config.data_files       raysim.files.file_paths
 raysim.config.dotted_paths     raysim.spec.fields raysim.spec.dotted_paths
 raysim.config.dotted_paths     in_short=_short require_shallow=_require_shallow

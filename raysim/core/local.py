@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 import numpy as np
 
 from raysim.core.optimizer import Objective, Optimizer
+from raysim.core.own_code import (
+    NoOptimizer,
+    OwnOptimizer,
+    OwnScheduler,
+    OwnTraining,
+    as_part,
+    require_one_way,
+)
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Plugin
 
 
@@ -22,7 +30,8 @@ class Local(Plugin):
     Paper: none; the local loop of every method.
 
     Args:
-        optimizer: the clients' optimiser. Its step size may be a schedule over rounds.
+        optimizer: the clients' optimiser. Its step size may be a schedule over rounds. Also a class of
+            ``torch.optim``, or a function that returns such an optimiser for a model; None with ``train``.
         steps: steps per round; 0 returns the model unchanged, to measure overhead.
         epochs: passes over the client's data per round, instead of ``steps``.
         batch_size: examples per step; None for all of the client's data.
@@ -34,9 +43,14 @@ class Local(Plugin):
         work: "equal steps" for all clients, or "equal time": clients on faster devices take more steps (see
             ``Simulation.devices``), and ``steps`` is the mean. Once the cohort has taken ``steps`` times its size in
             total, each client finishes its current step.
+        scheduler: for a torch optimiser, a class of ``torch.optim.lr_scheduler``, or a function that returns such a
+            scheduler for an optimiser. It takes a step after each local step.
+        train: a function ``train(model, loader)`` or ``train(model, loader, client)`` that does all of the training, in
+            place of an optimiser. It may return a loss, or a dictionary of numbers. ``steps`` or ``epochs`` then only
+            declare how long it takes, where that must be known beforehand.
     """
 
-    optimizer: Optimizer
+    optimizer: Optimizer = field(default_factory=NoOptimizer)
     steps: CountOrZero | None = None
     epochs: Count | None = None
     batch_size: Count | None = None
@@ -45,9 +59,15 @@ class Local(Plugin):
     head_steps: CountOrZero = 0
     objective: Objective | None = None
     work: Literal["equal steps", "equal time"] = "equal steps"
+    scheduler: OwnScheduler | None = None
+    train: OwnTraining | None = None
 
     def __post_init__(self) -> None:
-        """Accept ``objective`` in its old position, before ``head_steps`` existed."""
+        """Convert PyTorch code to parts. Accept ``objective`` in its old position, before ``head_steps`` existed."""
+        optimizer = NoOptimizer() if self.optimizer is None else as_part(self.optimizer, OwnOptimizer)
+        object.__setattr__(self, "optimizer", optimizer)
+        object.__setattr__(self, "scheduler", as_part(self.scheduler, OwnScheduler))
+        object.__setattr__(self, "train", as_part(self.train, OwnTraining))
         if self.head_steps is None or isinstance(self.head_steps, (Objective, type)):
             object.__setattr__(self, "objective", self.head_steps or self.objective)
             object.__setattr__(self, "head_steps", 0)
@@ -55,7 +75,8 @@ class Local(Plugin):
 
     def check(self) -> None:
         """Check that exactly one of steps and epochs is given, and that shared layers get some steps."""
-        if (self.steps is None) == (self.epochs is None):
+        require_one_way(self)
+        if (self.steps is None) == (self.epochs is None) and not self.undeclared:
             got = "neither" if self.steps is None else f"steps={self.steps} and epochs={self.epochs}"
             raise ConfigError(f"Local needs either steps or epochs, got {got}. Use one of them.")
         if self.head_steps and self.steps is not None and self.steps <= self.head_steps:
@@ -64,14 +85,24 @@ class Local(Plugin):
                 "shared layers. Use more steps, or fewer head_steps."
             )
 
+    @property
+    def is_own(self) -> bool:
+        """True if PyTorch code of the user's trains the clients: a torch optimiser, or a function."""
+        return self.train is not None or isinstance(self.optimizer, OwnOptimizer)
+
+    @property
+    def undeclared(self) -> bool:
+        """True if a function trains, and its steps are only known afterwards."""
+        return self.train is not None and self.steps is None and self.epochs is None
+
     def steps_of(self, sizes_C: np.ndarray) -> np.ndarray:
-        """Return the local steps of clients with these numbers of examples."""
+        """Return the local steps of clients with these numbers of examples; one epoch if they are undeclared."""
         if self.steps is not None:
             return np.full(len(sizes_C), self.steps, np.int64)
-        assert self.epochs is not None
+        epochs = self.epochs or 1
         if self.batch_size is None:
-            return np.full(sizes_C.shape, self.epochs, np.int64)
-        return (self.epochs * -(-sizes_C // self.batch_size)).astype(np.int64, copy=False)
+            return np.full(sizes_C.shape, epochs, np.int64)
+        return (epochs * -(-sizes_C // self.batch_size)).astype(np.int64, copy=False)
 
     def work_of(self, sizes_C: np.ndarray, steps_C: np.ndarray | None = None) -> np.ndarray:
         """Return the examples that clients process in a round, plus one for the overhead of taking part.

@@ -6,10 +6,10 @@ import inspect
 from collections.abc import Mapping
 from typing import Any
 
+from raysim.core.callable_parts import Called, called_without_fields
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.plugin import ConfigError, shown
 from raysim.data.arrays import Arrays
-from raysim.user_code.callable_parts import Called, called_without_fields
 
 _NEEDED = "x_train, y_train, x_test, y_test"
 

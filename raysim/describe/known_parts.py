@@ -13,6 +13,7 @@ from torch import nn
 
 from raysim import spec
 from raysim.clock.devices import Devices
+from raysim.core.callable_parts import called
 from raysim.core.local import Local
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_docs, field_types, fields_of
@@ -23,7 +24,6 @@ from raysim.report.columns import METRICS
 from raysim.rules.aliases import ALIASES
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
-from raysim.user_code.callable_parts import called
 from raysim.user_code.import_paths import imported, is_import_path
 
 PARTS: tuple[type[Plugin], ...] = (Simulation, Local, Devices, Evaluation, Stop, Execution, Placement)

@@ -296,6 +296,7 @@ class Cohort:
             kept=kept,
             change=change,
             weight_C=weight_C,
+            clients=self,
         )
         form = host.form if optimizer is self.step.optimizer else host.form.uncompiled()
         reports, total_P = form.train(training)

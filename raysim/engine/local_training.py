@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cached_property
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 import numpy as np
 import torch
@@ -13,7 +13,9 @@ from torch import Tensor
 from raysim.core import vectors
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
+from raysim.engine.client_state import ClientState
 from raysim.engine.per_row import cut
+from raysim.engine.round_plan import Tasks
 from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
 
@@ -81,6 +83,19 @@ class Models(NamedTuple):
         return self.rows_VP[torch.from_numpy(self.model_C[begins])], ends
 
 
+class Participants(Protocol):
+    """Who trains: what the user's own code may learn of a ``Cohort``."""
+
+    round: int
+    ids_C: np.ndarray
+    tasks: Tasks
+    state: ClientState
+
+    def key(self, purpose: str) -> Tensor:
+        """A random key for each client, [C], for one purpose in this round."""
+        ...
+
+
 @dataclass(frozen=True, kw_only=True)
 class LocalTraining:
     """The local training of some clients in a round.
@@ -94,6 +109,7 @@ class LocalTraining:
         change: the result is the change by training, not the trained rows.
         weight_C: only the sum of the rows with these weights is needed; None for the rows. The sum of a single row
             takes its place in ``x_CP``.
+        clients: who they are; None in trials of a form.
     """
 
     x_CP: Tensor
@@ -103,6 +119,7 @@ class LocalTraining:
     kept: Rows | None = None
     change: bool = False
     weight_C: Tensor | None = None
+    clients: Participants | None = None
 
     @cached_property
     def begin(self) -> Tensor:

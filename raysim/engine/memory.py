@@ -136,6 +136,8 @@ def require_steps(local: Local, sizes_C: np.ndarray) -> None:
     Raises:
         ConfigError: it does not fit.
     """
+    if local.undeclared:
+        return
     largest = int(sizes_C.max())
     batch = largest if local.batch_size is None else min(local.batch_size, largest)
     steps = local.steps if local.epochs is None else local.epochs * -(-largest // batch)

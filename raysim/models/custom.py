@@ -11,9 +11,9 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator
 from torch import nn
 
+from raysim.core.callable_parts import Called, called_without_fields
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.plugin import ConfigError, Opaque, shown
-from raysim.user_code.callable_parts import Called, called_without_fields
 
 
 @dataclass(frozen=True)

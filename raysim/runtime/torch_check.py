@@ -21,6 +21,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim.core import streams
+from raysim.core.callable_parts import Called
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Plugin
@@ -36,7 +37,6 @@ from raysim.network.own_loss import check_single_examples
 from raysim.network.plain_steps import PlainSteps, Step
 from raysim.network.tensors import as_tensor
 from raysim.optimizers import SGD
-from raysim.user_code.callable_parts import Called
 
 STEPS, MOMENTUM = 2, 0.5
 FEWEST, MOST = 4, 8

@@ -7,10 +7,10 @@ import math
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from raysim.core.callable_parts import Called
 from raysim.core.plugin import Plugin, fields_of, rebuilt_by_name, shown
 from raysim.files.file_paths import absolute, moved
 from raysim.spec.writing import name_of, own_parts
-from raysim.user_code.callable_parts import Called
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, same_prints
 
 

@@ -30,6 +30,7 @@ import raysim.rules
 import raysim.topologies
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.kinds import Availability, Distribution, Waiting
+from raysim.core.callable_parts import called
 from raysim.core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim.core.losses import OwnLoss
 from raysim.core.plugin import ConfigError, Plugin, Schedule, shown
@@ -43,7 +44,6 @@ from raysim.metrics import OwnMetric
 from raysim.models.custom import OwnNetwork
 from raysim.rule import Rule
 from raysim.rules.aliases import ALIASES, Alias
-from raysim.user_code.callable_parts import called
 from raysim.user_code.import_paths import imported, is_import_path
 
 KINDS = {

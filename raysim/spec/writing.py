@@ -7,12 +7,12 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
+from raysim.core.callable_parts import code_of
 from raysim.core.losses import OwnLoss
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.metrics import OwnMetric
 from raysim.spec.registry import classes, kinds
 from raysim.spec.yaml_text import write_yaml
-from raysim.user_code.callable_parts import code_of
 from raysim.user_code.import_paths import path_of
 
 

@@ -31,6 +31,7 @@ from torch import Tensor, nn
 from raysim import spec
 from raysim.clock.devices import Devices
 from raysim.core import streams
+from raysim.core.callable_parts import Called, code_of
 from raysim.core.interfaces import Data, Dataset, Model, Partition
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name, shown
 from raysim.data.loading import load
@@ -48,7 +49,6 @@ from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml
 from raysim.stopping import written
 from raysim.stored.manifest import Fingerprint, Origin
-from raysim.user_code.callable_parts import Called, code_of
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, module_of
 from raysim.user_code.header import code_lines, missing
 from raysim.user_code.import_paths import folder_of, is_own, path_of

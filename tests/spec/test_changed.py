@@ -4,8 +4,8 @@ import pytest
 
 import raysim as rs
 from raysim import spec
+from raysim.core.callable_parts import called
 from raysim.models.custom import OwnNetwork
-from raysim.user_code.callable_parts import called
 from tests.experiments import digits
 
 BASE = digits(uplink=(rs.compressors.TopK(fraction=0.1), rs.compressors.TopK(fraction=0.2)))

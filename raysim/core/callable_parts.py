@@ -9,7 +9,7 @@ import dataclasses
 import functools
 import inspect
 import keyword
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, ClassVar, TypeVar
 
 from raysim.core.plugin import ConfigError, Plugin, shown
@@ -25,12 +25,22 @@ class Called(Plugin):
 
     thing: ClassVar[Callable[..., Any]]
 
+    _first: ClassVar[tuple[str, ...]] = ()
+    """What raysim passes as the first arguments, by position; these are no fields."""
+    _supplied: ClassVar[tuple[str, ...]] = ()
+    """What it passes by name, if there is such a parameter."""
+    _hints: ClassVar[Mapping[str, Any]] = {}
+    """Annotations of parameters whose meaning raysim knows."""
+
     def call(self) -> Any:
-        """Call the function or class with the fields. Lists, which fields hold as tuples, are passed as lists."""
+        """Call the function or class with the fields."""
+        return type(self).thing(**self._arguments())
+
+    def _arguments(self) -> dict[str, Any]:
+        """Return the fields as arguments. Lists, which fields hold as tuples, are passed as lists."""
         parameters = inspect.signature(type(self).thing).parameters.values()
         tuples = {p.name for p in parameters if isinstance(p.default, tuple)}
-        given = {name: v if name in tuples else _as_list(v) for name, v in self._given().items()}
-        return type(self).thing(**given)
+        return {name: v if name in tuples else _as_list(v) for name, v in self._given().items()}
 
     def _given(self) -> dict[str, Any]:
         fields = dataclasses.fields(self)  # type: ignore[arg-type]  # the subclasses are dataclasses
@@ -91,8 +101,10 @@ def called_without_fields(thing: Callable[..., Any], kind: type[P]) -> P:
 @functools.cache
 def _part_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...]) -> type[P]:
     """Create the class once for each function, so that equal parts compare equal."""
+    hints = getattr(kind, "_hints", {})
     fields = [_field(p) for p in _parameters(thing, kind)[0] if not _is_hidden(p)]
     fields += [(name, Any, dataclasses.field()) for name in more]
+    fields = [(name, hints.get(name, hint) if f.default is not None else hint, f) for name, hint, f in fields]
     own = {"thing": staticmethod(thing)}
     cls = dataclasses.make_dataclass(
         thing.__name__, fields, bases=(kind,), frozen=True, kw_only=True, namespace=own
@@ -113,12 +125,28 @@ def _parameters(thing: Callable[..., Any], kind: type) -> tuple[list[inspect.Par
         raise ConfigError(
             f"{shown(thing)} has no signature to read its parameters from. Call it in a function of your own."
         ) from None
+    parameters = _after_first(thing, parameters, kind)
     named = [p for p in parameters if p.kind in (p.POSITIONAL_OR_KEYWORD, p.KEYWORD_ONLY)]
     usable = [p for p in named if not _is_taken(p.name, kind)]
     for p in parameters:
         if p not in usable and p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD):
             raise _no_field(thing, p.name)
     return usable, any(p.kind is p.VAR_KEYWORD for p in parameters)
+
+
+def _after_first(
+    thing: Callable[..., Any], parameters: list[inspect.Parameter], kind: type
+) -> list[inspect.Parameter]:
+    """Return the parameters without those that raysim passes."""
+    first: tuple[str, ...] = getattr(kind, "_first", ())
+    by_position = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+    passed = [p.name for p in by_position[: len(first)]]
+    if len(passed) < len(first) and not any(p.kind is p.VAR_POSITIONAL for p in parameters):
+        raise ConfigError(
+            f"{thing.__name__} takes ({', '.join(passed)}), but it is called with ({', '.join(first)}). Call it in a "
+            "function with these parameters."
+        )
+    return [p for p in parameters if p.name not in (*passed, *getattr(kind, "_supplied", ()))]
 
 
 def _is_taken(name: Any, kind: type) -> bool:

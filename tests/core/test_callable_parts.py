@@ -7,10 +7,10 @@ import pytest
 from torch import nn
 
 import raysim as rs
+from raysim.core.callable_parts import called
 from raysim.core.plugin import field_types
 from raysim.data.own_function import OwnData
 from raysim.models.custom import OwnNetwork
-from raysim.user_code.callable_parts import called
 from tests.experiments import digits
 from tests.runtime.folder.runs import refused
 

@@ -1,0 +1,194 @@
+"""The user's PyTorch code as parts of ``Local``: an optimiser, a scheduler, or a whole training function.
+
+Their further parameters are fields, so that YAML and sweeps can set them. The form "own" runs them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import inspect
+import math
+from collections.abc import Callable, Mapping
+from typing import Any, ClassVar, NoReturn, TypeVar
+
+import torch
+from torch import nn
+
+from raysim.core.callable_parts import Called, called
+from raysim.core.optimizer import Optimizer
+from raysim.core.plugin import ConfigError, Plugin, Rate, Schedule, shown
+
+CLIENT = "client"
+"""Name of the parameter in which the user's code receives the client."""
+
+
+class OwnCode(Called):
+    """Base class of parts whose first arguments come from raysim, and the others from their fields."""
+
+    _supplied: ClassVar[tuple[str, ...]] = (CLIENT,)
+    _field: ClassVar[str]
+    """The field of ``Local`` that holds such a part."""
+
+    def bound(self) -> Callable[..., Any]:
+        """Return the code as a function of its first arguments, and of the keyword ``client``."""
+        code = functools.partial(type(self).thing, **self._arguments())
+        if CLIENT in inspect.signature(type(self).thing).parameters:
+            return code
+        return lambda *first, client: code(*first)
+
+
+class OwnOptimizer(OwnCode, Optimizer):
+    """A class of ``torch.optim``, or a function that returns such an optimiser for a model."""
+
+    _first: ClassVar[tuple[str, ...]] = ("model",)
+    _field: ClassVar[str] = "optimizer"
+    _hints: ClassVar[Mapping[str, Any]] = {"lr": Rate}
+
+    def __getattr__(self, name: str) -> Any:
+        """Give a step size of NaN to code that has no parameter ``lr``: raysim cannot know it."""
+        if name == "lr":
+            return math.nan
+        raise AttributeError(name)
+
+    def made(self, lr: float) -> Callable[..., Any]:
+        """Return a function (model, client=...) -> optimiser, with this step size in place of a schedule."""
+        code = (dataclasses.replace(self, lr=lr) if isinstance(self.lr, Schedule) else self).bound()  # type: ignore[type-var]
+        if next(iter(inspect.signature(type(self).thing).parameters)) not in ("params", "parameters"):
+            return code
+
+        def of_model(model: nn.Module, client: Any) -> Any:
+            return code([p for p in model.parameters() if p.requires_grad], client=client)
+
+        return of_model
+
+    def update(self, *arguments: Any, **options: Any) -> NoReturn:
+        """Refuse: the steps are taken on a module."""
+        raise ConfigError(NOT_ON_ROWS)
+
+
+class OwnScheduler(OwnCode):
+    """A class of ``torch.optim.lr_scheduler``, or a function that returns such a scheduler for an optimiser."""
+
+    _first: ClassVar[tuple[str, ...]] = ("optimizer",)
+    _field: ClassVar[str] = "scheduler"
+
+
+class OwnTraining(OwnCode):
+    """A function that trains a model on a loader."""
+
+    _first: ClassVar[tuple[str, ...]] = ("model", "loader")
+    _field: ClassVar[str] = "train"
+
+
+class NoOptimizer(Optimizer):
+    """Stands for None in ``Local.optimizer``: a training function has its own, whose step size is unknown."""
+
+    lr: Rate = math.nan
+
+    def update(self, *arguments: Any, **options: Any) -> NoReturn:
+        """Refuse: the function takes the steps."""
+        raise ConfigError(NOT_ON_ROWS)
+
+
+NOT_ON_ROWS = (
+    "This rule takes the local steps itself, which it cannot do with a torch optimiser or with Local.train. Use one of "
+    "raysim's optimisers, such as SGD, or a rule that only needs the clients' updates, such as Averaging."
+)
+
+K = TypeVar("K", bound=OwnCode)
+
+
+def as_part(value: Any, kind: type[K]) -> Any:
+    """Convert a function, a class or a ``functools.partial`` to a part of this kind; return others unchanged.
+
+    Raises:
+        ConfigError: it is an object that belongs to one model, or it lacks arguments.
+    """
+    where = f"Local.{kind._field}"
+    if isinstance(value, (torch.optim.Optimizer, torch.optim.lr_scheduler.LRScheduler)):
+        first = kind._first[0]
+        raise ConfigError(
+            f"{where} is a {type(value).__name__} that belongs to one {first}, but every client has its own. Give its "
+            f"class, or a function that creates it: lambda {first}: {type(value).__name__}(...)."
+        )
+    if (
+        not callable(value)
+        or isinstance(value, Plugin)
+        or (isinstance(value, type) and issubclass(value, Plugin))
+    ):
+        return value
+    code, given = _named(value)
+    try:
+        cls = called(code, kind, given)
+    except ConfigError as error:
+        raise ConfigError(f"{where}: {error}") from None
+    fields = dataclasses.fields(cls)  # type: ignore[arg-type]  # it is a dataclass
+    needed = [f.name for f in fields if f.default is dataclasses.MISSING and f.name not in given]
+    if needed:
+        raise ConfigError(
+            f"{where}: {code.__name__} cannot be called without {' and '.join(needed)}. Write functools.partial("
+            f"{code.__name__}, {', '.join(f'{name}=...' for name in needed)}). A parameter that is called {CLIENT} "
+            "receives the client."
+        )
+    if unknown := [name for name in given if name not in {f.name for f in fields}]:
+        raise ConfigError(f"{where}: {code.__name__} has no parameter {unknown[0]!r} that can be set.")
+    return cls(**given)
+
+
+def _named(value: Callable[..., Any]) -> tuple[Any, dict[str, Any]]:
+    """Return code that has a name, and its arguments. Only plain values leave a ``partial`` to become fields."""
+    code, given = value, {}
+    if (
+        isinstance(value, functools.partial)
+        and not value.args
+        and all(map(_is_plain, value.keywords.values()))
+    ):
+        code, given = value.func, dict(value.keywords)
+    if inspect.isfunction(code) or inspect.isclass(code):
+        return code, given
+    inner = getattr(value, "func", value)
+    named: Any = functools.partial(value)
+    named.__name__ = named.__qualname__ = getattr(inner, "__name__", type(inner).__name__)
+    named.__module__ = getattr(inner, "__module__", None) or shown(type(inner))
+    return named, {}
+
+
+def _is_plain(value: Any) -> bool:
+    if isinstance(value, (tuple, list)):
+        return all(map(_is_plain, value))
+    return value is None or isinstance(value, (bool, int, float, str, Schedule))
+
+
+def require_one_way(local: Any) -> None:
+    """Refuse fields of a ``Local`` that its kind of training would not read.
+
+    Raises:
+        ConfigError: there is such a field, or neither an optimiser nor a function.
+    """
+    optimizer = local.optimizer
+    if local.train is None and isinstance(optimizer, NoOptimizer):
+        raise ConfigError(
+            "Local needs an optimizer, such as SGD(lr=0.1) or torch.optim.AdamW, or a function train(model, loader)."
+        )
+    if local.train is not None:
+        unread = "optimizer scheduler keep_state head_steps objective work clip_norm accumulate layers"
+        reason = "the function in Local.train does all of the training"
+        cures = {"keep_state": "Keep what you need in client.state."}
+    elif isinstance(optimizer, OwnOptimizer):
+        unread, reason = "head_steps objective layers", "Local.optimizer is a torch optimiser"
+        cures = dict.fromkeys(("head_steps", "objective"), "Use one of raysim's optimisers, or Local.train.")
+        cures["layers"] = "Give the optimiser groups of parameters instead."
+        if isinstance(optimizer.lr, Schedule) and local.scheduler is not None:
+            raise ConfigError("Local has a scheduler, and a schedule as its optimiser's lr. Use one of them.")
+    else:
+        unread, reason = "scheduler", "Local.optimizer is not a torch optimiser"
+        cures = {"scheduler": "Use a class of torch.optim, or a schedule such as Cosine as the step size."}
+    for field in dataclasses.fields(local):
+        value = getattr(local, field.name)
+        if field.name in unread.split() and value != field.default and not isinstance(value, NoOptimizer):
+            raise ConfigError(
+                f"Local.{field.name} is {shown(value)}, but {reason}. {cures.get(field.name, 'Leave it out.')}"
+            )
+    if local.train is not None and local.steps == 0:
+        raise ConfigError("Local.steps is 0, but Local.train is given. Leave one of them out.")
