@@ -60,6 +60,7 @@ from raysim.data.augmentations.augmentation import Augmentation, Levels
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
+from raysim.engine.own.client import Client
 from raysim.engine.round_plan import Shards
 from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term, correction, proximal
@@ -101,6 +102,7 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Arrivals",
     "Batch",
     "ClientState",
+    "Client",
     "Clients",
     "Cohort",
     "Local",

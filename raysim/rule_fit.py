@@ -25,6 +25,7 @@ from raysim.compressors import (
 )
 from raysim.core import streams
 from raysim.core.optimizer import Optimizer
+from raysim.core.own_code import OwnOptimizer
 from raysim.core.plugin import ConfigError, Plugin, Schedule, fields_of, shown
 from raysim.engine import global_generators, memory
 from raysim.engine.formulas import needs_loss
@@ -51,9 +52,15 @@ def check_rule(simulation: Experiment, clients: int) -> None:
         )
     if clients > MOST_CLIENTS:
         raise ConfigError(f"There are {clients:,} clients; the limit is {MOST_CLIENTS:,}. Use fewer.")
+    _fit_own_code(simulation)
     with memory.explained(f"The rule {type(rule).__name__}, with {clients:,} clients,", "Use fewer clients."):
         rule.fit(clients, size, simulation.local)
     for name, value in vars(rule).items():
+        if isinstance(value, OwnOptimizer):
+            raise ConfigError(
+                f"{type(rule).__name__}.{name} is a torch optimiser, which only clients can use. Use one of raysim's, "
+                "such as SGD or Adam."
+            )
         if isinstance(value, Optimizer) and needs_loss(value):
             raise ConfigError(
                 f"{type(rule).__name__}.{name} is {type(value).__name__}, which needs the loss on a batch, and a "
@@ -64,6 +71,25 @@ def check_rule(simulation: Experiment, clients: int) -> None:
     if not rule.waits:
         _fit_arrivals(simulation)
     fit_devices(simulation.devices, simulation.waiting, rule, simulation.local, clients, size)
+
+
+def _fit_own_code(simulation: Experiment) -> None:
+    """Refuse rules that would never call the user's training code, and times that cannot be known."""
+    local, rule, name = simulation.local, simulation.rule, type(simulation.rule).__name__
+    code = "the function in Local.train" if local.train else "a torch optimiser"
+    if local.is_own and rule.local_needs.get("steps") == 1:
+        raise ConfigError(
+            f"Under {name} clients compute one gradient a round and do not train, so {code} cannot be used. Use one of "
+            "raysim's optimisers, or a rule with local training, such as Averaging."
+        )
+    needs = f"{name} is asynchronous and" if not rule.waits else ""
+    if simulation.waiting or (simulation.devices and simulation.devices.loses):
+        needs = "Simulation.waiting" if simulation.waiting else "With devices that fail or leave, a round"
+    if local.undeclared and needs:
+        raise ConfigError(
+            f"{needs} needs each client's time before it trains, but only {code} knows its steps. Declare them with "
+            "Local.steps or Local.epochs."
+        )
 
 
 def _fit_channel(simulation: Experiment, clients: int) -> None:

@@ -18,7 +18,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.exchange import Exchange, Partial, Reduce, Tree, name_of, parts_of
+from raysim.channel.exchange import Exchange, Partial, Reduce, Tree, joined_reports, name_of, parts_of
 from raysim.channel.recorded import record, recorded_sum
 from raysim.channel.sending import send
 from raysim.core.gpu_arithmetic import gpu_arithmetic
@@ -199,7 +199,7 @@ class _Sums:
             weight=float(plan.weight_C.sum()) if self._reduce == "mean" else len(plan.ids_C)
         )
         self._tree, self._begun = Tree(plan.blocks), False
-        self._reports: dict[str, list[Tensor]] = {}
+        self._reports: list[dict[str, Tensor]] = []
         self._bits: list[Tensor] = []
 
     def add(self, block: int, stacks: Iterator[BlockResult]) -> None:
@@ -214,8 +214,7 @@ class _Sums:
 
     def _noted(self, result: BlockResult) -> Parts:
         """Keep everything of a result but its parts, and return these."""
-        for name, value_C in result.reports.items():
-            self._reports.setdefault(name, []).append(value_C)
+        self._reports.append(result.reports)
         if result.bits_C is not None:
             self._bits.append(result.bits_C)
         if not self._begun:  # the first clients take the most steps
@@ -229,7 +228,9 @@ class _Sums:
         array = lambda parts: (torch.cat(parts) if len(parts) > 1 else parts[0]).cpu().numpy().copy()
         partial = self._partial
         partial.nodes, partial.keeps = self._tree.nodes, keeps
-        partial.reports = {name: array(parts) for name, parts in self._reports.items()}
+        partial.reports = joined_reports(
+            [{name: array([v]) for name, v in part.items()} for part in self._reports]
+        )
         partial.bits_C = array(self._bits) if self._bits else None
         return partial
 

@@ -143,7 +143,7 @@ class Arrivals(Ledger):
             self.bits_C[order_C] = clients.bits_C
             self._exchanges.append((clients, order_C))
             for name, value_C in clients.reports.items():
-                self.reports.setdefault(name, np.zeros(self.number))[order_C] = value_C
+                self.reports.setdefault(name, np.full(self.number, np.nan))[order_C] = value_C
             self._settle(clients)
 
     def _handle(self, tasks: ClientTasks) -> tuple[Clients, Table]:
@@ -180,8 +180,11 @@ class Arrivals(Ledger):
         order_C = place_C[np.searchsorted(ids_C, clients.ids)]
         self._rows |= dict(zip(order_C.tolist(), rows_CP, strict=True))
         bits_C = clients.sent_bits_C if clients.sent_bits_C.any() else clients.bits_up / clients.number
-        for name, value_C in {**clients.reports, BITS: bits_C}.items():
-            value_K = self._reports.get(name, torch.zeros(len(tasks), dtype=torch.float64)).clone()
+        absent = dict.fromkeys(
+            self._reports, np.nan
+        )  # a training function need not return the same each time
+        for name, value_C in {**absent, **clients.reports, BITS: bits_C}.items():
+            value_K = self._reports.get(name, torch.full((len(tasks),), np.nan, dtype=torch.float64)).clone()
             value_K[torch.from_numpy(order_C)] = torch.as_tensor(value_C, dtype=torch.float64)
             self._reports[name] = value_K
         self._settle(clients)

@@ -39,6 +39,7 @@ from raysim.core.server import Server, ServerState
 from raysim.engine.cohort import Cohort
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.work import EXAMPLES, STEPS
 
 NO_COSINES = (
     "The record of each round has no cosines: all updates of a round would have to stay in memory until it "
@@ -115,8 +116,15 @@ class Clients(Ledger):
             if sends:
                 self._uplink.count(answer)
             if self.clock:
-                self.clock.exchange(self.received - before, answer.work, sent_bits(answer) if sends else None)
+                sent = sent_bits(answer) if sends else None
+                self.clock.exchange(self.received - before, answer.work, sent, self._drawn(answer))
         return [answer]
+
+    def _drawn(self, answer: Partial) -> tuple[np.ndarray, np.ndarray] | None:
+        """Return the steps and examples that a training function drew, unless the round was planned by others."""
+        if self.late is not None or EXAMPLES not in answer.reports:
+            return None
+        return answer.reports[STEPS], answer.reports[EXAMPLES]
 
     def asked(self, exchange: Exchange, compressor: Compressor | None, sends: bool) -> Exchange:
         """Return the request that hosts run: with the values as clients receive them, and the transforms of rows."""

@@ -192,7 +192,7 @@ def joined(partials: list[Partial], blocks: int) -> Partial:
     return Partial(
         nodes=tree.nodes,
         rows=[gathered(partials)] if first.rows else [],
-        reports={name: np.concatenate([p.reports[name] for p in partials]) for name in first.reports},
+        reports=joined_reports([p.reports for p in partials]),
         bits_C=np.concatenate(bits) if bits else None,
         width=first.width,
         keeps=any(p.keeps for p in partials),
@@ -200,6 +200,13 @@ def joined(partials: list[Partial], blocks: int) -> Partial:
         weight=sum(p.weight for p in partials),
         moved=first.moved,
     )
+
+
+def joined_reports(parts: list[dict[str, np.ndarray]]) -> dict[str, np.ndarray]:
+    """Join the reports of several groups of clients; NaN for those that lack one which others have."""
+    names = dict.fromkeys(name for part in parts for name in part)
+    missing = lambda part: np.full(len(next(iter(part.values()), ())), np.nan, np.float32)
+    return {name: np.concatenate([p[name] if name in p else missing(p) for p in parts]) for name in names}
 
 
 def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:

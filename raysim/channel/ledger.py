@@ -9,6 +9,7 @@ import numpy as np
 from raysim import old_names
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Partial
+from raysim.engine.work import EXAMPLES
 
 BITS = "message_bits"  # metric: bits that each client sent through transforms
 LOST = (
@@ -72,8 +73,8 @@ class Ledger:
         Without this call, and if all clients diverge, a loss that is not finite ends the run.
         """
         lost_C = np.zeros(len(self._weight_C), bool)
-        for value_C in self.reports.values():
-            lost_C |= ~np.isfinite(value_C)
+        for name, value_C in self.reports.items():
+            lost_C |= np.isinf(value_C) if self._returned(name) else ~np.isfinite(value_C)
         self._lost_C = lost_C & ~lost_C.all()
         if self._lost_C.any():
             self.note("lost_clients", self._lost_C.sum())
@@ -81,13 +82,17 @@ class Ledger:
 
     def measured(self) -> dict[str, float]:
         """Metrics of the round: the weighted mean over the cohort of every report, in float64, and all notes."""
-        kept_C = ~self._lost_C
-        weight_C = self._weight_C[kept_C] / self._weight_C[kept_C].sum()
-        means = {
-            name: float((value_C[kept_C].astype(np.float64) * weight_C).sum())
-            for name, value_C in self.reports.items()
-        }
+        means = {}
+        for name, value_C in self.reports.items():
+            kept_C = ~self._lost_C & (~np.isnan(value_C) if self._returned(name) else True)
+            if kept_C.any() or not self._returned(name):
+                weight_C = self._weight_C[kept_C] / self._weight_C[kept_C].sum()
+                means[name] = float((value_C[kept_C].astype(np.float64) * weight_C).sum())
         return means | self.notes
+
+    def _returned(self, name: str) -> bool:
+        """Return whether a training function returned this number: then NaN means that a client has none."""
+        return EXAMPLES in self.reports and name.startswith("train_")
 
 
 def sent_bits(answer: Partial) -> float | np.ndarray:

@@ -111,7 +111,12 @@ class ClientTimes:
         return whole(self.computing(ids_C, work, steps_C, round_C))
 
     def computing(
-        self, ids_C: np.ndarray, work: Work, steps_C: np.ndarray, round_C: int | np.ndarray | None
+        self,
+        ids_C: np.ndarray,
+        work: Work,
+        steps_C: np.ndarray,
+        round_C: int | np.ndarray | None,
+        drawn: tuple[np.ndarray, np.ndarray] | None = None,
     ) -> np.ndarray:
         """Computing time of clients in seconds, not rounded, [C].
 
@@ -120,6 +125,7 @@ class ClientTimes:
             work: what they compute.
             steps_C: local steps of each client in a round.
             round_C: the round, or one for each client; None to leave out the jitter.
+            drawn: the steps and the examples of each client's training, if they were counted.
         """
         sizes_C = self.sizes_N[ids_C]
         batch_C = sizes_C if self.local.batch_size is None else np.minimum(sizes_C, self.local.batch_size)
@@ -136,7 +142,7 @@ class ClientTimes:
             epochs_C, rest_C = np.divmod(done_C, per_epoch_C)
             return epochs_C * sizes_C + rest_C * batch_C
 
-        amount_C = work.rounds * first(steps_C)
+        amount_C = work.rounds * (first(steps_C) if drawn is None else drawn[not by_steps].astype(float))
         for k, gradients in enumerate(work.steps):
             amount_C = amount_C + gradients * (first(k + 1) - first(k))
         amount_C = amount_C + work.passes * (per_epoch_C if by_steps else sizes_C)

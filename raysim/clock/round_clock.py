@@ -75,20 +75,27 @@ class RoundClock:
             place_C = order[np.searchsorted(whole_cohort.ids_C, self.ids_C, sorter=order)]
             self._known = [wait_C[place_C] for wait_C in whole_cohort._waits]
 
-    def exchange(self, received: int, work: Work, sent: float | np.ndarray | None) -> None:
+    def exchange(
+        self,
+        received: int,
+        work: Work,
+        sent: float | np.ndarray | None,
+        drawn: tuple[np.ndarray, np.ndarray] | None = None,
+    ) -> None:
         """Advance the clock by an exchange in which clients receive a message, compute and answer.
 
         Args:
             received: bits that each client receives; 0 if it need not hear from the server.
             work: what each client computes.
             sent: bits that each client sends, or one number for all; None if the server waits for nothing.
+            drawn: see ``ClientTimes.computing``.
         """
         if received:
             self._rest_C[self.ready_C <= self.now] = 0
             self.ready_C = np.maximum(self.ready_C, self.now)
             wait_C = self._wait(received, self.times.down_N, self.times.devices.server_down)
             self._take("receives", wait_C + self.times.receiving(self.ids_C, received))
-        self._take("computes", self.times.computing(self.ids_C, work, self.steps_C, self.round))
+        self._take("computes", self.times.computing(self.ids_C, work, self.steps_C, self.round, drawn))
         if sent is not None:
             self._send(self.times.sending(self.ids_C, sent), sent)
             self.now = max(self.now, int(self.ready_C.max(initial=0)))

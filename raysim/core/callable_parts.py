@@ -68,7 +68,7 @@ def called(thing: Callable[..., Any], kind: type[P], given: Iterable[str] = ()) 
         ConfigError: a parameter or a given name cannot be a field.
     """
     parameters, free = _parameters(thing, kind)
-    hidden = {p.name for p in parameters if _is_hidden(p)}
+    hidden = {p.name for p in parameters if _is_hidden(p, kind)}
     names = {p.name for p in parameters}
     more = {name for name in given if name in hidden or (free and name not in names)}
     for name in more:
@@ -102,9 +102,9 @@ def called_without_fields(thing: Callable[..., Any], kind: type[P]) -> P:
 def _part_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...]) -> type[P]:
     """Create the class once for each function, so that equal parts compare equal."""
     hints = getattr(kind, "_hints", {})
-    fields = [_field(p) for p in _parameters(thing, kind)[0] if not _is_hidden(p)]
+    fields = [_field(p) for p in _parameters(thing, kind)[0] if not _is_hidden(p, kind)]
     fields += [(name, Any, dataclasses.field()) for name in more]
-    fields = [(name, hints.get(name, hint) if f.default is not None else hint, f) for name, hint, f in fields]
+    fields = [(name, hints.get(name, hint), f) for name, hint, f in fields]
     own = {"thing": staticmethod(thing)}
     cls = dataclasses.make_dataclass(
         thing.__name__, fields, bases=(kind,), frozen=True, kw_only=True, namespace=own
@@ -168,9 +168,11 @@ def _as_list(value: Any) -> Any:
     return list(map(_as_list, value)) if isinstance(value, tuple) else value
 
 
-def _is_hidden(parameter: inspect.Parameter) -> bool:
+def _is_hidden(parameter: inspect.Parameter, kind: type) -> bool:
     """Return whether a default is not a plain value (a class, a function): then it is a field only if it is set."""
     value = parameter.default
+    if value is None and parameter.name in getattr(kind, "_hints", {}):  # which its annotation would refuse
+        return True
     parts = value if isinstance(value, (tuple, list)) else (value,)
     return value is not parameter.empty and not all(p is None or isinstance(p, _PLAIN) for p in parts)
 

@@ -13,10 +13,10 @@ from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, NoReturn, TypeVar
 
 import torch
-from torch import nn
+from torch import Tensor, nn
 
 from raysim.core.callable_parts import Called, called
-from raysim.core.optimizer import Optimizer
+from raysim.core.optimizer import Coefficient, Optimizer, Rows, Velocity
 from raysim.core.plugin import ConfigError, Plugin, Rate, Schedule, shown
 
 CLIENT = "client"
@@ -27,22 +27,22 @@ class OwnCode(Called):
     """Base class of parts whose first arguments come from raysim, and the others from their fields."""
 
     _supplied: ClassVar[tuple[str, ...]] = (CLIENT,)
-    _field: ClassVar[str]
-    """The field of ``Local`` that holds such a part."""
+
+    @property
+    def takes_client(self) -> bool:
+        """True if the code has a parameter for the client."""
+        return CLIENT in inspect.signature(type(self).thing).parameters
 
     def bound(self) -> Callable[..., Any]:
         """Return the code as a function of its first arguments, and of the keyword ``client``."""
         code = functools.partial(type(self).thing, **self._arguments())
-        if CLIENT in inspect.signature(type(self).thing).parameters:
-            return code
-        return lambda *first, client: code(*first)
+        return code if self.takes_client else lambda *first, client, **more: code(*first, **more)
 
 
 class OwnOptimizer(OwnCode, Optimizer):
     """A class of ``torch.optim``, or a function that returns such an optimiser for a model."""
 
     _first: ClassVar[tuple[str, ...]] = ("model",)
-    _field: ClassVar[str] = "optimizer"
     _hints: ClassVar[Mapping[str, Any]] = {"lr": Rate}
 
     def __getattr__(self, name: str) -> Any:
@@ -51,16 +51,29 @@ class OwnOptimizer(OwnCode, Optimizer):
             return math.nan
         raise AttributeError(name)
 
-    def made(self, lr: float) -> Callable[..., Any]:
-        """Return a function (model, client=...) -> optimiser, with this step size in place of a schedule."""
-        code = (dataclasses.replace(self, lr=lr) if isinstance(self.lr, Schedule) else self).bound()  # type: ignore[type-var]
-        if next(iter(inspect.signature(type(self).thing).parameters)) not in ("params", "parameters"):
-            return code
+    def of_model(self) -> Callable[[nn.Module, Any, float], Any]:
+        """Return a function (model, client, step size) -> optimiser; a step size of NaN is not passed on."""
+        code, first = self.bound(), next(iter(inspect.signature(type(self).thing).parameters))
 
-        def of_model(model: nn.Module, client: Any) -> Any:
-            return code([p for p in model.parameters() if p.requires_grad], client=client)
+        def optimizer(model: nn.Module, client: Any, lr: float) -> Any:
+            trained = [p for p in model.parameters() if p.requires_grad]
+            rate = {} if math.isnan(lr) else {"lr": lr}
+            return code(trained if first in ("params", "parameters") else model, client=client, **rate)
 
-        return of_model
+        return optimizer
+
+    def formula(self, state: Rows, lr: Coefficient) -> Velocity | None:
+        """Return the step of ``torch.optim.SGD``, for rules that need to know it; None for any other."""
+        of = self._given()
+        if type(self).thing is not torch.optim.SGD or of["dampening"] or of["maximize"]:
+            return None
+        ahead = (1.0, of["momentum"]) if of["nesterov"] else (0.0, 1.0)
+        return Velocity(of["momentum"], *ahead, of["weight_decay"])
+
+    def init(self, x_CP: Tensor) -> Rows:
+        """Return a placeholder if the optimiser may have state, which it holds itself."""
+        sgd = self.formula({}, 1.0)
+        return {} if sgd and not sgd.momentum else {"own": x_CP.new_zeros(len(x_CP), 1)}
 
     def update(self, *arguments: Any, **options: Any) -> NoReturn:
         """Refuse: the steps are taken on a module."""
@@ -71,20 +84,31 @@ class OwnScheduler(OwnCode):
     """A class of ``torch.optim.lr_scheduler``, or a function that returns such a scheduler for an optimiser."""
 
     _first: ClassVar[tuple[str, ...]] = ("optimizer",)
-    _field: ClassVar[str] = "scheduler"
 
 
 class OwnTraining(OwnCode):
     """A function that trains a model on a loader."""
 
     _first: ClassVar[tuple[str, ...]] = ("model", "loader")
-    _field: ClassVar[str] = "train"
 
 
 class NoOptimizer(Optimizer):
     """Stands for None in ``Local.optimizer``: a training function has its own, whose step size is unknown."""
 
     lr: Rate = math.nan
+
+    def __repr__(self) -> str:
+        return "None"
+
+    def __str__(self) -> str:
+        return "the function in Local.train"
+
+    def init(self, x_CP: Tensor) -> Rows:
+        """Return a placeholder: the function's optimiser may have state."""
+        return {"own": x_CP.new_zeros(len(x_CP), 1)}
+
+    def formula(self, state: Rows, lr: Coefficient) -> None:
+        """Return None: the step is unknown."""
 
     def update(self, *arguments: Any, **options: Any) -> NoReturn:
         """Refuse: the function takes the steps."""
@@ -96,6 +120,13 @@ NOT_ON_ROWS = (
     "raysim's optimisers, such as SGD, or a rule that only needs the clients' updates, such as Averaging."
 )
 
+FIELDS: dict[type[OwnCode], str] = {
+    OwnOptimizer: "optimizer",
+    OwnScheduler: "scheduler",
+    OwnTraining: "train",
+}
+"""The field of ``Local`` for each kind of code."""
+
 K = TypeVar("K", bound=OwnCode)
 
 
@@ -105,9 +136,9 @@ def as_part(value: Any, kind: type[K]) -> Any:
     Raises:
         ConfigError: it is an object that belongs to one model, or it lacks arguments.
     """
-    where = f"Local.{kind._field}"
+    where = f"Local.{FIELDS[kind]}"
     if isinstance(value, (torch.optim.Optimizer, torch.optim.lr_scheduler.LRScheduler)):
-        first = kind._first[0]
+        first = "model" if isinstance(value, torch.optim.Optimizer) else "optimizer"
         raise ConfigError(
             f"{where} is a {type(value).__name__} that belongs to one {first}, but every client has its own. Give its "
             f"class, or a function that creates it: lambda {first}: {type(value).__name__}(...)."

@@ -23,7 +23,7 @@ from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, Plugin
 from raysim.engine.agreement import can_stack
 from raysim.engine.batches import Examples
-from raysim.engine.blocks import choose_block
+from raysim.engine.blocks import choose_block, cpu_block
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
 from raysim.engine.forms.fused import lacks
@@ -48,6 +48,7 @@ class Execution(Plugin):
     ``stacked`` if they are small, train four clients or more in a block, and have no convolutions, recurrent layers or
     batch normalisation. On a GPU networks run as ``stacked``. The doctor names an experiment's form, and the
     layer that rules out ``fused``. ``fastest`` times the forms on the first block instead and records its choice.
+    A torch optimiser or a training function in ``Local`` always runs client by client, in the form ``own``.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
     ``Placement.threads`` threads. Its results have the same bits on any number of threads and on any CPU.
@@ -114,6 +115,10 @@ def choose_execution(
     steps_N = local.steps_of(shards.sizes_N)
     batch_N = np.minimum(shards.sizes_N, local.batch_size or shards.sizes_N)
 
+    if local.is_own:
+        _fit_own(execution, local)
+        return "own", execution.block or min(max(1, cohort // OWN_BLOCKS), cpu_block(network.P, 2))
+
     def block_of(form: str) -> int:
         if execution.block:
             return execution.block
@@ -127,6 +132,24 @@ def choose_execution(
         stack = min(cohort, block_of("stacked"))
         form = choose_form(execution, network, examples_of(dataset, shards), device, local, passes, stack)
     return form, block_of(form)
+
+
+OWN_BLOCKS = 64
+"""Blocks in a round of the form "own". Their size does not change its speed, and many of them spread well on actors."""
+
+
+def _fit_own(execution: Execution, local: Local) -> None:
+    """Refuse settings that the user's own training code would not follow."""
+    code = "the function in Local.train" if local.train else "a torch optimiser"
+    if execution.form not in ("auto", "fastest", "loop"):
+        raise ConfigError(
+            f"Execution.form is {execution.form!r}, but {code} trains one client after the other. Use 'auto', or one "
+            "of raysim's optimisers."
+        )
+    if local.train and execution.precision == "bfloat16":
+        raise ConfigError(
+            f"Execution.precision is 'bfloat16', but {code} does all of the training. Use torch.autocast in it."
+        )
 
 
 def first_form(form: str) -> str:

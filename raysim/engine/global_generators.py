@@ -69,13 +69,18 @@ def restored() -> Iterator[None]:
 def seeded(*parts: int | str | Tensor) -> Iterator[None]:
     """Seed all generators inside the context with the key of these parts, and restore them afterwards."""
     with restored():
-        # All three are Mersenne Twisters: one seed would give them the same numbers.
-        of_torch, of_numpy, of_python = (int(streams.key(*parts, i)) % (1 << 63) for i in range(3))
-        for generator in (torch.default_generator, *torch.cuda.default_generators):
-            generator.manual_seed(of_torch)
-        _LEGACY.seed(divmod(of_numpy, 1 << 32))
-        random.seed(of_python)
+        seed(*parts)
         yield
+
+
+def seed(*parts: int | str | Tensor) -> None:
+    """Seed all generators with the key of these parts, inside ``restored``."""
+    # All three are Mersenne Twisters: one seed would give them the same numbers.
+    of_torch, of_numpy, of_python = (int(streams.key(*parts, i)) % (1 << 63) for i in range(3))
+    for generator in (torch.default_generator, *torch.cuda.default_generators):
+        generator.manual_seed(of_torch)
+    _LEGACY.seed(divmod(of_numpy, 1 << 32))
+    random.seed(of_python)
 
 
 def state() -> tuple[Any, ...]:

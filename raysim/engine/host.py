@@ -29,7 +29,7 @@ from raysim.engine.alignment import aligned
 from raysim.engine.batches import Batches
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.file_array import FileArray
-from raysim.engine.forms import FORMS
+from raysim.engine.forms import FORMS, Form, Own
 from raysim.engine.local_training import LocalStep, LocalTraining
 from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
 from raysim.engine.mixing import Mixing, mix
@@ -232,7 +232,10 @@ class Host:
         self.stacks.most.clear()
         self.costs.clear()
         self.form_name = form
-        self.form = FORMS[form](self.network, self.local.objective)
+        if form == "own":
+            self.form: Form = Own(self.network, self.module, self.local, self._setup.dataset.items)
+        else:
+            self.form = FORMS[form](self.network, self.local.objective)
         self.width = self._widest() if self.form.fixed_width else None
         self._drawn: Drawn | None = None
 

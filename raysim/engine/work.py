@@ -7,6 +7,9 @@ from dataclasses import dataclass
 # As a fraction of a full pass: the backward pass takes about twice as long as the forward pass.
 FORWARD = 1 / 3
 
+STEPS, EXAMPLES = "local_steps", "local_examples"
+"""Reports of the form "own": the batches and the examples that each client has drawn."""
+
 
 @dataclass
 class Work:

@@ -25,7 +25,7 @@ from raysim import old_names
 from raysim.core import streams
 from raysim.core.gpu_arithmetic import Strictly
 from raysim.core.interfaces import Input, Loss
-from raysim.core.losses import name_of, require_per_example, unwritten
+from raysim.core.losses import CrossEntropy, name_of, require_per_example, unwritten
 from raysim.core.plugin import ConfigError
 from raysim.network.batch import Batch
 from raysim.network.chain import find_chain
@@ -241,6 +241,19 @@ class NetworkFunction:
         loss_B = self._on_device(self.loss.per_example, outputs, unwritten(self.loss, y_B))
         require_per_example(self.loss, loss_B, len(x_B))
         return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
+
+    def loss_of(self, module: nn.Module, x_B: Tensor, y_B: Tensor) -> Tensor:
+        """Return the mean loss on a batch of an ordinary copy of the network, which is called as it is."""
+        args, named = arguments(self.inputs(x_B.clone()))  # it may write to its inputs
+        with torch.autocast(self.device.type, torch.bfloat16) if self.autocast else contextlib.nullcontext():
+            out = selected(module(*args, **named), self.facts.output)
+        out = out.float() if isinstance(out, Tensor) and out.dtype in HALF else out
+        out = out.expand(len(x_B)) if self.loss.of_network else out
+        if self.loss.of_batch:
+            return self.loss.whole_batch(out, y_B.clone()).sum()
+        if type(self.loss) is CrossEntropy and y_B.dim() == 1:
+            return F.cross_entropy(out, y_B)
+        return self.loss.per_example(out, y_B.clone()).mean()
 
     def outputs(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None = None

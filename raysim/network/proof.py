@@ -42,7 +42,11 @@ SAME = 1e-4
 
 @torch_generator.held()
 def prove_network(
-    module: nn.Module, dataset: Dataset, known: Mapping[str, Any] | None = None, output: Output = None
+    module: nn.Module,
+    dataset: Dataset,
+    known: Mapping[str, Any] | None = None,
+    output: Output = None,
+    pure: bool = True,
 ) -> NetworkFunction:
     """Return a network and its loss as a function of rows, after checking that it can train as one.
 
@@ -51,6 +55,7 @@ def prove_network(
         dataset: the data and their loss.
         known: the facts determined when the run began (``NetworkFacts.to_json``); they replace the checks.
         output: selects the scores among several outputs; None finds them.
+        pure: whether it trains as a function of rows. Otherwise only its evaluation is tried.
 
     Raises:
         ConfigError: network, loss and data do not fit, or the network depends on more than parameters, inputs and key.
@@ -63,11 +68,11 @@ def prove_network(
             _check_gradient(network, dataset)
         return network
     with torch.random.fork_rng(devices=[]):
-        network = _fitting(build, dataset, output)
+        network = _fitting(build, dataset, output, pure)
+        if not pure:  # nothing is known of it, so it is called in the safest way
+            return build(dataclasses.replace(network.facts, writes_inputs=True, channels_last=False))
         if network.chain is None:
-            trial = Trial(network, x_n)
-            network = build(trial.find_facts())
-            trial.check(network)
+            network = _pure(network, build, x_n)
         _check_gradient(network, dataset)
     if network.held:
         network.module.train(True)
@@ -80,8 +85,24 @@ def prove_network(
     return network
 
 
+def _pure(
+    network: NetworkFunction, build: Callable[[NetworkFacts], NetworkFunction], x_n: Tensor
+) -> NetworkFunction:
+    """Return the network with its facts, if it is a function of parameters, inputs and key."""
+    trial = Trial(network, x_n)
+    try:
+        network = build(trial.find_facts())
+        trial.check(network)
+    except ConfigError as error:
+        raise ConfigError(
+            f"{error} Or train the network as it is, client by client: with a class of torch.optim as Local.optimizer, "
+            "or with Local.train."
+        ) from error.__cause__
+    return network
+
+
 def _fitting(
-    build: Callable[[NetworkFacts], NetworkFunction], dataset: Dataset, output: Output
+    build: Callable[[NetworkFacts], NetworkFunction], dataset: Dataset, output: Output, trains: bool
 ) -> NetworkFunction:
     """Return a network that fits the data.
 
@@ -91,14 +112,14 @@ def _fitting(
     x_n, y_n = few_examples(dataset)
     network = build(NetworkFacts(inputs=dataset.inputs, output=output))
     try:
-        _check_fit(network, dataset, x_n, y_n)
+        _check_fit(network, dataset, x_n, y_n, trains)
         return network
     except ConfigError:
         if x_n.dim() != 4 or x_n.shape[1] != 1:
             raise
         network = build(NetworkFacts(series=True, output=output))
         try:
-            _check_fit(network, dataset, x_n, y_n)
+            _check_fit(network, dataset, x_n, y_n, trains)
             return network
         except ConfigError:
             if not any(isinstance(layer, nn.Conv2d) for layer in network.module.modules()):
@@ -143,7 +164,7 @@ def _examples(
 
 
 @torch.no_grad()
-def _check_fit(network: NetworkFunction, dataset: Dataset, x_n: Tensor, y_n: Tensor) -> None:
+def _check_fit(network: NetworkFunction, dataset: Dataset, x_n: Tensor, y_n: Tensor, trains: bool) -> None:
     """Refuse a network or a loss that does not fit the data, and find the scores among several outputs."""
     _require_float32(network.parameters.named)
     named, loss = network.named(network.initial()), network.loss
@@ -151,7 +172,8 @@ def _check_fit(network: NetworkFunction, dataset: Dataset, x_n: Tensor, y_n: Ten
     if loss.of_network and not loss.of_batch:
         require_no_batch(network.running.names)
     out = None
-    for key in (streams.key(0, "fit"), None):  # in training, where some networks return more, and outside
+    # In training, where some networks return more, and outside:
+    for key in (streams.key(0, "fit"), None) if trains else (None,):
         network.train(key is not None)
         returned = functools.partial(network.returned, named, x_n.clone(), key)
         out = first_call(network.module, returned, network.inputs(x_n))

@@ -16,6 +16,7 @@ from raysim.core.plugin import ConfigError, Count, CountOrZero
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
+from raysim.rules.local_checks import training_loss
 from raysim.rules.own import adapt, average_all, begin, kept, mean_model, own
 
 
@@ -139,7 +140,7 @@ class GossipAGA(Rule):
         if counter < period:
             clients.mix("model", self.topology.mixing(clients.number, server.round))
             return server.at(mean_P, period=period, counter=counter)
-        loss = float(clients.reports["train_loss"].astype(float).mean())
+        loss = float(training_loss(clients.reports, "GossipAGA").astype(float).mean())
         first = float(server.state.get("first_loss", loss))
         if server.round < self.warmup:
             first = (first + loss) / 2

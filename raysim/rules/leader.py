@@ -17,6 +17,7 @@ from raysim.core.server import Server
 from raysim.engine.cohort import Cohort, Table
 from raysim.engine.terms import Pull, Term, proximal
 from raysim.rule import Rule
+from raysim.rules.local_checks import training_loss
 from raysim.rules.own import begin, mean_model, own
 
 Leaders = tuple[Tensor | Table | None, Tensor | None]
@@ -162,7 +163,7 @@ def train_and_score(
     x_CP = train(cohort, rule, leader, top_P)
     if rule.score == "full":
         return cohort.loss(x_CP)
-    loss_C = cohort.reports["train_loss"]
+    loss_C = training_loss(cohort.reports, "Leader.score 'running'")
     if rule.window == 1:
         return loss_C
     last_CW = cohort.state.rows("losses", loss_C.new_zeros(rule.window))

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, at_round
 from raysim.engine.formulas import is_plain, keeps_state, needs_loss
@@ -48,3 +51,12 @@ def require_short_steps(rule: str, lam: float, local: Local) -> None:
             f"{rule}.lam times the clients' step size must be below 2, got {rate:g}: steps would lead away from the "
             f"shared model. Use lam below {2 * lam / rate:g}, or a smaller step size."
         )
+
+
+def training_loss(reports: Mapping[str, Any], reader: str) -> Any:
+    """Return the clients' training losses, [C], which a training function need not return."""
+    if "train_loss" not in reports:
+        raise ConfigError(
+            f"{reader} needs the clients' training loss. Let the function in Local.train return its loss."
+        )
+    return reports["train_loss"]

@@ -21,10 +21,12 @@ from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.clock.kinds import NoMoreRounds
 from raysim.clock.round_clock import seconds_of
+from raysim.core.own_code import NOT_ON_ROWS
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
 from raysim.engine import global_generators
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.work import STEPS
 from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 from raysim.rule import Rule
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
@@ -214,6 +216,12 @@ class Coordinator:
         with self._seeded(server.round, "round"):
             after = self.step(server, clients)
         seconds = time.perf_counter() - begin
+        if (
+            self.simulation.local.is_own
+            and (clients.passed or clients.stepped)
+            and STEPS not in clients.reports
+        ):
+            raise ConfigError(NOT_ON_ROWS)
         if not server.round and clients.passed and not clients.stepped:
             warn_of_no_steps(self.simulation, self.ready.network.draws)
         recorded = []

@@ -165,7 +165,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     dataset, shards = sim.load()
     given = sim.given_model(dataset)
     module = copy_network(given)
-    network = prove_network(module, dataset, known.get("network"), sim.model.output)
+    network = prove_network(module, dataset, known.get("network"), sim.model.output, not sim.local.is_own)
     share_initial(network, module)
     layout = layout_of(network, sim.keep)
     fit_statistics(sim, network, dataset, shards, layout.statistics)
@@ -196,7 +196,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
         forms = stacking(
             forms_to_time(network, device, sim.execution.precision), network, dataset, shards, device
         )
-    if is_users(sim.model) and (not known or known.get("format", 1) < 4):
+    if is_users(sim.model) and not sim.local.is_own and (not known or known.get("format", 1) < 4):
         forms = _held_to_torch(given, network, dataset, sim, forms, device, resumed=bool(known))
         _warn_of_decay(sim, network.facts.unused)
     if forms == ["loop"] and form != "loop":

@@ -52,7 +52,7 @@ def fit_statistics(
         )
     size = sim.local.batch_size
     alone_N = shards.sizes_N == 1 if size is None else (shards.sizes_N % size == 1) | (size == 1)
-    if alone_N.any() and (alone := _without_variance(network, dataset)):
+    if alone_N.any() and not sim.local.is_own and (alone := _without_variance(network, dataset)):
         warnings.warn(
             f"{int(np.count_nonzero(alone_N))} of {shards.number} clients have a batch of one example, in which "
             f"the layer '{alone[0]}' sees one value per channel and normalises it to zero. Such steps learn "

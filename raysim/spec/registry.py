@@ -33,6 +33,7 @@ from raysim.clock.kinds import Availability, Distribution, Waiting
 from raysim.core.callable_parts import called
 from raysim.core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim.core.losses import OwnLoss
+from raysim.core.own_code import OwnOptimizer, OwnScheduler, OwnTraining
 from raysim.core.plugin import ConfigError, Plugin, Schedule, shown
 from raysim.data.augmentations import Augmentation
 from raysim.data.own_function import OwnData
@@ -80,6 +81,9 @@ _OWN_CODE = {
     Data: "a function that returns (x_train, y_train, x_test, y_test) or a Dataset",
     Loss: "a function (outputs, targets) -> loss of each example",
     Metric: "a function (outputs, targets) -> number",
+    Optimizer: "a class of torch.optim, or a function (model) -> optimiser",
+    OwnScheduler: "a class of torch.optim.lr_scheduler, or a function (optimizer) -> scheduler",
+    OwnTraining: "a function (model, loader)",
 }
 """The user's own code that may stand for a part, besides a subclass of its kind."""
 
@@ -107,7 +111,12 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
     Raises:
         ConfigError: the name is missing or unknown, or stands for another kind of part.
     """
-    choices = {name: cls for kind in kinds for name, cls in classes(kind).items()}
+    choices = {name: cls for kind in kinds if kind in KINDS for name, cls in classes(kind).items()}
+    if not choices and not is_import_path(tree.get("name")):  # a kind of which raysim has no parts
+        raise ConfigError(
+            f"{where} needs the import path of {_OWN_CODE[kinds[0]]}, as in {{name: module:thing}}, got "
+            f"{shown(tree.get('name'))}."
+        )
     if "name" not in tree:
         raise ConfigError(f"{where} needs a name: one of {', '.join(choices)}.")
     name, fields = tree["name"], {field: value for field, value in tree.items() if field != "name"}
@@ -180,13 +189,20 @@ def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: st
             )
         return thing, fields
     is_function = inspect.isroutine(thing)
-    try:
-        if Model in kinds and (is_function or (isinstance(thing, type) and issubclass(thing, nn.Module))):
-            return called(thing, OwnNetwork, fields), fields
-        if Data in kinds and is_function:
-            return called(thing, OwnData, fields), fields
-    except ConfigError as error:
-        raise ConfigError(f"{where}: {error}") from None
+    is_class = isinstance(thing, type)
+    callers = [
+        (Model, OwnNetwork, is_class and issubclass(thing, nn.Module)),
+        (Data, OwnData, False),
+        (Optimizer, OwnOptimizer, is_class and hasattr(thing, "step")),
+        (OwnScheduler, OwnScheduler, is_class and hasattr(thing, "step")),
+        (OwnTraining, OwnTraining, False),
+    ]
+    for kind, caller, its_class in callers:
+        if kind in kinds and (is_function or its_class):
+            try:
+                return called(thing, caller, fields), fields
+            except ConfigError as error:
+                raise ConfigError(f"{where}: {error}") from None
     if Loss in kinds and is_function:
         return OwnLoss, {"function": path} | fields
     if Metric in kinds and is_function:
@@ -204,5 +220,7 @@ def _wrong_kind(path: str, thing: Any, kinds: list[type[Plugin]], where: str) ->
     is_class = isinstance(thing, type)
     what = f"a subclass of {thing.__bases__[0].__name__}" if is_class else f"of type {type(thing).__name__}"
     names = " or ".join(f"raysim.parts.{kind.__name__}" for kind in kinds)
-    needed = [f"a subclass of {names}", *(_OWN_CODE[kind] for kind in kinds if kind in _OWN_CODE)]
+    needed = [f"a subclass of {names}"] * (kinds[0] in KINDS) + [
+        _OWN_CODE[k] for k in kinds if k in _OWN_CODE
+    ]
     return ConfigError(f"{where}: {path} is {what}. It must be {', or '.join(needed)}.")

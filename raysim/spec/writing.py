@@ -9,6 +9,7 @@ from typing import Any
 
 from raysim.core.callable_parts import code_of
 from raysim.core.losses import OwnLoss
+from raysim.core.own_code import NoOptimizer, OwnCode
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.metrics import OwnMetric
 from raysim.spec.registry import classes, kinds
@@ -44,6 +45,8 @@ def to_plain(value: Any, named: bool = True) -> Any:
         value: a field's value, or a part.
         named: include the part's ``name``.
     """
+    if isinstance(value, NoOptimizer):
+        return None
     if isinstance(value, (OwnLoss, OwnMetric)):
         fields = {f.name: getattr(value, f.name) for f in dataclasses.fields(value) if f.name != "function"}
         renamed = {"column" if name == "name" else name: field for name, field in fields.items()}
@@ -99,7 +102,8 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
         plugin: an experiment, or a part of one.
         where: its dotted path.
     """
-    if where and type(plugin) not in _known() and any(issubclass(type(plugin), kind) for kind in kinds()):
+    foreign = type(plugin) not in _known() and not isinstance(plugin, NoOptimizer)
+    if where and foreign and isinstance(plugin, (OwnCode, *kinds())):
         yield OwnPart(where, code_of(type(plugin)), is_class=True, by_name=rebuilt_by_name(plugin))
     for name, hint in field_types(type(plugin)).items():
         value, path = getattr(plugin, name), f"{where}.{name}" if where else name

@@ -6,6 +6,7 @@ stacked.py   all clients at once, by ``vmap``
 inplace.py   chains of linear layers, with gradients written directly into parameters or momentum
 fused.py     small networks, client by client, in the Numba loops of ``engine/fused``
 compiled.py  all clients at once, compiled by ``torch.compile``
+own.py       one client after another, by the user's torch optimiser or training function (``engine/own``)
 
 ``engine/execution.py`` chooses the form.
 """
@@ -15,6 +16,7 @@ from raysim.engine.forms.form import Form
 from raysim.engine.forms.fused import Fused
 from raysim.engine.forms.inplace import InPlace
 from raysim.engine.forms.loop import Loop
+from raysim.engine.forms.own import Own
 from raysim.engine.forms.stacked import Stacked
 
 FORMS: dict[str, type[Form]] = {
@@ -24,6 +26,6 @@ FORMS: dict[str, type[Form]] = {
     "fused": Fused,
     "compiled": Compiled,
 }
-"""The forms by their names in ``Execution.form``."""
+"""The forms by their names in ``Execution.form``. ``Local`` alone decides on ``Own``."""
 
-__all__ = ["FORMS", "Compiled", "Form", "Fused", "InPlace", "Loop", "Stacked"]
+__all__ = ["FORMS", "Compiled", "Form", "Fused", "InPlace", "Loop", "Own", "Stacked"]

@@ -1,0 +1,147 @@
+"""The form ``own``: one client after the other, by the user's own PyTorch code, on an ordinary module."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import warnings
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from raysim.core.local import Local
+from raysim.core.own_code import NOT_ON_ROWS
+from raysim.core.plugin import ConfigError
+from raysim.engine import global_generators
+from raysim.engine.forms.client_batches import client_by_client
+from raysim.engine.forms.loop import Loop
+from raysim.engine.local_training import LocalTraining, Trained
+from raysim.engine.own import client as states
+from raysim.engine.own.additions import Additions
+from raysim.engine.own.client import Client
+from raysim.engine.own.loader import OwnItems, StoredItems, loader_of
+from raysim.engine.own.modules import Modules
+from raysim.engine.own.returned import metrics_of
+from raysim.engine.own.stepping import Stepper
+from raysim.engine.work import EXAMPLES, STEPS
+from raysim.network.function import NetworkFunction
+
+
+class Own(Loop):
+    """Trains with a torch optimiser or a training function. Losses and gradients for rules are those of ``Loop``.
+
+    Args:
+        network: the network and its loss.
+        module: the network as the user made it.
+        local: local training.
+        items: see ``Dataset``.
+    """
+
+    def __init__(
+        self,
+        network: NetworkFunction,
+        module: nn.Module,
+        local: Local,
+        items: Callable[[int, int], Any] | None,
+    ) -> None:
+        super().__init__(network)
+        self._local, self._items, self._modules = local, items, Modules(module, network)
+        self._function = local.train and local.train.bound()
+        self._stepper = None if local.train else Stepper(local, network)
+        codes = (local.optimizer, local.scheduler, local.train)
+        self._keeps = local.keep_state or any(getattr(code, "takes_client", False) for code in codes)
+
+    @torch.no_grad()
+    def train(self, training: LocalTraining) -> Trained:
+        """Give each client in turn a new module, with the global generators seeded by its key."""
+        clients, batches, x_CP = training.clients, training.batches, training.x_CP
+        assert clients is not None, "no trial times or compares this form"
+        if training.step.optimizer is not self._local.optimizer:
+            raise ConfigError(NOT_ON_ROWS)
+        steps = client_by_client(batches)
+        key_C, round_C, device = clients.key("own code").cpu(), clients.tasks.round_C, self.network.device
+        found: list[dict[str, float]] = []
+        with global_generators.restored():
+            for c, (end_P, begin_P) in enumerate(zip(x_CP, training.begin.expand_as(x_CP), strict=True)):
+                kept = (states.load(clients.state, c, device) if self._keeps else None) or {}
+                round = clients.round if round_C is None else int(round_C[c])
+                client = Client(int(clients.ids_C[c]), round, int(batches.steps_C[c]), device)
+                client.state.update(kept.get("client", {}))
+                model, tensors = self._modules.new(begin_P)
+                global_generators.seed(key_C[c])
+                with torch.enable_grad():
+                    found.append(self._train(training, c, client, model, tensors, steps, kept))
+                self._modules.check_rest(model)
+                self._finish(model, begin_P, end_P, training.change, first=not clients.round)
+                if self._keeps and (kept or client.state):
+                    states.store(clients.state, c, kept | {"client": client.state}, device)
+        names = dict.fromkeys(name for numbers in found for name in numbers)
+        of = lambda name: torch.tensor([numbers.get(name, math.nan) for numbers in found], device=device)
+        return training.trained({name: of(name) for name in names})
+
+    def _train(
+        self,
+        training: LocalTraining,
+        c: int,
+        client: Client,
+        model: nn.Module,
+        tensors: list[Tensor],
+        steps: Iterator[tuple[Tensor, Tensor, Any]],
+        kept: dict[str, Any],
+    ) -> dict[str, float]:
+        """Train the block's client c, and return its metrics."""
+        step = training.step.rows(c, c + 1)
+        additions = Additions(self._modules, tensors, step.term, step.pull)
+        if self._stepper is None:
+            return self._call(training, c, client, model, additions)
+        if not client.steps:
+            return {STEPS: 0}
+        own = ((x_B, y_B) for x_B, y_B, _ in itertools.islice(steps, client.steps))
+        total = self._stepper.train(model, client, own, float(step.lr), additions, kept)
+        return {"train_loss": float(total) / client.steps, STEPS: client.steps}
+
+    def _call(
+        self, training: LocalTraining, c: int, client: Client, model: nn.Module, additions: Additions
+    ) -> dict[str, float]:
+        """Call the training function, and return its metrics with the steps that it has taken."""
+        local, examples, key = self._local, training.batches.examples, training.batches.key_C[c]
+        first, end = examples.shards.start_N[client.id : client.id + 2].tolist()
+        if self._items is None:
+            data = StoredItems(examples, client.id, self.network.inputs, key)
+        else:
+            data = OwnItems(self._items(first, end))
+        assert self._function is not None
+        with additions.in_all_steps():
+            returned = self._function(
+                model, loader_of(data, local.batch_size, local.shuffle, key), client=client
+            )
+        batch = min(local.batch_size or len(data), len(data))
+        steps, seen = data.drawn(batch)
+        if not steps:  # it reads other data, or reads in other processes
+            epochs, rest = divmod(client.steps, -(-len(data) // batch))
+            steps, seen = client.steps, epochs * len(data) + rest * batch
+        elif steps != client.steps and not local.undeclared:
+            field = "steps" if local.epochs is None else "epochs"
+            warnings.warn(
+                f"The function in Local.train draws {'more' if steps > client.steps else 'fewer'} batches than "
+                f"Local.{field} declares. That field does not change the loader; deadlines and asynchronous rules "
+                "take a client's time from it. The metric local_steps has what is drawn.",
+                stacklevel=2,
+            )
+        return metrics_of(returned, model) | {STEPS: steps, EXAMPLES: seen}
+
+    def _finish(self, model: nn.Module, begin_P: Tensor, end_P: Tensor, change: bool, first: bool) -> None:
+        """Write a trained module, or its change, to ``end_P``, which may be the row that it began from."""
+        check = first and self._function is not None
+        before_P = begin_P.clone() if check and end_P.data_ptr() == begin_P.data_ptr() else begin_P
+        self._modules.read(self._modules.tensors(model), end_P)
+        if check and torch.equal(end_P, before_P):
+            warnings.warn(
+                "The function in Local.train left the model as it was. It must train the model that it receives, in "
+                "place; after training a copy, call model.load_state_dict(copy.state_dict()).",
+                stacklevel=2,
+            )
+        if change:
+            end_P.sub_(before_P)

@@ -1,0 +1,9 @@
+"""What the user's own PyTorch code receives in the form "own" (``engine/forms/own.py``).
+
+modules.py    an ordinary module for each client, and its way back into a row
+loader.py     a ``DataLoader`` over a client's examples
+client.py     who the client is, and the state that it keeps
+additions.py  a rule's term and pull, on a module's parameters
+stepping.py   the training loop for torch optimisers
+returned.py   what a training function returns, as metrics
+"""

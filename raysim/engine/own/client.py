@@ -1,0 +1,126 @@
+"""The client as the user's code sees it, and the state that it keeps from round to round.
+
+A state is stored as bytes in the format safetensors, with its structure as JSON: a checkpoint never holds a pickle. The
+bytes lie in the clients' rows, so they are saved, restored and moved between actors as all other rows are.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+import safetensors.torch
+import torch
+from torch import Tensor
+
+from raysim.core.plugin import ConfigError, shown
+from raysim.engine.client_state import ClientState
+
+LENGTH = "own state"
+"""Name of the rows with the length of each client's bytes. Rows "own state N" have the bytes, in N words."""
+TREE = "tree"
+DEEPEST = 50
+
+
+@dataclass(frozen=True)
+class Client:
+    """The client that trains. Your code in ``Local`` receives it if it has a parameter called ``client``.
+
+    Args:
+        id: its number, from 0.
+        round: the round, from 0.
+        steps: its local steps in this round, by ``Local.steps`` or ``epochs``; one epoch without them.
+        device: where the model is.
+        state: a dictionary that the client keeps from round to round, empty at first. It may hold tensors, arrays,
+            numbers and texts, also in lists and dictionaries, such as an optimiser's ``state_dict()``.
+    """
+
+    id: int
+    round: int
+    steps: int
+    device: torch.device
+    state: dict[Any, Any] = field(default_factory=dict)
+
+
+def load(rows: ClientState, c: int, device: torch.device) -> Any:
+    """Return what the block's client c has stored; None if nothing."""
+    length = int(_lengths(rows, device)[c, 0])
+    if not length:
+        return None
+    data = _words(rows, length, device)[c].cpu().numpy().view(np.uint8)[:length]
+    tensors = safetensors.torch.load(data.tobytes())
+    return _value(json.loads(tensors[TREE].numpy().tobytes()), tensors, device)
+
+
+def store(rows: ClientState, c: int, value: Any, device: torch.device) -> None:
+    """Keep a value for the block's client c.
+
+    Raises:
+        ConfigError: it holds something else than tensors and plain values.
+    """
+    tensors: dict[str, Tensor] = {}
+    tree = json.dumps(_tree(value, tensors, "", 0)).encode()
+    data = safetensors.torch.save(tensors | {TREE: torch.frombuffer(bytearray(tree), dtype=torch.uint8)})
+    words = np.frombuffer(bytearray(data + bytes(-len(data) % 4)), np.int32)
+    _words(rows, len(data), device)[c, : len(words)].copy_(torch.from_numpy(words))
+    _lengths(rows, device)[c, 0] = len(data)
+
+
+def _lengths(rows: ClientState, device: torch.device) -> Tensor:
+    return rows.rows(LENGTH, torch.zeros(1, dtype=torch.int64, device=device))
+
+
+def _words(rows: ClientState, length: int, device: torch.device) -> Tensor:
+    """Return the rows for so many bytes. Widths are rounded up by a quarter at most, so that few kinds exist."""
+    words = max(256, -(-length // 4))
+    unit = 1 << (words.bit_length() - 3)
+    width = -(-words // unit) * unit
+    return rows.rows(f"{LENGTH} {width}", torch.zeros(1, dtype=torch.int32, device=device).expand(width))
+
+
+def _tree(value: Any, tensors: dict[str, Tensor], where: str, depth: int) -> Any:
+    """Return a value as JSON, in which a list begins with its kind, and put its tensors into ``tensors``."""
+    inner = lambda part, key: _tree(part, tensors, f"{where}[{shown(key)}]", depth + 1)
+    if depth > DEEPEST:
+        raise ConfigError(f"client.state is nested deeper than {DEEPEST} levels, or contains itself.")
+    if isinstance(value, np.generic):
+        value = value.item()
+    if value is None or isinstance(value, (bool, int, float, str)):
+        return value
+    is_array = isinstance(value, np.ndarray) and value.dtype.kind in "biuf"
+    if is_array or (isinstance(value, Tensor) and value.layout == torch.strided):
+        tensor = torch.from_numpy(np.array(value)) if isinstance(value, np.ndarray) else value.detach()
+        kind = "array" if is_array else "cpu" if tensor.is_cpu else "device"
+        tensors[str(len(tensors))] = tensor.to("cpu", memory_format=torch.contiguous_format, copy=True)
+        return [kind, len(tensors) - 1]
+    if isinstance(value, Mapping):
+        pairs = ([inner(key, key), inner(part, key)] for key, part in value.items())
+        return ["counter" if isinstance(value, Counter) else "dict", *pairs]
+    if isinstance(value, (list, tuple)):
+        return ["list" if isinstance(value, list) else "tuple", *map(inner, value, range(len(value)))]
+    owner, _, path = where.partition("]")
+    name = f"client.state{path}" if "client" in owner else f"The state of the {owner[2:-1]}, at {path},"
+    cure = " Keep its state_dict() instead." if hasattr(value, "state_dict") else ""
+    raise ConfigError(
+        f"{name} is a {type(value).__name__}, but clients keep only dense tensors, arrays, numbers and texts, also in "
+        f"lists and dictionaries.{cure}"
+    )
+
+
+def _value(tree: Any, tensors: dict[str, Tensor], device: torch.device) -> Any:
+    """Return the value that ``_tree`` described."""
+    if not isinstance(tree, list):
+        return tree
+    kind, *parts = tree
+    if kind in ("array", "cpu", "device"):
+        tensor = tensors[str(parts[0])].to(device if kind == "device" else "cpu", copy=True)  # aligned
+        return tensor.numpy() if kind == "array" else tensor
+    if kind in ("dict", "counter"):
+        pairs = {_value(key, tensors, device): _value(part, tensors, device) for key, part in parts}
+        return Counter(pairs) if kind == "counter" else pairs
+    values = [_value(part, tensors, device) for part in parts]
+    return values if kind == "list" else tuple(values)

@@ -1,0 +1,137 @@
+"""The training loop for torch optimisers: what one would write by hand, with the rule's additions."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from raysim.core.local import Local
+from raysim.core.own_code import OwnOptimizer
+from raysim.core.plugin import ConfigError, shown
+from raysim.engine.own.additions import Additions
+from raysim.engine.own.client import Client
+from raysim.network.function import NetworkFunction
+
+
+class Stepper:
+    """Creates the user's optimiser and scheduler for each client, and takes the steps.
+
+    Args:
+        local: local training, with a torch optimiser.
+        network: says how to call a module, and has the loss.
+    """
+
+    def __init__(self, local: Local, network: NetworkFunction) -> None:
+        assert isinstance(local.optimizer, OwnOptimizer)
+        self._local, self._network = local, network
+        self._optimizer = local.optimizer.of_model()
+        self._scheduler = local.scheduler and local.scheduler.bound()
+
+    def train(
+        self,
+        model: nn.Module,
+        client: Client,
+        batches: Iterable[tuple[Tensor, Tensor]],
+        lr: float,
+        additions: Additions,
+        kept: dict[str, Any],
+    ) -> Tensor:
+        """Train a module, and return its losses summed over the steps, without the term.
+
+        Args:
+            model: the module.
+            client: whose it is.
+            batches: inputs and targets of each step.
+            lr: step size in this round; NaN if only the user's code knows it.
+            additions: the rule's term and pull.
+            kept: the states of optimiser and scheduler under ``keep_state``, which are replaced by the new ones.
+        """
+        optimizer, scheduler = self._created(model, client, lr, kept)
+        wants_closure, total = _wants_closure(type(optimizer)), torch.zeros((), device=client.device)
+        _switch(optimizer, "train")
+        for x_B, y_B in batches:
+            losses: list[Tensor] = []
+            closure = functools.partial(self._gradient, model, x_B, y_B, additions, losses)
+            if wants_closure:
+                optimizer.step(closure)
+            else:
+                closure()
+                optimizer.step()
+            if scheduler is not None:
+                scheduler.step()
+            additions.move()
+            total += losses[0]
+        _switch(optimizer, "eval")
+        if self._local.keep_state:
+            kept["optimizer"] = optimizer.state_dict()
+            if scheduler is not None:  # its constructor makes its functions again
+                kept["scheduler"] = {k: v for k, v in scheduler.state_dict().items() if not callable(v)}
+        return total
+
+    def _gradient(
+        self, model: nn.Module, x_B: Tensor, y_B: Tensor, additions: Additions, losses: list[Tensor]
+    ) -> Tensor:
+        """Compute a step's gradient, append its loss to ``losses``, and return the loss with the term."""
+        model.zero_grad()
+        with torch.enable_grad():
+            loss = self._network.loss_of(model, x_B, y_B)
+            loss.backward()
+        losses.append(loss.detach())
+        return losses[-1] + additions.add_gradient()
+
+    def _created(self, model: nn.Module, client: Client, lr: float, kept: dict[str, Any]) -> tuple[Any, Any]:
+        """Return the optimiser and the scheduler or None, with the state that the client has kept."""
+        optimizer: Any = _checked("optimizer", lambda: self._optimizer(model, client, lr))
+        own = {id(p) for p in model.parameters()}
+        if not any(id(p) in own for group in optimizer.param_groups for p in group["params"]):
+            raise ConfigError(
+                "Local.optimizer returns an optimiser that has none of the parameters of the model that it received, "
+                "so the client would learn nothing. Write lambda model: torch.optim.SGD(model.parameters(), ...)."
+            )
+        make = self._scheduler
+        scheduler = make and _checked("scheduler", lambda: make(optimizer, client=client))
+        if isinstance(scheduler, torch.optim.lr_scheduler.ReduceLROnPlateau):
+            raise ConfigError(
+                "Local.scheduler takes a step after every batch, but ReduceLROnPlateau needs a validation loss. Use "
+                "another scheduler, or write the loop yourself as Local.train."
+            )
+        if "optimizer" in kept:
+            rates = [group.get("lr") for group in optimizer.param_groups]
+            optimizer.load_state_dict(kept["optimizer"])
+            if scheduler is not None:
+                scheduler.load_state_dict(kept["scheduler"])
+            for group, rate in zip(optimizer.param_groups, rates, strict=True):
+                if scheduler is None and rate is not None:  # this round's, not the last one's
+                    group["lr"] = rate
+        return optimizer, scheduler
+
+
+def _checked(field: str, create: Callable[[], Any]) -> Any:
+    """Return what the user's code creates for a field of ``Local``, if it has the methods of its kind."""
+    try:
+        made = create()
+    except (TypeError, ValueError) as error:
+        iterates = "not iterable" in str(error) or "only optimize Tensors" in str(error)
+        hint = " It receives the model, or its parameters if it calls them params." if iterates else ""
+        raise ConfigError(f"Local.{field} cannot be created: {str(error).rstrip('.')}.{hint}") from error
+    if not hasattr(made, "step") or (field == "optimizer" and not hasattr(made, "param_groups")):
+        raise ConfigError(f"Local.{field} must return one {field} of torch, got {shown(made)}.")
+    return made
+
+
+@functools.cache
+def _wants_closure(kind: Any) -> bool:
+    """Return whether an optimiser's step cannot do without a closure, as that of LBFGS."""
+    closure = inspect.signature(kind.step).parameters.get("closure")
+    return closure is not None and closure.default is closure.empty
+
+
+def _switch(optimizer: Any, mode: str) -> None:
+    """Tell an optimiser that has modes, as a schedule-free one, that training begins or ends."""
+    if callable(getattr(optimizer, "train", None)) and callable(getattr(optimizer, "eval", None)):
+        getattr(optimizer, mode)()
