@@ -14,6 +14,7 @@ import copy
 import functools
 import itertools
 import types
+from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -72,13 +73,17 @@ def deep_copy(module: nn.Module, share_frozen: bool = False) -> nn.Module:
     """
     functions: dict[int, types.FunctionType] = {}
     seen: set[int] = set()
-    for layer in module.modules():
-        _collect_functions(vars(layer), functions, seen)
+    empty: dict[int, Any] = {}  # a layer has a dozen empty tables of hooks, which would take most of the time
+    for value in (value for layer in module.modules() for value in vars(layer).values()):
+        if type(value) in (dict, OrderedDict, set) and not value:
+            empty[id(value)] = type(value)()
+        else:
+            _collect_functions(value, functions, seen)
     hooks = {p: of_p for p in module.parameters() if any(of_p := hooks_of(p))}
     _collect_functions(hooks, functions, seen)
     cells: dict[int, types.CellType] = {}  # functions may share them
     copies = {key: _empty_copy(function, cells) for key, function in functions.items()}
-    memo: dict[int, Any] = dict(copies)
+    memo: dict[int, Any] = copies | empty
     if share_frozen:
         memo |= {
             id(p): _same_memory(p)
@@ -214,7 +219,7 @@ def _same_memory(frozen: nn.Parameter) -> nn.Parameter:
 
 def _collect_functions(value: Any, found: dict[int, types.FunctionType], seen: set[int]) -> None:
     """Find functions with closures or defaults, also inside containers, partials and other closures."""
-    if id(value) in seen or isinstance(value, nn.Module):
+    if id(value) in seen or isinstance(value, (nn.Module, Tensor, int, str)):
         return
     seen.add(id(value))
     if isinstance(value, types.FunctionType) and (value.__closure__ or value.__defaults__):

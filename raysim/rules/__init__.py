@@ -1,5 +1,8 @@
 """Aggregation rules. To add one, create a file here and list its name below."""
 
+from typing import TYPE_CHECKING
+
+from raysim.core import flower_names
 from raysim.rule import Rule
 from raysim.rules.ad_psgd import ADPSGD
 from raysim.rules.agnostic import AgnosticFL
@@ -113,3 +116,9 @@ __all__ = [
     "SlowMo",
     "StochasticGradientPush",
 ]
+
+if not TYPE_CHECKING:  # which would take any name for granted
+
+    def __getattr__(name: str) -> None:
+        hint = flower_names.instead(name, __all__)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}{hint and '. '}{hint.strip()}")

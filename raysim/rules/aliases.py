@@ -10,6 +10,7 @@ from typing import Any
 
 from raysim.aggregators import GeometricMedian
 from raysim.compressors import Sign
+from raysim.core import flower_names
 from raysim.core.interfaces import Optimizer
 from raysim.core.plugin import ConfigError, field_types, shown
 from raysim.optimizers import SGD, Adagrad, Adam, Yogi
@@ -82,8 +83,9 @@ class Alias:
         inner = [name for name in field_types(self.server) if name not in outer] if self.server else []
         unknown = [name for name in given if name not in (*outer, *inner)]
         if unknown:
+            hint = flower_names.instead(unknown[0], (*outer, *inner))
             raise ConfigError(
-                f"{self.name} has no field {shown(unknown[0])}. Known: {', '.join((*outer, *inner))}."
+                f"{self.name} has no field {shown(unknown[0])}. {hint}Known: {', '.join((*outer, *inner))}."
             )
         server = self.start | {name: value for name, value in given.items() if name in inner}
         return self.fixed | {name: value for name, value in given.items() if name not in inner}, server

@@ -30,6 +30,7 @@ import raysim.rules
 import raysim.topologies
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.kinds import Availability, Distribution, Waiting
+from raysim.core import flower_names
 from raysim.core.callable_parts import called
 from raysim.core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim.core.losses import OwnLoss
@@ -155,7 +156,7 @@ def suggestion(word: Any, known: Collection[str], unlisted: Collection[str] = ()
     lower = {k.lower(): k for k in (*unlisted, *known)}
     close = difflib.get_close_matches(word.lower(), list(lower), n=1, cutoff=0.5)
     hint = f"Did you mean {lower[close[0]]!r}? " if close else ""
-    return f"{hint}Known: {', '.join(known)}."
+    return f"{flower_names.instead(word, known) or hint}Known: {', '.join(known)}."
 
 
 def _of_alias(alias: Alias, fields: dict[str, Any], where: str) -> Choice:

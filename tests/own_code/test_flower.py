@@ -1,10 +1,15 @@
 """A client with the methods of Flower's ``NumPyClient`` as the training function."""
 
+import re
+
 import pytest
 import torch
+import yaml
 
 import raysim as rs
-from tests.experiments import same
+from raysim.core import flower_names
+from raysim.core.plugin import fields_of
+from tests.experiments import digits, same
 from tests.own_code.usual import experiment, net, sgd
 
 
@@ -40,3 +45,32 @@ def test_fit_trains_as_the_function_in_it():
 def test_other_clients_are_refused(make, words):
     with pytest.raises(rs.ConfigError, match=words):
         run(make)
+
+
+@pytest.mark.parametrize(
+    ("rule", "words"),
+    [
+        ("FedMedian", r"write Robust\(aggregator=Median"),
+        ("FedTrimmedAvg", r"TrimmedMean\(trim="),
+        ("Krum", r"Robust\(aggregator=Krum"),
+        ("{name: FedAdam, eta: 0.1}", "Did you mean 'lr'"),
+        ("{name: FedYogi, lr: 0.1, tau: 0.1}", "Did you mean 'eps'"),
+        ("{name: FedProx, proximal_mu: 0.1}", "Did you mean 'mu'"),
+        ("{name: FedAvg, fraction_fit: 0.1}", "is Simulation.cohort"),
+    ],
+)
+def test_flowers_names_get_the_right_suggestion_in_a_file_and_in_python(rule, words):
+    with pytest.raises(rs.ConfigError, match=words):
+        rs.Simulation.from_yaml(digits().to_yaml(), [f"rule={rule}"])
+    fields = yaml.safe_load(rule if ":" in rule else f"name: {rule}")
+    with pytest.raises((AttributeError, TypeError, rs.ConfigError), match=words):
+        getattr(rs.rules, fields.pop("name"))(**fields)
+
+
+@pytest.mark.parametrize("text", flower_names.STRATEGIES.values())
+def test_what_is_suggested_exists(text):
+    for name, fields in re.findall(r"(\w+)\(([\w=., ]*)", text):
+        (part,) = (
+            getattr(kind, name) for kind in (rs.rules, rs.aggregators, rs.privacy) if name in kind.__all__
+        )
+        assert set(re.findall(r"(\w+)=", fields)) <= {field.name for field in fields_of(part)}

@@ -316,7 +316,7 @@ def test_what_cannot_work_is_refused(make, words):
         make()
 
 
-# ---- a rule's term inside the function ---------------------------------------------------------------------------------
+# ---- a rule's term inside the function ----------------------------------------------------------------------------
 
 
 class Wrapped(torch.optim.Optimizer):

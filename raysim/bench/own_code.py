@@ -1,0 +1,137 @@
+"""A training function under raysim, beside the same function in a loop by hand: ``python -m raysim.bench.own_code``.
+
+The function has mixup, AdamW with groups, OneCycle and clipping. The loop gives it a ``DataLoader`` over a
+``TensorDataset``, and averages ``state_dict``s. Every process that trains has one thread.
+"""
+
+from __future__ import annotations
+
+import itertools
+import statistics
+import time
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+import torch
+from torch import nn
+from torch.nn import functional as F
+from torch.utils.data import DataLoader, TensorDataset
+
+from raysim.core import streams
+from raysim.core.local import Local
+from raysim.core.placement import Placement
+from raysim.data import Arrays
+from raysim.data.partitions import IID
+from raysim.engine.threads import threads
+from raysim.report.events import Event, RoundDone
+from raysim.simulation import Simulation
+
+CLIENTS, BATCH, ROUNDS, WARM = 16, 32, 9, 2
+
+
+def perceptron() -> nn.Module:
+    """Return a network on which the overhead of a client shows."""
+    return nn.Sequential(nn.Flatten(), nn.Linear(784, 64), nn.ReLU(), nn.Linear(64, 10))
+
+
+def convolutional() -> nn.Module:
+    """Return a network with two convolutions."""
+    first, second = (
+        nn.Sequential(nn.Conv2d(a, b, 5), nn.ReLU(), nn.MaxPool2d(2)) for a, b in ((1, 16), (16, 32))
+    )
+    return nn.Sequential(first, second, nn.Flatten(), nn.Linear(512, 10))
+
+
+CASES: dict[str, tuple[Callable[[], nn.Module], int]] = {
+    "perceptron, 4 steps": (perceptron, 4 * BATCH),
+    "perceptron, 20 steps": (perceptron, 20 * BATCH),
+    "CNN, 10 steps": (convolutional, 10 * BATCH),
+}
+"""The network, and the examples of a client."""
+
+
+def train(model: nn.Module, loader: DataLoader) -> float:
+    """Train for an epoch, and return the mean loss."""
+    matrices, others = ([p for p in model.parameters() if (p.dim() > 1) == wide] for wide in (True, False))
+    optimizer = torch.optim.AdamW([{"params": matrices}, {"params": others, "weight_decay": 0.0}])
+    scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 3e-3, total_steps=len(loader))
+    total = 0.0
+    for x, y in loader:
+        share, other = float(torch.distributions.Beta(0.4, 0.4).sample()), torch.randperm(len(x))
+        out = model(x[other].lerp(x, share))
+        loss = share * F.cross_entropy(out, y) + (1 - share) * F.cross_entropy(out, y[other])
+        optimizer.zero_grad()
+        loss.backward()
+        nn.utils.clip_grad_norm_(model.parameters(), 1.0)
+        optimizer.step()
+        scheduler.step()
+        total += loss.item()
+    return total / len(loader)
+
+
+def round_by_hand(model: nn.Module, loaders: list[DataLoader]) -> float:
+    """Run a round of FedAvg, and return its seconds."""
+    begin = time.perf_counter()
+    server = {name: value.clone() for name, value in model.state_dict().items()}
+    mean = {name: torch.zeros_like(value) for name, value in server.items()}
+    for loader in loaders:
+        model.load_state_dict(server)
+        train(model, loader)
+        for name, value in model.state_dict().items():
+            mean[name].add_(value, alpha=1 / len(loaders))
+    model.load_state_dict(mean)
+    return time.perf_counter() - begin
+
+
+def measure(network: Callable[[], nn.Module], examples: int) -> dict[str, float]:
+    """Return the milliseconds of a client in the loop, and raysim's speed over the loop's on 0 and 2 actors."""
+    x = streams.normal(streams.key("own code"), CLIENTS * examples * 784).view(-1, 1, 28, 28)
+    y = torch.arange(len(x)) % 10
+    shares = zip(x.split(examples), y.split(examples), strict=True)
+    loaders, model = [DataLoader(TensorDataset(*share), BATCH, shuffle=True) for share in shares], network()
+    code: Any = train, network
+    sim = Simulation(
+        data=Arrays(x.numpy(), y.numpy(), x[:BATCH].numpy(), y[:BATCH].numpy()),
+        partition=IID(CLIENTS),
+        model=code[1],
+        local=Local(train=code[0], batch_size=BATCH),
+        rounds=ROUNDS,
+        evaluate_every=ROUNDS,
+    )
+    by_hand: list[float] = []
+    turn = lambda: by_hand.append(round_by_hand(model, loaders))
+    with threads(1):
+        here = _rounds(sim.replaced(placement=Placement(threads=1, device="cpu")), turn)
+    # Actors do not wait for this process, so the loop cannot take turns with them.
+    on_two = _rounds(sim.replaced(placement=Placement(actors=2, cpus_per_actor=0.5)), lambda: None)
+    loop = statistics.median(by_hand[WARM:])
+    return {
+        "ms a client": 1000 * loop / CLIENTS,
+        "in process": float(np.median(np.divide(by_hand, here)[WARM:])),
+        "two actors": loop / statistics.median(on_two[WARM:]),
+    }
+
+
+def _rounds(sim: Simulation, between: Callable[[], None]) -> list[float]:
+    """Return the seconds of each round of a run."""
+    totals = [0.0]
+
+    def watch(event: Event) -> None:
+        if isinstance(event, RoundDone):
+            totals.append(event.seconds)
+            between()
+
+    sim.run(None, on_event=watch)
+    return [b - a for a, b in itertools.pairwise(totals)]
+
+
+def main() -> None:
+    """Print a line for each case."""
+    for name, case in CASES.items():
+        figures = ", ".join(f"{what} {value:.2f}" for what, value in measure(*case).items())
+        print(f"{name}: {figures}", flush=True)  # noqa: T201
+
+
+if __name__ == "__main__":
+    main()
