@@ -231,10 +231,23 @@ _TRAINING = Group(
         Column(
             "train_loss",
             "mean over the cohort of each client's mean loss on the batches of its local steps, without "
-            "a rule's terms.",
+            "a rule's terms. With ``Local.train``, the loss that it returns; its other numbers also get a name that "
+            "begins with ``train_``.",
             when="if clients take local steps",
             label="train loss",
             better="min",
+        ),
+        Column(
+            "local_steps",
+            "steps that a client took, or batches that its training function drew, as the mean over the cohort.",
+            unit="steps",
+            when="with a torch optimiser or ``Local.train``",
+        ),
+        Column(
+            "local_examples",
+            "examples in these batches, as the mean over the cohort.",
+            unit="examples",
+            when="with ``Local.train``",
         ),
         Column(
             "step",
