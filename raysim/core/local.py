@@ -7,6 +7,7 @@ from typing import Literal
 
 import numpy as np
 
+from raysim.core.layers import Layers, as_layers
 from raysim.core.optimizer import Objective, Optimizer
 from raysim.core.own_code import (
     NoOptimizer,
@@ -16,7 +17,7 @@ from raysim.core.own_code import (
     as_part,
     require_one_way,
 )
-from raysim.core.plugin import ConfigError, Count, CountOrZero, Plugin
+from raysim.core.plugin import ConfigError, Count, CountOrZero, Plugin, Positive
 
 
 @dataclass(frozen=True)
@@ -30,11 +31,11 @@ class Local(Plugin):
     Paper: none; the local loop of every method.
 
     Args:
-        optimizer: the clients' optimiser. Its step size may be a schedule over rounds. Also a class of
+        optimizer: the clients' optimiser. Its step size may be a schedule over rounds or steps. Also a class of
             ``torch.optim``, or a function that returns such an optimiser for a model; None with ``train``.
         steps: steps per round; 0 returns the model unchanged, to measure overhead.
         epochs: passes over the client's data per round, instead of ``steps``.
-        batch_size: examples per step; None for all of the client's data.
+        batch_size: examples per batch; None for all of the client's data.
         shuffle: use a new random order in each epoch; False uses the stored order.
         keep_state: keep the optimiser's state, such as momentum, from round to round.
         head_steps: first steps of a round, which train only the layers in ``Simulation.keep``; the remaining steps
@@ -48,6 +49,11 @@ class Local(Plugin):
         train: a function ``train(model, loader)`` or ``train(model, loader, client)`` that does all of the training, in
             place of an optimiser. It may return a loss, or a dictionary of numbers. ``steps`` or ``epochs`` then only
             declare how long it takes, where that must be known beforehand.
+        clip_norm: largest norm of a client's gradient in a step, above 0, as ``clip_grad_norm_`` limits it: of all
+            layers together, with the rule's term and before weight decay. None for no limit.
+        accumulate: batches per step, at least 1. They pass through the network one after the other, and the step uses
+            the mean gradient over their examples. The last step of an epoch may have fewer.
+        layers: other step sizes, weight decays or optimisers for some layers, as a list of ``Layers``.
     """
 
     optimizer: Optimizer = field(default_factory=NoOptimizer)
@@ -61,6 +67,9 @@ class Local(Plugin):
     work: Literal["equal steps", "equal time"] = "equal steps"
     scheduler: OwnScheduler | None = None
     train: OwnTraining | None = None
+    clip_norm: Positive | None = None
+    accumulate: Count = 1
+    layers: tuple[Layers, ...] = ()
 
     def __post_init__(self) -> None:
         """Convert PyTorch code to parts. Accept ``objective`` in its old position, before ``head_steps`` existed."""
@@ -68,13 +77,14 @@ class Local(Plugin):
         object.__setattr__(self, "optimizer", optimizer)
         object.__setattr__(self, "scheduler", as_part(self.scheduler, OwnScheduler))
         object.__setattr__(self, "train", as_part(self.train, OwnTraining))
+        object.__setattr__(self, "layers", as_layers(self.layers))
         if self.head_steps is None or isinstance(self.head_steps, (Objective, type)):
             object.__setattr__(self, "objective", self.head_steps or self.objective)
             object.__setattr__(self, "head_steps", 0)
         super().__post_init__()
 
     def check(self) -> None:
-        """Check that exactly one of steps and epochs is given, and that shared layers get some steps."""
+        """Check that exactly one of steps and epochs is given, and that the other fields fit together."""
         require_one_way(self)
         if (self.steps is None) == (self.epochs is None) and not self.undeclared:
             got = "neither" if self.steps is None else f"steps={self.steps} and epochs={self.epochs}"
@@ -84,6 +94,21 @@ class Local(Plugin):
                 f"Local.head_steps is {self.head_steps} and Local.steps is {self.steps}, so no steps are left for the "
                 "shared layers. Use more steps, or fewer head_steps."
             )
+        if self.accumulate > 1 and self.batch_size is None:
+            raise ConfigError(
+                f"Local.accumulate is {self.accumulate}, but without batch_size a step has a single batch of all of a "
+                "client's examples. Set batch_size to as many as fit into memory."
+            )
+        if self.clip_norm is not None and not self.optimizer.clippable:
+            raise ConfigError(
+                f"Local.clip_norm is {self.clip_norm}, but {type(self.optimizer).__name__} finds its step size from "
+                "the loss and its true gradient. Leave clip_norm out, or use an optimiser such as SGD or Adam."
+            )
+
+    @property
+    def examples_per_step(self) -> int | None:
+        """Examples in all batches of a step; None for all of a client's."""
+        return None if self.batch_size is None else self.batch_size * self.accumulate
 
     @property
     def is_own(self) -> bool:
@@ -99,10 +124,10 @@ class Local(Plugin):
         """Return the local steps of clients with these numbers of examples; one epoch if they are undeclared."""
         if self.steps is not None:
             return np.full(len(sizes_C), self.steps, np.int64)
-        epochs = self.epochs or 1
-        if self.batch_size is None:
+        epochs, each = self.epochs or 1, self.examples_per_step
+        if each is None:
             return np.full(sizes_C.shape, epochs, np.int64)
-        return (epochs * -(-sizes_C // self.batch_size)).astype(np.int64, copy=False)
+        return (epochs * -(-sizes_C // each)).astype(np.int64, copy=False)
 
     def work_of(self, sizes_C: np.ndarray, steps_C: np.ndarray | None = None) -> np.ndarray:
         """Return the examples that clients process in a round, plus one for the overhead of taking part.
@@ -111,5 +136,5 @@ class Local(Plugin):
             sizes_C: examples of each client.
             steps_C: their local steps, if not ``steps_of(sizes_C)``.
         """
-        batch_C = sizes_C if self.batch_size is None else np.minimum(sizes_C, self.batch_size)
+        batch_C = np.minimum(sizes_C, self.examples_per_step or sizes_C)
         return (self.steps_of(sizes_C) if steps_C is None else steps_C) * batch_C + 1

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ClassVar, Literal, NamedTuple, Protocol
 
-from torch import Tensor
+from torch import Size, Tensor
 
 from raysim.core.plugin import Plugin, Rate
 
@@ -16,6 +16,7 @@ Coefficient = float | Tensor
 """A number, or a column [C, 1] with one number per row."""
 Rows = dict[str, Tensor]
 """Named tensors whose first axis is the clients: optimiser state, memories."""
+SHAPES = "_shapes"  # attribute of an optimiser in a run: the shapes of its layers, by name
 
 
 class Accumulation(NamedTuple):
@@ -102,6 +103,10 @@ class Optimizer(Plugin):
 
     gradients: ClassVar[int] = 1
     """Gradients that a step computes, without those of a search."""
+    layerwise: ClassVar[bool] = False
+    """True if a layer's step depends on no other layer. ``Local.layers`` then hands over large ones without a copy."""
+    clippable: ClassVar[bool] = True
+    """False if a step needs the true gradient of the loss, so that ``Local.clip_norm`` is refused."""
 
     lr: Rate
 
@@ -109,6 +114,18 @@ class Optimizer(Plugin):
     def reads(self) -> bool:
         """True if a step uses the value of the loss, not only gradients or comparisons of two losses."""
         return type(self).step is not Optimizer.step and not self.searches
+
+    def layers_of(self, rows: Tensor) -> dict[str, Tensor]:
+        """Return views [C, *shape] of the trained parameters in rows [C, P], by name. They may be written.
+
+        The rows may be parameters, gradients or state. Outside a run, as when raysim tries the optimiser on a few
+        numbers, a row is a single matrix [1, P] without a name.
+        """
+        views, first = {}, 0
+        for name, shape in vars(self).get(SHAPES, {"": Size((1, rows.shape[1]))}).items():
+            views[name] = rows[:, first : first + shape.numel()].view(len(rows), *shape)
+            first += shape.numel()
+        return views
 
     def init(self, x_CP: Tensor) -> Rows:
         """Return the state before the first step: tensors with a row for each row of ``x_CP``, of any width."""
@@ -159,7 +176,8 @@ class Optimizer(Plugin):
     def formula(self, state: Rows, lr: Coefficient) -> Formula | None:
         """Return what ``update`` computes as a ``Velocity`` or ``Scaled``, or None if there is none.
 
-        Called before a series of steps with the same ``lr``; it may prepare the state for them.
+        Called before a series of steps with the same ``lr``; it may prepare the state for them. If neither the formula
+        nor this depends on ``lr``, the step size may also change within the series.
         """
         return None
 

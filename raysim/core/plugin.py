@@ -14,7 +14,7 @@ import itertools
 import re
 import types
 import typing
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, ClassVar
 
 from pydantic import ConfigDict, Field, InstanceOf, TypeAdapter, ValidationError
@@ -292,17 +292,39 @@ def field_docs(cls: type) -> dict[str, str]:
 
 
 class Schedule(Plugin):
-    """A number that depends on the round."""
+    """A number that depends on the round, or on the local step."""
+
+    @property
+    def by_step(self) -> bool:
+        """True if ``value`` takes the number of a local step, counted through all rounds, in place of the round."""
+        return False
 
     def value(self, round: int) -> float:
-        """Return the number for a round, counted from 0."""
+        """Return the number for a round or step, counted from 0."""
         raise NotImplementedError
 
 
 Rate = typing.Union[Positive, Schedule]  # noqa: UP007 (an alias, evaluated on 3.10)
-"""A step size: a positive number, or a schedule over rounds."""
+"""A step size: a positive number, or a schedule."""
 
 
 def at_round(rate: float | Schedule, round: int) -> float:
     """Return the step size of a round."""
     return rate.value(round) if isinstance(rate, Schedule) else rate
+
+
+def counts_steps(rate: object) -> bool:
+    """Return whether a value is a schedule by local step."""
+    return isinstance(rate, Schedule) and rate.by_step
+
+
+def schedules_in(part: Plugin, where: str = "") -> Iterator[tuple[str, Schedule]]:
+    """Yield the schedules in a part and in all parts inside it, with their dotted paths."""
+    for field in fields_of(type(part)):
+        value, path = getattr(part, field.name, None), f"{where}.{field.name}" if where else field.name
+        listed = isinstance(value, tuple) and value and isinstance(value[0], Plugin)
+        for place, inner in [(f"{path}.{i}", v) for i, v in enumerate(value)] if listed else [(path, value)]:
+            if isinstance(inner, Schedule):
+                yield place, inner
+            elif isinstance(inner, Plugin):
+                yield from schedules_in(inner, place)

@@ -19,6 +19,8 @@ Local training:
     forms/                the ways to compute local training: loop, stacked, inplace, fused, compiled
     fused/                the Numba loops of the form ``fused``
     formulas.py           formulas of optimisers' steps
+    step_sizes.py         the size of each local step under a schedule; clipping.py limits its gradient
+    by_layer.py           settings by layer, as one optimiser
     terms.py              proximal terms, corrections and pulls that rules add
     per_row.py            hyper-parameters that differ between rows; arithmetic.py computes with them
 

@@ -109,7 +109,9 @@ class Batches:
         self.steps_C = local.steps_of(sizes) if steps_C is None else steps_C
         self.steps = int(self.steps_C.max(initial=0))
         self.full = local.batch_size is None
-        batch = int(sizes.max()) if local.batch_size is None else min(local.batch_size, int(sizes.max()))
+        self.at_once = local.batch_size if local.accumulate > 1 else None
+        """Examples that pass through the network together, if a step has several batches; ``at`` returns them all."""
+        batch = min(int(sizes.max()), local.examples_per_step or int(sizes.max()))
         self.width = width or batch
         self._fixed: Batch | None = None
         self.weight_CKB: Tensor | None = None
@@ -155,20 +157,20 @@ class Batches:
 
     def _index(self, local: Local, start_C: np.ndarray, padded: bool) -> Tensor:
         """Return the examples of every step, [K, C, B], and set their weights if batches are padded."""
-        device = self.key_C.device
-        each = np.array([self.size_C, start_C, -(-self.size_C // (local.batch_size or 1))])[:, None, :, None]
+        device, batch = self.key_C.device, local.examples_per_step
+        each = np.array([self.size_C, start_C, -(-self.size_C // (batch or 1))])[:, None, :, None]
         # For few numbers NumPy is several times as fast as torch. A GPU gets a single copy, and computes the rest.
         on_cpu = device.type == "cpu"
         size_1C1, start_1C1, per_epoch_1C1 = each if on_cpu else torch.from_numpy(each).to(device)
         count: Any = np.arange if on_cpu else functools.partial(torch.arange, device=device)
         step_K11 = count(1 if self.full else self.steps).reshape(-1, 1, 1)
         # Positions in the epoch's order, and then in the client's data.
-        place_KCB = step_K11 % per_epoch_1C1 * (local.batch_size or 0) + count(self.width)
-        if local.batch_size and self.width > local.batch_size:  # only padding beyond the batch
-            place_KCB[..., local.batch_size :] = int(self.size_C.max())
+        place_KCB = step_K11 % per_epoch_1C1 * (batch or 0) + count(self.width)
+        if batch and self.width > batch:  # only padding beyond the batch
+            place_KCB[..., batch:] = int(self.size_C.max())
         chosen_KCB = place_KCB
-        if local.batch_size and local.shuffle and self.steps:
-            order_CEM = self._orders(local.batch_size, torch.as_tensor(size_1C1[0]))
+        if batch and local.shuffle and self.steps:
+            order_CEM = self._orders(batch, torch.as_tensor(size_1C1[0]))
             order_CEM = order_CEM.numpy() if on_cpu else order_CEM
             client_1C1, epoch_KC1 = count(len(start_C)).reshape(1, -1, 1), step_K11 // per_epoch_1C1
             chosen_KCB = order_CEM[client_1C1, epoch_KC1, place_KCB.clip(max=order_CEM.shape[2] - 1)]
@@ -235,7 +237,7 @@ class Batches:
         x, y = self.examples.take(flat, keep, lambda: self._following(step + 1))
         x, y = x.view(*shape, *x.shape[1:]), y.view(*shape, *y.shape[1:])
         weight = None if self.weight_CKB is None else self.weight_CKB[:rows, step]
-        return Batch(x, y, weight)
+        return Batch(x, y, weight, at_once=self.at_once)
 
 
 def whole(examples: Examples, ids_C: np.ndarray, shards: Shards | None = None) -> Batch:

@@ -21,14 +21,17 @@ from raysim import old_names
 from raysim.core import vectors
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
-from raysim.core.plugin import ConfigError
+from raysim.core.plugin import ConfigError, Schedule, counts_steps
 from raysim.engine.batches import Batches, whole
+from raysim.engine.by_layer import by_layer_in, with_layers
 from raysim.engine.client_state import ClientState
+from raysim.engine.clipping import clip as clip_gradients
+from raysim.engine.forms import accumulation
 from raysim.engine.formulas import needs_loss
 from raysim.engine.global_generators import has_own_code
 from raysim.engine.host import Host
 from raysim.engine.layout import Layout
-from raysim.engine.local_training import LocalStep, LocalTraining, Models, weighted_sum
+from raysim.engine.local_training import LocalStep, LocalTraining, Models, coefficient, weighted_sum
 from raysim.engine.per_row import cut
 from raysim.engine.round_plan import RoundPlan, Shards
 from raysim.engine.statistics import BlockStatistics
@@ -38,6 +41,11 @@ from raysim.engine.work import FORWARD, Work
 from raysim.network.batch import Batch
 from raysim.network.copying import copy_network, move
 from raysim.network.running_statistics import row_of
+
+ONE_STEP_SIZE = (
+    "{} needs one step size for all layers, but Local.layers gives some their own. Set only weight_decay by layer, or "
+    "use a rule that only needs the clients' updates, such as Averaging."
+)
 
 
 class Cohort:
@@ -76,7 +84,8 @@ class Cohort:
         self.round, self.ids_C, self.weight_C = plan.round, plan.ids_C[begin:end], plan.weight_C[begin:end]
         self.state = ClientState(host.rows, self.ids_C, measure) if state is None else state
         self.tasks, self.work = plan.tasks.of(slice(begin, end)), Work()
-        self.step = LocalStep(host.local.optimizer, self._lr(plan.lr))
+        self._by_layer = by_layer_in(host.local.optimizer) if host.local.layers else None
+        self.step = self._local_step()
         self._begun_S = begun_S
         self.reports: dict[str, Tensor] = {}
         self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
@@ -171,17 +180,42 @@ class Cohort:
 
     @property
     def lr(self) -> Any:
-        """Step size of local training in this round: a number, or a column [C, 1]."""
+        """Step size of local training in this round: a number, or a column [C, 1].
+
+        Under a schedule by step it is the mean of each client's step sizes.
+
+        Raises:
+            ConfigError: layers have step sizes of their own.
+        """
+        self.require_one_step_size()
         return self.step.lr
 
-    def _lr(self, lr: float) -> Any:
-        """The plan's step size; a column [C, 1] if clients differ in it."""
-        lr_C = self.tasks.lr_C
-        if lr_C is None or not len(lr_C):
-            return lr
-        if (lr_C == lr_C[0]).all():
-            return float(lr_C[0])
-        return torch.from_numpy(lr_C.astype(np.float32)).to(self.device).unsqueeze(1)
+    def require_one_step_size(self) -> None:
+        """Raise ConfigError if layers have step sizes of their own."""
+        if self._by_layer and not self._by_layer.one_step_size:
+            raise ConfigError(ONE_STEP_SIZE.format("This rule"))
+
+    def _local_step(self) -> LocalStep:
+        """The step of ``Local``, with the step sizes of these clients."""
+        local, plan, version_C = self.host.local, self.plan, self.tasks.version_C
+        rate, layers = local.optimizer.lr, self._by_layer
+        step = LocalStep(local.optimizer, plan.lr, clip_norm=local.clip_norm, device=self.device)
+        several = layers is not None and not layers.one_step_size
+        if not len(self) or not (
+            several or counts_steps(rate) or (version_C is not None and isinstance(rate, Schedule))
+        ):
+            return step
+        stretch = self.host.examples.shards.stretch(local, plan.pace)
+        round_C = np.full(len(self), self.round) if version_C is None else version_C
+        if layers and several:  # the factors are the step sizes themselves, since any of these may be 0
+            sizes_CKG = stretch.of_clients([g.optimizer.lr for g in layers.groups], round_C, self.steps_C)
+            return replace(step, lr=1.0, factor_CKG=sizes_CKG * [g.lr_factor for g in layers.groups])
+        if version_C is not None:
+            means = {round: stretch.mean(rate, round) for round in set(version_C.tolist())}
+            step = replace(step, lr=coefficient(np.array([means[r] for r in version_C]), self.device))
+        if counts_steps(rate) and self.steps_C.max() > 1:
+            step = replace(step, factor_CKG=stretch.factors(rate, round_C, self.steps_C))
+        return step
 
     @property
     def _objective_gradients(self) -> int:
@@ -226,7 +260,7 @@ class Cohort:
             pull: a move towards a point after every step.
             inplace: train in the rows ``start`` themselves. Otherwise the result is in a buffer that the next training
                 reuses.
-            lr: step size; None for ``self.lr``.
+            lr: step size, or its mean under a schedule by step; None for ``self.lr``.
             optimizer: replaces the local optimiser, and must have state of the same names.
         """
         step, begin = self._step(optimizer, lr, term, pull), self.layout.whole(start, self.state)
@@ -313,7 +347,7 @@ class Cohort:
         """Return the reason why the optimiser moved no client, for a warning; "" if all gradients are zero."""
         batch = training.batches.at(0)
         start_CP = training.begin.expand(len(self), -1)[: len(batch.y_CB)].contiguous()
-        _, grad_CP = self.host.form.gradient(start_CP, batch)
+        _, grad_CP = accumulation.gradient(self.host.form, start_CP, batch)
         self.host.network.without_statistics(grad_CP)
         return training.step.optimizer.still(grad_CP)
 
@@ -324,7 +358,17 @@ class Cohort:
         if optimizer is None and lr is None and term is None and pull is None:
             return self.step
         term, pull = self.layout.spread(optimizer, term, pull)
-        return LocalStep(optimizer or self.step.optimizer, self.lr if lr is None else lr, term, pull)
+        if lr is not None:
+            self.require_one_step_size()
+        if optimizer is not None and self._by_layer and not by_layer_in(optimizer):
+            raise ConfigError(
+                f"This rule trains with its own optimiser, {type(optimizer).__name__}, which would ignore "
+                "Local.layers. Leave layers out, or use another rule."
+            )
+        step = self.step
+        optimizer = step.optimizer if optimizer is None else with_layers(optimizer, self.layout.parameters)
+        lr = step.lr if lr is None else lr
+        return LocalStep(optimizer, lr, term, pull, step.clip_norm, step.factor_CKG, step.device)
 
     def batches(self, a: int, b: int) -> Batches:
         """This round's batches of the block's clients a..b-1."""
@@ -345,6 +389,7 @@ class Cohort:
         again: bool = False,
         weight_C: Tensor | None = None,
         augment: bool = True,
+        clip: bool = True,
     ) -> Tensor:
         """Gradient of each client's loss, [C, P]; zero for running statistics.
 
@@ -360,6 +405,7 @@ class Cohort:
                 simulator's memory: this takes no simulated time.
             weight_C: return the sum of the rows with these weights, [P], as for ``update``. Then ``at`` is one row.
             augment: apply the data's augmentation to all of a client's examples too, the same throughout a round.
+            clip: limit the gradient of a step to ``Local.clip_norm``. That of all examples is never clipped.
         """
         form = self.host.form
         if step is None:
@@ -373,12 +419,13 @@ class Cohort:
             return at.new_zeros(len(self), self.P) if weight_C is None else at.new_zeros(self.P)
         active = len(batch.y_CB)
         at_CP, take_statistics = self.running.for_gradient(at, self._whole(at)[:active], step, again)
-        loss_C, grad_CP = form.gradient(at_CP, form.perturbed(at_CP, batch))
+        loss_C, grad_CP = accumulation.gradient(form, at_CP, form.perturbed(at_CP, batch))
         after_CS = self.host.network.without_statistics(grad_CP)
         if take_statistics and after_CS is not None:
             take_statistics(after_CS)
         if step is not None:
             self._count_step(step, loss_C, again)
+            clip_gradients([grad_CP], self.step.clip_norm if clip else None)
         # Padding copies, as it must: the form overwrites its gradient in the next call.
         found_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
         return found_CP if weight_C is None else weighted_sum(found_CP, weight_C)
@@ -450,8 +497,13 @@ class Cohort:
             result: the client function's rows, after all transforms.
 
         Raises:
-            ConfigError: clients keep layers to themselves, and nothing trained them.
+            ConfigError: layers stay with the clients or have their own settings, and nothing trained them.
         """
+        if self._by_layer and self._steps_seen and not self._trains and not self.measure:
+            raise ConfigError(
+                "Local.layers has settings for the local optimiser, but this rule only takes gradients. Use "
+                "Cohort.update or Cohort.train in the rule, or another rule, or leave layers out."
+            )
         if self.layout.personal and self._steps_seen and not self._trains and not self.measure:
             raise ConfigError(
                 "Layers in Simulation.keep are trained by the clients, but this rule only takes gradients of the "

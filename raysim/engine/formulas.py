@@ -21,6 +21,20 @@ def declares(optimizer: Optimizer, method: str) -> bool:
     return False
 
 
+def by_coordinate(optimizer: Optimizer, device: torch.device | str = "cpu") -> bool:
+    """Return whether an optimiser is known to treat each number of a row on its own, as all formulas do."""
+    if type(optimizer).formula is Optimizer.formula or not declares(optimizer, "formula"):
+        return False
+    return optimizer.formula(optimizer.init(torch.zeros(1, 1, device=device)), 1.0) is not None
+
+
+def takes_any_lr(optimizer: Optimizer) -> bool:
+    """Return whether an optimiser's formula stays valid if the step size changes from step to step."""
+    states = [optimizer.init(torch.zeros(1, 1)) for _ in range(2)]
+    same = optimizer.formula(states[0], 1.0) == optimizer.formula(states[1], 0.5)
+    return same and all(torch.equal(rows, states[1][name]) for name, rows in states[0].items())
+
+
 def needs_loss(optimizer: Optimizer) -> bool:
     """Return whether a step looks at the loss, as a line search does, and not only at one gradient."""
     return type(optimizer).step is not Optimizer.step

@@ -11,7 +11,9 @@ from collections.abc import Sequence
 import torch
 
 from raysim.core.local import Local
-from raysim.engine.forms.fused import has_formula, stages_of
+from raysim.core.plugin import counts_steps
+from raysim.engine.forms.fused import stages_of
+from raysim.engine.forms.fused_formulas import has_formula
 from raysim.network.function import NetworkFunction
 from raysim.network.recording import NoStages
 from raysim.network.stages import Convolution, Linear, Stage
@@ -45,8 +47,9 @@ def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
         stages = stages_of(network)
     except NoStages as error:
         return str(error)
-    if not has_formula(local):
-        part = local.objective or local.optimizer
+    optimizers = [local.optimizer, *filter(None, (entry.optimizer for entry in local.layers))]
+    lr_changes = counts_steps(local.optimizer.lr) or bool(local.layers)
+    if part := local.objective or next((o for o in optimizers if not has_formula(o, lr_changes)), None):
         return f"the compiled loops have no formula for {type(part).__name__}"
     moments = sum(rows.shape[1] > 1 for rows in local.optimizer.init(torch.zeros(1, 2)).values())
     if _saved(stages, batch, moments) <= 0:

@@ -69,12 +69,12 @@ def worth_gpu(
     if execution.form == "fused":
         return False
     steps_N = local.steps_of(shards.sizes_N)
-    batch_N = np.minimum(shards.sizes_N, local.batch_size or shards.sizes_N)
+    batch_N = np.minimum(shards.sizes_N, local.examples_per_step or shards.sizes_N)
     number, flops = operations(network, dataset)
     work = 3.0 * flops * cohort * float((steps_N * batch_N).mean())
     alone = execution.form == "loop" or network.loss.of_batch
     stacks = cohort if alone else number_of_blocks(cohort, GPU_BLOCK)
-    launches = LAUNCHES * number * int(steps_N.max()) * stacks
+    launches = LAUNCHES * number * int(steps_N.max()) * local.accumulate * stacks
     compiled = network.chain is not None or not against_fused(network, local, usual_batch(shards, local))
     cores = CORES if compiled else 1
     return work >= COMPILED_FROM and work / (cores * CORE_FLOPS) >= launches * LAUNCH_S

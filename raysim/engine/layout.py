@@ -6,6 +6,7 @@ transforms see it, is a whole model without the layers that stay with the client
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import ClassVar, Protocol
 
 import torch
@@ -13,6 +14,7 @@ from torch import Tensor
 
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
+from raysim.engine.by_layer import ByLayer, with_layers
 from raysim.engine.client_state import ClientState
 from raysim.engine.terms import Pull, Term
 from raysim.network.function import NetworkFunction
@@ -47,6 +49,8 @@ class Layout:
         self.statistics = network.statistics
         """Number of running statistics at the end of a row."""
         self._all_statistics = network.statistics
+        self.parameters = dict(zip(network.columns, network.shapes, strict=False))
+        """Shapes of the trained parameters of a whole model, by name."""
 
     @property
     def plain(self) -> bool:
@@ -57,6 +61,11 @@ class Layout:
     def trained_shapes(self) -> list[torch.Size]:
         """Shapes of the parameters in a row, without running statistics."""
         return without_last(self.shapes, self.statistics)
+
+    @property
+    def shared_parameters(self) -> dict[str, torch.Size]:
+        """The same by name."""
+        return dict(zip(self.names, self.trained_shapes, strict=False))
 
     def trained(self, rows: Tensor) -> Tensor:
         """Return rows without their running statistics."""
@@ -87,8 +96,14 @@ class Layout:
         return train(start, change=True)
 
     def local(self, local: Local) -> Local:
-        """Return local training as it acts on whole models."""
-        return local
+        """Return local training as it acts on whole models: its optimiser knows the layers, and their settings.
+
+        Raises:
+            ConfigError: the settings by layer do not fit the network.
+        """
+        if local.layers:
+            return replace(local, optimizer=ByLayer(local, self.parameters))
+        return local if local.is_own else with_layers(local, self.parameters)
 
     def spread(
         self, optimizer: Optimizer | None, term: Term | None, pull: Pull | None

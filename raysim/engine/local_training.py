@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 import torch
@@ -26,15 +26,22 @@ class LocalStep:
 
     Args:
         optimizer: the optimiser; its numbers may be columns [C, 1].
-        lr: step size in this round, a number or a column [C, 1].
+        lr: step size in this round, a number or a column [C, 1]. ``at`` gives that of a step.
         term: added to every client's loss; None for nothing.
         pull: a move after the optimiser's; None for none.
+        clip_norm: largest norm of the gradient, with the term's; None for no limit.
+        factor_CKG: factor of ``lr`` for each client, step and group of layers; None if all are 1. With several groups
+            (see ``ByLayer``), the ``lr`` of a step is a tuple.
+        device: holds the columns.
     """
 
     optimizer: Optimizer
-    lr: Coefficient
+    lr: Any
     term: Term | None = None
     pull: Pull | None = None
+    clip_norm: float | None = None
+    factor_CKG: np.ndarray | None = None
+    device: torch.device | str = "cpu"
 
     @property
     def by_parameter(self) -> bool:
@@ -49,7 +56,29 @@ class LocalStep:
             cut(self.lr, a, b),
             self.term and self.term.rows(a, b),
             self.pull and self.pull.rows(a, b),
+            self.clip_norm,
+            None if self.factor_CKG is None else self.factor_CKG[a:b],
+            self.device,
         )
+
+    def at(self, k: int) -> LocalStep:
+        """Step ``k`` of these clients, with its own step size as ``lr``."""
+        if self.factor_CKG is None:
+            return self
+        sizes = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
+        return replace(self, lr=sizes if len(sizes) > 1 else sizes[0], factor_CKG=None)
+
+    def of_client(self, c: int, k: int) -> LocalStep:
+        """Step ``k`` of client ``c``, whose ``lr`` is a plain number."""
+        step = self.rows(c, c + 1).at(k)
+        return replace(step, lr=step.lr.item()) if isinstance(step.lr, Tensor) else step
+
+
+def coefficient(value_C: np.ndarray, device: torch.device | str) -> Coefficient:
+    """Return a number for each client as a column [C, 1]; as a plain number if all are equal."""
+    if (value_C == value_C[0]).all():
+        return float(value_C[0])
+    return torch.from_numpy(value_C.astype(np.float32)).to(device).unsqueeze(1)
 
 
 class Models(NamedTuple):

@@ -139,7 +139,7 @@ def require_steps(local: Local, sizes_C: np.ndarray) -> None:
     if local.undeclared:
         return
     largest = int(sizes_C.max())
-    batch = largest if local.batch_size is None else min(local.batch_size, largest)
+    batch = min(largest, local.examples_per_step or largest)
     steps = local.steps if local.epochs is None else local.epochs * -(-largest // batch)
     assert steps is not None
     each = 1 if local.batch_size is None else batch

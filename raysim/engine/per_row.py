@@ -11,6 +11,7 @@ from typing import Any
 
 from torch import Tensor
 
+from raysim.core.optimizer import SHAPES
 from raysim.core.plugin import Plugin
 
 VARIED = "_varied"  # attribute of a plug-in: names of its fields that hold columns
@@ -21,6 +22,8 @@ def varied(plugin: Any, **fields: Any) -> Any:
     changed = object.__new__(type(plugin))  # without values derived from the plain numbers
     for f in dataclasses.fields(plugin):
         object.__setattr__(changed, f.name, fields.get(f.name, getattr(plugin, f.name)))
+    if SHAPES in vars(plugin):
+        object.__setattr__(changed, SHAPES, vars(plugin)[SHAPES])
     names = dict.fromkeys((*getattr(plugin, VARIED, ()), *fields))
     object.__setattr__(changed, VARIED, tuple(names))
     return changed

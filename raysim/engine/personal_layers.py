@@ -151,6 +151,7 @@ class PersonalLayers(Layout):
 
     def local(self, local: Local) -> Local:
         """Return local training whose first ``head_steps`` steps change only the clients' own parameters."""
+        local = super().local(local)
         if not local.head_steps:
             return local
         own_P = torch.zeros(len(self.own_K) + len(self.shared_S), dtype=torch.bool, device=self.own_K.device)

@@ -20,7 +20,8 @@ import numpy as np
 
 from raysim.core import streams
 from raysim.core.local import Local
-from raysim.core.plugin import at_round
+from raysim.core.plugin import at_round, counts_steps
+from raysim.engine.step_sizes import Stretch
 
 
 class IndexVectors(Sequence[np.ndarray]):
@@ -73,6 +74,18 @@ class Shards:
         """Number of examples of each client."""
         return np.diff(self.start_N)
 
+    @functools.cached_property
+    def _distinct(self) -> tuple[np.ndarray, np.ndarray]:
+        """The sizes that clients have, and how many have each."""
+        return np.unique(self.sizes_N[self.sizes_N > 0], return_counts=True)
+
+    def stretch(self, local: Local, pace: float = 1.0) -> Stretch:
+        """Return how rounds map to the steps of a schedule; see ``RoundPlan.pace``."""
+        if local.steps is not None:
+            return Stretch(local.steps, pace)
+        sizes, clients = self._distinct
+        return Stretch(int(local.steps_of(sizes) @ clients) / int(clients.sum()), pace)
+
     @classmethod
     def of(cls, indices: Sequence[np.ndarray]) -> tuple[Shards, np.ndarray]:
         """Shards of a partition's index vectors, and the order in which to store the examples."""
@@ -90,19 +103,19 @@ class Tasks:
         steps_C: local steps; None for those of ``Local``.
         round_C: the round whose random draws each client uses; None for the plan's.
         start_C: index of the row of a ``Table`` that each client receives; None if the table has the indices.
-        lr_C: step size of each client's training; None for the plan's.
+        version_C: the round in which each client began, which decides its step size; None for the plan's.
     """
 
     steps_C: np.ndarray | None = None
     round_C: np.ndarray | None = None
     start_C: np.ndarray | None = None
-    lr_C: np.ndarray | None = None
+    version_C: np.ndarray | None = None
 
     def of(self, chosen: np.ndarray | slice) -> Tasks:
         """The tasks of some of the clients."""
         if self is ALIKE:
             return self
-        arrays = (self.steps_C, self.round_C, self.start_C, self.lr_C)
+        arrays = (self.steps_C, self.round_C, self.start_C, self.version_C)
         return Tasks(*(None if array is None else array[chosen] for array in arrays))
 
 
@@ -122,11 +135,12 @@ class RoundPlan:
         bounds: start of each block in ``ids_C`` and, at the end, the number of clients.
         first: index of the first block in the whole cohort.
         blocks: number of blocks in the whole cohort.
-        lr: step size of local training in this round.
+        lr: step size of local training in this round; the mean, if it changes from step to step.
         tasks: other differences between the clients.
         uniform: whether all clients of the experiment were equally likely to be in the cohort.
         shares: number of equal shares of the work (see ``blocks.shares_of``).
         neighbours: whether blocks hold consecutive clients, ordered by work only inside.
+        pace: share of the working clients that finish in a round; schedules by step advance by so much of a round.
     """
 
     round: int
@@ -140,6 +154,7 @@ class RoundPlan:
     uniform: bool = True
     shares: int = 1
     neighbours: bool = False
+    pace: float = 1.0
 
     def part(self, begin: int, end: int) -> RoundPlan:
         """The plan of blocks begin..end-1."""
@@ -211,6 +226,12 @@ def _divided(number: int, block: int, shares: int, neighbours: bool) -> tuple[np
     return place[place < number], np.append(starts.reshape(-1), number)
 
 
+def lr_of_round(local: Local, shards: Shards, round: int, pace: float = 1.0) -> float:
+    """Return the step size of ``Local.optimizer`` in a round."""
+    rate = local.optimizer.lr
+    return shards.stretch(local, pace).mean(rate, round) if counts_steps(rate) else at_round(rate, round)
+
+
 def plan_round(
     local: Local,
     shards: Shards,
@@ -220,6 +241,7 @@ def plan_round(
     neighbours: bool = False,
     tasks: Tasks = ALIKE,
     shares: int = 1,
+    pace: float = 1.0,
 ) -> RoundPlan:
     """Order a cohort by work and divide it into blocks of at most ``block`` clients, equal in size to within one.
 
@@ -235,15 +257,32 @@ def plan_round(
         keys.append(np.repeat(np.arange(len(bounds) - 1), np.diff(bounds)))
     order = np.lexsort(keys)[place]
     ids, sizes = ids[order], sizes[order]
-    lr, blocks = at_round(local.optimizer.lr, round), len(bounds) - 1
+    lr, blocks = lr_of_round(local, shards, round, pace), len(bounds) - 1
     weight = sizes.astype(np.float64)
     return RoundPlan(
-        round, ids, weight, bounds, 0, blocks, lr, tasks.of(order), shares=shares, neighbours=neighbours
+        round,
+        ids,
+        weight,
+        bounds,
+        0,
+        blocks,
+        lr,
+        tasks.of(order),
+        shares=shares,
+        neighbours=neighbours,
+        pace=pace,
     )
 
 
 def plan_tasks(
-    local: Local, shards: Shards, ids: np.ndarray, round: int, block: int, tasks: Tasks, shares: int = 1
+    local: Local,
+    shards: Shards,
+    ids: np.ndarray,
+    round: int,
+    block: int,
+    tasks: Tasks,
+    shares: int = 1,
+    pace: float = 1.0,
 ) -> RoundPlan:
     """Return the plan of clients that started from different models; those of the same model are adjacent."""
     assert tasks.start_C is not None
@@ -251,9 +290,11 @@ def plan_tasks(
     steps = local.steps_of(sizes) if tasks.steps_C is None else tasks.steps_C
     place, bounds = _divided(len(ids), block, shares, neighbours=False)
     order = np.lexsort((ids, -sizes, tasks.start_C, -steps))[place]
-    weight, lr = sizes[order].astype(float), at_round(local.optimizer.lr, round)
+    weight, lr = sizes[order].astype(float), lr_of_round(local, shards, round, pace)
     blocks, tasks = len(bounds) - 1, tasks.of(order)
-    return RoundPlan(round, ids[order], weight, bounds, 0, blocks, lr, tasks, uniform=False, shares=shares)
+    return RoundPlan(
+        round, ids[order], weight, bounds, 0, blocks, lr, tasks, uniform=False, shares=shares, pace=pace
+    )
 
 
 def blocks_by_actor(plan: RoundPlan, local: Local, shards: Shards, actors: int) -> list[tuple[int, int]]:

@@ -9,7 +9,9 @@ from torch import Tensor
 
 from raysim.core.optimizer import Coefficient, Rows
 from raysim.engine.arithmetic import is_zero
+from raysim.engine.clipping import clip
 from raysim.engine.cohort import Cohort
+from raysim.engine.forms import accumulation
 from raysim.engine.forms.form import Form, put_back
 from raysim.engine.local_training import LocalStep
 from raysim.engine.per_row import cut
@@ -46,14 +48,18 @@ class SingleStep:
 
     @torch.no_grad()
     def gradient(self, at_CP: Tensor, term: Term | None = None) -> Tensor:
-        """Gradient of each client's loss on its batch, plus the term's, [C, P]; the next call may overwrite it."""
-        at_CP = at_CP[: self.clients]
-        loss_C, grad_CP = self._form.gradient(at_CP, self._form.perturbed(at_CP, self._batch))
+        """Gradient of each client's loss on its batch, plus the term's, clipped, [C, P].
+
+        The next call may overwrite it.
+        """
+        at_CP, form = at_CP[: self.clients], self._form
+        loss_C, grad_CP = accumulation.gradient(form, at_CP, form.perturbed(at_CP, self._batch))
         if not self.gradients:
             self.loss_C = loss_C
         self.gradients += 1
         if term is not None:
             term.rows(0, self.clients).add_gradient(at_CP, grad_CP)
+        clip([grad_CP[:, : form.network.P - form.network.statistics]], self._how.clip_norm)
         return grad_CP
 
     @torch.no_grad()
@@ -63,7 +69,7 @@ class SingleStep:
         x_CP, optimizer = x_CP[: self.clients], self._how.optimizer
         # These gradients mix several models' and terms, so only weight decay is a reason to skip parameters.
         decays = not is_zero(getattr(optimizer, "weight_decay", 0.0))
-        skipped = self._form.without_gradient((x_CP, *first.values()) if decays else ())
+        skipped = self._form.without_gradient(optimizer, x_CP, first) if decays else ()
         optimizer.update(x_CP, grad_CP, first, self.lr)
         put_back(skipped)
 
@@ -73,7 +79,7 @@ def single_steps(cohort: Cohort) -> Iterator[SingleStep]:
     batches, host = cohort.batches(0, len(cohort)), cohort.host
     total_C, most = torch.zeros(len(cohort), device=cohort.device), 0
     for k in range(batches.steps):
-        step = SingleStep(k, host.form, batches.at(k), cohort.step.rows(0, batches.active(k)))
+        step = SingleStep(k, host.form, batches.at(k), cohort.step.rows(0, batches.active(k)).at(k))
         yield step
         total_C[: step.clients] += step.loss_C
         most = max(most, step.gradients)

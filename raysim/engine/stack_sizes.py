@@ -103,4 +103,4 @@ def _few(host: Host, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:
 def _seen(host: Host, ids_C: np.ndarray) -> np.ndarray:
     """The number of examples that each client sees in a round, [C]."""
     local, size_C = host.local, host.examples.shards.sizes_N[ids_C]
-    return local.steps_of(size_C) * np.minimum(size_C, local.batch_size or size_C)
+    return local.steps_of(size_C) * np.minimum(size_C, local.examples_per_step or size_C)

@@ -18,6 +18,7 @@ class Batch:
         key_C: keys for the random numbers of network and objective. None means evaluation mode: no dropout, and the
             objective does not change the inputs.
         normalises: batch normalisation uses this batch's statistics even without keys.
+        at_once: examples of a client that pass through the network together, if a step has several batches.
     """
 
     x_CB: Tensor
@@ -25,14 +26,16 @@ class Batch:
     weight_CB: Tensor | None = None
     key_C: Tensor | None = None
     normalises: bool = False
+    at_once: int | None = None
 
     def rows(self, a: int, b: int) -> Batch:
         """Return the batch of clients a to b-1."""
         cut = lambda t: None if t is None else t[a:b]
-        return Batch(self.x_CB[a:b], self.y_CB[a:b], cut(self.weight_CB), cut(self.key_C), self.normalises)
+        x_CB, y_CB = self.x_CB[a:b], self.y_CB[a:b]
+        return Batch(x_CB, y_CB, cut(self.weight_CB), cut(self.key_C), self.normalises, self.at_once)
 
     def picked(self, index_A: Tensor) -> Batch:
         """Return the batch of the clients ``index_A``."""
         pick = lambda t: None if t is None else t[index_A]
         x_AB, y_AB = self.x_CB[index_A], self.y_CB[index_A]
-        return Batch(x_AB, y_AB, pick(self.weight_CB), pick(self.key_C), self.normalises)
+        return Batch(x_AB, y_AB, pick(self.weight_CB), pick(self.key_C), self.normalises, self.at_once)

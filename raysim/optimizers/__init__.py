@@ -1,5 +1,6 @@
 """Optimisers and schedules. The same classes train the clients, one row each, and the server's model, a single row."""
 
+from raysim.core.layers import Layers
 from raysim.optimizers.adagrad import Adagrad
 from raysim.optimizers.adam import Adam, AdamW
 from raysim.optimizers.armijo import Armijo
@@ -7,7 +8,7 @@ from raysim.optimizers.constants import Constants, estimate_constants, tangent_f
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.polyak import PolyakStep
 from raysim.optimizers.sam import ASAM, SAM
-from raysim.optimizers.schedules import Constant, Cosine, InverseSqrt, Step, WarmUp
+from raysim.optimizers.schedules import Constant, Cosine, InverseSqrt, StableDecay, Step, WarmUp
 from raysim.optimizers.sgd import SGD
 from raysim.optimizers.yogi import Yogi
 
@@ -23,8 +24,10 @@ __all__ = [
     "Constants",
     "Cosine",
     "InverseSqrt",
+    "Layers",
     "MaSS",
     "PolyakStep",
+    "StableDecay",
     "Step",
     "WarmUp",
     "Yogi",

@@ -50,7 +50,7 @@ class Armijo(Optimizer):
     Veeravalli, Adaptive Step-Size Methods for Compressed SGD, 2022, https://arxiv.org/abs/2207.10046
 
     Args:
-        lr: first trial of a client's first search, above 0, or a schedule over rounds. With ``Local.keep_state``
+        lr: first trial of a client's first search, above 0, or a schedule. With ``Local.keep_state``
             that is its first of the run, otherwise its first of each round.
         sigma: Armijo's constant: the required decrease of f, relative to that of a linear f, in (0, 1).
         backtrack: factor of α after a failed trial, in (0, 1).
@@ -61,6 +61,7 @@ class Armijo(Optimizer):
     """
 
     searches: ClassVar[bool] = True
+    clippable: ClassVar[bool] = False
     reported: ClassVar[tuple[str, ...]] = ("step", "evaluations")
     counted: ClassVar[tuple[str, ...]] = ("evaluations",)
     example_fields = ({"lr": 1.0},)

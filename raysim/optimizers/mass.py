@@ -41,7 +41,7 @@ class MaSS(Optimizer):
     https://arxiv.org/abs/1810.13395
 
     Args:
-        lr: step size η1, above 0, or a schedule over rounds.
+        lr: step size η1, above 0, or a schedule.
         momentum: γ, in [0, 1).
         secondary: η2 / η1, in [0, 1).
         alpha: momentum parameter in (0, 1]; smaller values give more momentum. The optimum is 1 / √(condition number

@@ -40,13 +40,14 @@ class PolyakStep(Optimizer):
     Fast Convergence, 2021 (first 2020), https://arxiv.org/abs/2002.10542
 
     Args:
-        lr: largest η, above 0, or a schedule over rounds. With ``growth`` it limits only a client's first step: of the
+        lr: largest η, above 0, or a schedule. With ``growth`` it limits only a client's first step: of the
             run with ``Local.keep_state``, otherwise of each round.
         c: constant of the divisor, above 0; larger values give shorter steps.
         minimum: smallest possible loss of a batch, zero if the model can fit all data.
         growth: largest η relative to the last one, at least 1, or None for the limit ``lr`` in all steps.
     """
 
+    clippable: ClassVar[bool] = False
     reported: ClassVar[tuple[str, ...]] = ("step",)
     example_fields = ({"lr": 0.5, "growth": 1.5},)
 

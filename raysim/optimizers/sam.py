@@ -29,7 +29,7 @@ class SAM(SGD):
     2020 (ICLR 2021), https://arxiv.org/abs/2010.01412
 
     Args:
-        lr: step size, above 0, or a schedule over rounds.
+        lr: step size, above 0, or a schedule.
         momentum: decay of the velocity, in [0, 1).
         nesterov: use Nesterov's momentum; needs momentum above 0.
         weight_decay: multiple of x added to the gradient at x + ε, at least 0.
@@ -79,7 +79,7 @@ class ASAM(SAM):
     Neural Networks, 2021, https://arxiv.org/abs/2102.11600
 
     Args:
-        lr: step size, above 0, or a schedule over rounds.
+        lr: step size, above 0, or a schedule.
         momentum: decay of the velocity, in [0, 1).
         nesterov: use Nesterov's momentum; needs momentum above 0.
         weight_decay: multiple of x added to the gradient at x + ε, at least 0.

@@ -1,11 +1,24 @@
-"""Step sizes that change with the round. A ``Schedule`` can be used wherever a step size is a number."""
+"""Step sizes that change with the round or step. A ``Schedule`` can be used wherever a step size is a number."""
 
 from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from typing import Annotated
 
-from raysim.core.plugin import ConfigError, Count, NonNegative, Positive, Rate, Schedule, at_round
+from pydantic import Field
+
+from raysim.core.plugin import (
+    ConfigError,
+    Count,
+    NonNegative,
+    Positive,
+    Rate,
+    Schedule,
+    at_round,
+    counts_steps,
+    shown,
+)
 
 
 @dataclass(frozen=True)
@@ -46,35 +59,106 @@ class Step(Schedule):
         return self.lr * self.factor ** (round // self.every)
 
 
+class _OfLength(Schedule):
+    """A schedule whose length is given in rounds or in local steps."""
+
+    rounds: int | None
+    steps: int | None
+
+    @property
+    def by_step(self) -> bool:
+        """True if the length is in steps."""
+        return self.steps is not None
+
+    @property
+    def _length(self) -> int:
+        return self.steps or self.rounds or 0
+
+    def check(self) -> None:
+        """Require exactly one length."""
+        if (self.rounds is None) == (self.steps is None):
+            got = "neither" if self.steps is None else f"rounds={self.rounds} and steps={self.steps}"
+            raise ConfigError(
+                f"{type(self).__name__} needs either rounds or steps, got {got}. Use one of them."
+            )
+
+
+def _require_falling(schedule: Cosine | StableDecay) -> None:
+    if schedule.final > schedule.lr:
+        raise ConfigError(
+            f"{type(schedule).__name__}.final must be at most lr, got final={schedule.final} and lr={schedule.lr}. "
+            "Exchange the two, or use WarmUp for a step size that rises."
+        )
+
+
 @dataclass(frozen=True)
-class Cosine(Schedule):
-    """Lowers the step size along half a cosine: final + (lr - final) (1 + cos(pi round / rounds)) / 2.
+class Cosine(_OfLength):
+    """Lowers the step size along half a cosine: final + (lr - final) (1 + cos(pi t / T)) / 2.
+
+    t is the round and T is ``rounds``, or t is the local step, counted through all rounds, and T is ``steps``.
 
     Paper: Loshchilov, Hutter, SGDR: Stochastic Gradient Descent with Warm Restarts, 2016,
     https://arxiv.org/abs/1608.03983 (one cycle of it, without restarts)
 
     Args:
-        lr: step size of round 0, above 0.
+        lr: first step size, above 0.
         rounds: round that reaches ``final``, at least 1. A run of this many rounds ends just before it.
-        final: step size from that round on, from 0 to lr.
+        final: step size from then on, from 0 to lr.
+        steps: local step that reaches ``final``, at least 1, instead of ``rounds``.
     """
 
+    example_fields = ({"lr": 0.1, "rounds": 100}, {"lr": 0.1, "steps": 1000})
+
     lr: Positive
-    rounds: Count
+    rounds: Count | None = None
     final: NonNegative = 0.0
+    steps: Count | None = None
 
     def check(self) -> None:
-        """Refuse a final step size above the first."""
-        if self.final > self.lr:
-            raise ConfigError(
-                f"Cosine.final must be at most lr, got final={self.final} and lr={self.lr}. Exchange "
-                "the two, or use WarmUp for a step size that rises."
-            )
+        """Require one length, and refuse a final step size above the first."""
+        super().check()
+        _require_falling(self)
 
     def value(self, round: int) -> float:
-        """Return the step size, which decreases until ``rounds`` and then stays constant."""
-        share = min(round / self.rounds, 1.0)
+        """Return the step size, which decreases until T and then stays constant."""
+        share = min(round / self._length, 1.0)
         return self.final + (self.lr - self.final) * (1 + math.cos(math.pi * share)) / 2
+
+
+@dataclass(frozen=True)
+class StableDecay(_OfLength):
+    """Keeps the step size, and lowers it linearly at the end: final + (lr - final) min(1, (1 - t / T) / decay).
+
+    t and T are as for ``Cosine``. After a ``WarmUp`` this is the schedule "warm-up, stable, decay" of language models.
+    With ``decay=1`` the step size falls from the start.
+
+    Paper: none; common practice.
+
+    Args:
+        lr: step size until the decay begins, above 0.
+        rounds: round that reaches ``final``, at least 1.
+        final: step size from then on, from 0 to lr.
+        steps: local step that reaches ``final``, at least 1, instead of ``rounds``.
+        decay: share of the rounds or steps in which the step size falls, in (0, 1].
+    """
+
+    example_fields = ({"lr": 0.1, "steps": 8, "decay": 0.5}, {"lr": 0.1, "rounds": 3, "decay": 0.5})
+
+    lr: Positive
+    rounds: Count | None = None
+    final: NonNegative = 0.0
+    steps: Count | None = None
+    decay: Annotated[float, Field(gt=0, le=1)] = 0.2
+
+    def check(self) -> None:
+        """Require one length, and refuse a final step size above the first."""
+        super().check()
+        _require_falling(self)
+
+    def value(self, round: int) -> float:
+        """Return the step size, which is constant, falls until T, and is constant again."""
+        left = max(0.0, 1 - round / self._length) / self.decay
+        return self.lr if left >= 1 else self.final + (self.lr - self.final) * left
 
 
 @dataclass(frozen=True)
@@ -95,24 +179,44 @@ class InverseSqrt(Schedule):
 
 
 @dataclass(frozen=True)
-class WarmUp(Schedule):
+class WarmUp(_OfLength):
     """Raises the step size linearly to the first value of another schedule, then follows that schedule.
 
-    In round r < rounds the step size is (r + 1) / (rounds + 1) times that first value, so it is never zero.
+    In round or step t < T the step size is (t + 1) / (T + 1) times that first value, so it is never zero. T is
+    ``rounds`` or ``steps``.
 
     Paper: Goyal et al., Accurate, Large Minibatch SGD: Training ImageNet in 1 Hour, 2017,
     https://arxiv.org/abs/1706.02677
 
     Args:
         rounds: number of rounds with a rising step size, at least 1.
-        then: step size afterwards, above 0, or a schedule, which starts in round ``rounds``.
+        then: step size afterwards, above 0, or a schedule in the same unit, which starts when the warm-up ends.
+        steps: number of local steps with a rising step size, at least 1, instead of ``rounds``.
     """
 
-    rounds: Count
-    then: Rate
+    example_fields = ({"rounds": 5, "then": 0.1}, {"steps": 50, "then": 0.1})
+
+    rounds: Count | None = None
+    then: Rate | None = None
+    steps: Count | None = None
+
+    def check(self) -> None:
+        """Require one length, and a step size afterwards that counts in the same unit."""
+        super().check()
+        if self.then is None:
+            raise ConfigError(
+                "WarmUp needs then: the step size or schedule that follows it, such as then=0.1."
+            )
+        changes = isinstance(self.then, Schedule) and not isinstance(self.then, Constant)
+        if changes and counts_steps(self.then) != self.by_step:
+            own, other = ("steps", "rounds") if self.by_step else ("rounds", "steps")
+            raise ConfigError(
+                f"WarmUp counts {own}, but WarmUp.then, {shown(self.then)}, counts {other}. Use the same for both."
+            )
 
     def value(self, round: int) -> float:
-        """Return the step size, which rises until ``rounds`` and then follows ``then``."""
-        if round < self.rounds:
-            return at_round(self.then, 0) * (round + 1) / (self.rounds + 1)
-        return at_round(self.then, round - self.rounds)
+        """Return the step size, which rises until T and then follows ``then``."""
+        assert self.then is not None
+        if round < self._length:
+            return at_round(self.then, 0) * (round + 1) / (self._length + 1)
+        return at_round(self.then, round - self._length)

@@ -329,7 +329,7 @@ def _steps(ready: Prepared) -> int:
 
 def _batch(ready: Prepared) -> int:
     size = int(ready.shards.sizes_N.max())
-    return min(size, ready.simulation.local.batch_size or size)
+    return min(size, ready.simulation.local.examples_per_step or size)
 
 
 def _examples(ready: Prepared) -> int:
@@ -364,9 +364,10 @@ class _Meter(LocalFleet):
         batches_C = work.rounds * exchange.plan.steps_C(local, sizes_C) + sum(work.steps)
         if local.optimizer.searches:
             batches_C = batches_C + FORWARD * np.asarray(found.reports.get("evaluations", 0.0))
-        batch_C = np.minimum(sizes_C, local.batch_size or sizes_C)
+        batch_C = np.minimum(sizes_C, local.examples_per_step or sizes_C)
         examples = float((batches_C * batch_C + work.passes * sizes_C).sum())
-        return {"examples": examples, "gradients": float(batches_C.max()) + work.passes}
+        each_C = -(-batch_C // (local.batch_size or np.maximum(batch_C, 1)))  # batches in a step
+        return {"examples": examples, "gradients": float((batches_C * each_C).max()) + work.passes}
 
     def mix(self, name: str, mixing: Mixing) -> int:
         begin, width = self.clock(), super().mix(name, mixing)

@@ -74,7 +74,7 @@ def with_work(simulation: Simulation, steps: int, batch: int, share: float = 0.0
     Args:
         simulation: the experiment.
         steps: local steps, besides those for the clients' own layers.
-        batch: examples in a step. Clients that use all of theirs in each step keep so many.
+        batch: examples in a batch. Clients that use all of theirs in each step keep so many.
         share: of its examples that a client keeps, if these are more than a batch.
     """
     local = simulation.local
@@ -83,7 +83,7 @@ def with_work(simulation: Simulation, steps: int, batch: int, share: float = 0.0
     local = replace(local, steps=steps + head, epochs=None, batch_size=size, head_steps=head)
     # Clients need examples to hold out, too.
     held = simulation.evaluation.test or simulation.evaluation.validation
-    least = max(batch, BATCH) if held else batch
+    least = max(batch * local.accumulate, BATCH if held else 0)
     return simulation.replaced(local=local, partition=FewerExamples(simulation.partition, share, least))
 
 

@@ -81,6 +81,8 @@ def mixed_update(cohort: Cohort, x_P: Tensor, alpha: float, adaptive: bool) -> T
     v_CP, alpha_C1 = personal(cohort, x_P), shares(cohort, x_P, alpha)
     w_CP = x_P.expand(len(cohort), -1).clone()
     of_w, of_v = cohort.step.optimizer.init(w_CP), cohort.step.optimizer.init(v_CP)
+    if adaptive:
+        cohort.require_one_step_size()
     for step in single_steps(cohort):
         apart_CP = v_CP - w_CP
         mixed_CP = torch.addcmul(w_CP, apart_CP, alpha_C1)

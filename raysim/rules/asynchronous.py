@@ -66,3 +66,8 @@ def in_a_round(rule: Rule, cohort: int) -> int:
     if isinstance(rule, Asynchronous) and rule.arrivals > 1 and not rule.grace_time:
         return min(cohort, rule.arrivals)
     return cohort
+
+
+def pace_of(rule: Rule, cohort: int) -> float:
+    """Return the number of clients that finish in a round, relative to those at work."""
+    return rule.arrivals / cohort if isinstance(rule, Asynchronous) else 1.0

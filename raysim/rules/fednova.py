@@ -14,6 +14,7 @@ from raysim.core.interfaces import Optimizer
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, NonNegative, at_round
 from raysim.core.server import Server
+from raysim.engine.by_layer import ByLayer
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import as_sgd
 from raysim.engine.terms import Term, proximal
@@ -34,7 +35,8 @@ class FedNova(Weighted):
     a_i is the sum of the weights that the local gradients have in (x - y_i) / η, which is the number of steps for plain
     SGD. With momentum ρ, zero at the start of the round, and the proximal term (mu/2) ||y - x||², each local step is
     c ← ρ c + 1 - η mu a;  a ← a + c, or with Nesterov's momentum a ← a + 1 - η mu a + ρ c. Weight decay counts as part
-    of the gradient.
+    of the gradient. Under a schedule by step, η is the round's mean step size, and a step adds to a in proportion to
+    its own.
 
     With either momentum or a proximal term this equals the authors' code. With both, the code adds its two cases, and
     it counts Nesterov's momentum like the heavy-ball form.
@@ -98,21 +100,38 @@ class FedNova(Weighted):
 def normalised_update(cohort: Cohort, x_P: Tensor, mu: float) -> tuple[Tensor, Tensor]:
     """Each client's -d_i, [C, P], and its contribution to τ_eff, [C, 1]."""
     change_CP = cohort.update(x_P, term=_term(mu, x_P))
-    steps_C, sgd = cohort.steps_C, as_sgd(cohort.local.optimizer)
-    assert sgd is not None
-    a_C = work(int(steps_C.max()), float(sgd.momentum), bool(sgd.gradient), cohort.lr * mu)[steps_C]
+    steps_C, factor_CK1, optimizer = cohort.steps_C, cohort.step.factor_CKG, cohort.local.optimizer
+    optimizers = [g.optimizer for g in optimizer.groups] if isinstance(optimizer, ByLayer) else [optimizer]
+    momenta = {(float(sgd.momentum), bool(sgd.gradient)) for sgd in map(as_sgd, optimizers) if sgd}
+    if len(momenta) > 1:
+        raise ConfigError(
+            "FedNova has one a_i for all layers, but Local.layers gives some another momentum. Use the same for all."
+        )
+    numbers = *momenta.pop(), cohort.lr * mu
+    if factor_CK1 is None:
+        a_C = work(int(steps_C.max()), *numbers)[steps_C]
+    else:
+        a_C = np.array(
+            [work(K, *numbers, f_K1[:, 0])[K] for K, f_K1 in zip(steps_C, factor_CK1, strict=True)]
+        )
     column = lambda value_C: torch.from_numpy(value_C.astype(np.float32)).to(change_CP.device).unsqueeze(1)
     change_CP.div_(column(np.where(steps_C > 0, a_C, 1)))  # without steps there is no change to divide
     return change_CP, column(steps_C if mu else a_C)
 
 
-def work(steps: int, rho: float = 0.0, nesterov: bool = False, eta_mu: float = 0.0) -> np.ndarray:
-    """a_i after 0, 1, ..., ``steps`` local steps, [steps + 1]."""
+def work(
+    steps: int,
+    rho: float = 0.0,
+    nesterov: bool = False,
+    eta_mu: float = 0.0,
+    factor_K: np.ndarray | None = None,
+) -> np.ndarray:
+    """a_i after 0, 1, ..., ``steps`` local steps, [steps + 1]; ``factor_K`` has their sizes relative to η."""
     a, counter, totals = 0.0, 0.0, [0.0]
-    for _ in range(steps):
+    for factor in [1.0] * steps if factor_K is None else factor_K[:steps].tolist():
         gradient = 1 - eta_mu * a
         counter = rho * counter + gradient
-        a += gradient + rho * counter if nesterov else counter
+        a += factor * (gradient + rho * counter if nesterov else counter)
         totals.append(a)
     return np.array(totals)
 

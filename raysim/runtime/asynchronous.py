@@ -14,12 +14,11 @@ from raysim.channel.exchange import Exchange, Fleet
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.flight import AGAIN, ClientTasks, Flight
 from raysim.clock.kinds import require_time
-from raysim.core.plugin import Schedule, at_round
 from raysim.core.server import FlightState, Server
 from raysim.engine.round_plan import Tasks, plan_tasks
 from raysim.engine.table import Table
 from raysim.engine.work import Work
-from raysim.rules.asynchronous import Asynchronous
+from raysim.rules.asynchronous import Asynchronous, pace_of
 from raysim.runtime.first_message import FirstMessage
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.rounds import Rounds
@@ -72,12 +71,10 @@ class AsynchronousRounds(Rounds):
         """Return a handle on the clients of these tasks. They receive a ``Table`` with one row per model version."""
         ready, local, ids_C = self.ready, self.ready.simulation.local, tasks.ids_C
         start_C = np.array(tasks.versions).searchsorted(tasks.version_C)
-        lr, lr_C = local.optimizer.lr, None
-        if isinstance(lr, Schedule):
-            lr_C = np.array([at_round(lr, version) for version in tasks.versions])[start_C]
         steps_C = None if self.steps_N is None else self.steps_N[ids_C]
-        each = Tasks(steps_C, tasks.round_C, start_C, lr_C)
-        plan = plan_tasks(local, ready.shards, ids_C, server.round, ready.block, each, ready.shares)
+        each = Tasks(steps_C, tasks.round_C, start_C, tasks.version_C)
+        pace = pace_of(self.rule, ready.cohort)
+        plan = plan_tasks(local, ready.shards, ids_C, server.round, ready.block, each, ready.shares, pace)
         return self.clients(plan, server, recording=recording)
 
     # ---- how long tasks take ---------------------------------------------------------------------------------

@@ -57,6 +57,7 @@ def footprint(ready: Prepared, near: int) -> Footprint:
 
     # A client has its row and its gradient. A row that is alone and is sent unchanged becomes its block's sum.
     block = ready.block * (2 + (0 if sim.local.keep_state else state)) + (ready.block > 1 or bool(sim.uplink))
+    block += ready.block * (sim.local.accumulate > 1)  # the sum of a step's gradients
     training = busy * (block + blocks_each.bit_length() - 1)  # with the sums that wait in the ``Tree``
     kept = hosts * keeping * state * sim.local.keep_state
     server, step = _server(ready)

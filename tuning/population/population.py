@@ -162,6 +162,7 @@ def _unfit(simulation: Simulation) -> str | None:
         or evaluation.unseen
         or evaluation.metrics,
         "keep leaves layers with the clients, separately for each experiment": simulation.keep,
+        "local.layers has settings by layer, separately for each experiment": simulation.local.layers,
         "running statistics are estimated again for each experiment": evaluation.statistics == "reestimated",
         "stop.seconds is the time that an experiment takes by itself": any(
             r.seconds for r in simulation.stop

@@ -21,11 +21,12 @@ from raysim.channel.exchange import Exchange, Partial, Reduce, name_of
 from raysim.core.gpu_arithmetic import with_gpu_arithmetic
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
+from raysim.core.plugin import Rate, counts_steps
 from raysim.engine.batches import Batches
+from raysim.engine.by_layer import with_layers
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
 from raysim.engine.host import Host, Setup
-from raysim.engine.local_training import LocalStep
 from raysim.engine.measured_sets import chunks
 from raysim.engine.mixing import Mixing
 from raysim.engine.per_row import varied
@@ -37,6 +38,8 @@ from raysim.network.function import NetworkFunction
 
 from .merging import NotStackable, Varied, differing, merged, rows_of
 from .trial import Mix
+
+Numbers = tuple[Any, Any, Sequence[Rate]]
 
 
 @dataclass(frozen=True)
@@ -96,11 +99,11 @@ class StackedCohort(Cohort):
         begin: first of the rows.
         end: one past the last.
         request: the exchange, with merged values.
-        numbers: the merged local optimiser, and its step size in this round.
+        numbers: the merged local optimiser, its step size in this round, and each trial's number or schedule.
     """
 
     def __init__(
-        self, host: Host, stack: StackPlan, begin: int, end: int, request: Exchange, numbers: tuple[Any, Any]
+        self, host: Host, stack: StackPlan, begin: int, end: int, request: Exchange, numbers: Numbers
     ) -> None:
         a, b, first, last = stack.rectangle(begin, end)
         self.stack, self.clients, self.trials = stack, b - a, (first, last)
@@ -108,12 +111,20 @@ class StackedCohort(Cohort):
         """The exchange with the values for these rows."""
         state = ClientState(host.rows, stack.kept_ids[begin:end], request.measure)
         super().__init__(host, stack.rows, begin, end, request.measure, self.request.statistics_S, state)
-        optimizer, lr = numbers
+        optimizer, lr, rates = numbers
         self._others = ", ".join(optimizer.fields) if isinstance(optimizer, Varied) else ""
         stepping, lr = self.value(optimizer), self.value(lr)
         if isinstance(lr, Tensor):  # for optimisers and rules that read it
             stepping = varied(stepping, lr=lr)
-        self.step = LocalStep(stepping, lr)
+        self.step = replace(self.step, optimizer=stepping, lr=lr, factor_CKG=self._factors(rates[first:last]))
+
+    def _factors(self, rates: Sequence[Rate]) -> np.ndarray | None:
+        """Return the size of each row's steps relative to their mean; None if no schedule counts steps."""
+        if not any(map(counts_steps, rates)):
+            return None
+        stretch, steps_C = self.host.examples.shards.stretch(self.host.local), self.steps_C[:: len(rates)]
+        each = [stretch.factors(rate, np.full(len(steps_C), self.round), steps_C) for rate in rates]
+        return np.stack(each, 1).reshape(len(self), *each[0].shape[1:])
 
     def value(self, value: Any) -> Any:
         """Return a merged value for the rows of this block."""
@@ -235,7 +246,8 @@ class StackedHost:
     ) -> None:
         self.setup, self.host = setup, Host(setup, device)
         self.device, self.rows, self.arithmetic = self.host.device, self.host.rows, setup.arithmetic
-        self.optimizers, self.block = list(optimizers), rows
+        self.optimizers = [with_layers(optimizer, self.host.layout.parameters) for optimizer in optimizers]
+        self.block = rows
         self._plan: StackPlan | None = None
         self._numbers: tuple[tuple[int, ...], Any] | None = None
 
@@ -279,7 +291,8 @@ class StackedHost:
             values = [
                 on_device(merged(of_all, self.device, f"the input of {name}"), self.device) for of_all in each
             ]
-            numbers = self._optimizer(tuple(trials)), merged([c.plan.lr for c in calls], self.device)
+            lr = merged([c.plan.lr for c in calls], self.device)
+            numbers = self._optimizer(tuple(trials)), lr, [self.optimizers[t].lr for t in trials]
             request = first.with_values(values, sums=False)  # a function's own sum would mix the trials
             return self._stacked(request, self._stacking(first.plan, np.array(trials)), numbers)
         except (MemoryError, torch.OutOfMemoryError, NotStackable):
@@ -290,7 +303,7 @@ class StackedHost:
                 f"{name} fails on a stack of trials: {type(error).__name__}: {text}"
             ) from error
 
-    def _stacked(self, request: Exchange, plan: StackPlan, numbers: tuple[Any, Any]) -> list[Partial]:
+    def _stacked(self, request: Exchange, plan: StackPlan, numbers: Numbers) -> list[Partial]:
         self.rows.admit(plan.kept_ids)
         host, sums, T = self.host, Sums(plan, request.reduce, self.device), len(plan.trials)
 

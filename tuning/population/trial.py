@@ -18,11 +18,10 @@ from torch import Tensor
 
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import Exchange, Partial
-from raysim.core.plugin import at_round
 from raysim.core.server import Server
 from raysim.engine.measured_sets import TEST, Scores
 from raysim.engine.mixing import Mixing
-from raysim.engine.round_plan import RoundPlan
+from raysim.engine.round_plan import RoundPlan, lr_of_round
 from raysim.result import Result
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.events import EventLog
@@ -149,7 +148,7 @@ class Trial:
     def begin_round(self, threads: Executor) -> Request | None:
         """Start the next round; returns its first request to the clients, or None if the round has ended."""
         plan = self._common_plan(self.server.round)
-        lr = at_round(self.coordinator.simulation.local.optimizer.lr, plan.round)
+        lr = lr_of_round(self.coordinator.simulation.local, self.coordinator.ready.shards, plan.round)
         clients = self.coordinator.rounds.clients(replace(plan, lr=lr), self.server, recording=False)
         self._clients, self._after = clients, threads.submit(self._step, clients)
         return self.fleet.requests.get()

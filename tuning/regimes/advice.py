@@ -55,7 +55,9 @@ def _costs(regimes: RegimesResult, found: Finding, value: int) -> dict[str, floa
     local = found.simulation.local
     clients = value if regimes.block.along == "clients" else len(found.shares_N)
     batch = (
-        value if regimes.block.along == "batch_size" else local.batch_size or found.shares_N.sum() / clients
+        value
+        if regimes.block.along == "batch_size"
+        else local.examples_per_step or found.shares_N.sum() / clients
     )
     cohort, bits = (float(last[c]) / float(last["round"]) for c in ("client_updates", "bits_up"))
     values = (

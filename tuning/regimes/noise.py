@@ -92,11 +92,12 @@ class NoiseScale(Probe):
 def _looked(cohort: Cohort, x_P: Tensor, draws: int, sizes_N: np.ndarray) -> tuple[Tensor, ...]:
     """Each client's full gradient, and its estimate of tr(Σ) if it has more examples than a batch."""
     full_CP = cohort.gradient(x_P, augment=False)
-    sizes_C, size = sizes_N[cohort.ids_C], cohort.local.batch_size or math.inf
+    sizes_C, size = sizes_N[cohort.ids_C], cohort.local.examples_per_step or math.inf
     some_C = sizes_C > size
     whole = int(sizes_C.min() // size)  # batches before the one at an epoch's end, which may be smaller
     steps = range(max(1, min(draws, int(cohort.steps_C.min()), whole)))
-    small_C = torch.stack([cohort.gradient(x_P, step).double().square().sum(1) for step in steps]).mean(0)
+    squares = [cohort.gradient(x_P, step, clip=False).double().square().sum(1) for step in steps]
+    small_C = torch.stack(squares).mean(0)
     large_C = full_CP.double().square().sum(1)
     trace_C = torch.zeros(len(cohort), dtype=torch.float64)
     for c in np.flatnonzero(some_C):
@@ -123,7 +124,7 @@ def along(simulation: Simulation, points: int = 8, draws: int = 64) -> np.ndarra
         ConfigError: the noise scale cannot be measured; the message says why.
     """
     _, shards = simulation.load()
-    if int(shards.sizes_N.max()) <= (simulation.local.batch_size or math.inf):
+    if int(shards.sizes_N.max()) <= (simulation.local.examples_per_step or math.inf):
         raise ConfigError(NO_BATCHES)
     looks = math.ceil(draws / max(1, simulation.local.steps or draws))
     every = max(1, simulation.rounds // (points * looks))

@@ -129,6 +129,11 @@ def require(block: RegimesConfig, simulation: Simulation) -> None:
         raise ConfigError(
             "Iterations are counted in local steps: write local.steps in place of local.epochs."
         )
+    if local.accumulate > 1 and block.along == "batch_size":
+        raise ConfigError(
+            f"The values along batch_size are the examples of a step, but local.accumulate makes a step of "
+            f"{local.accumulate} batches. Leave it out."
+        )
     devices = simulation.devices
     if block.cost == "sim_seconds" and devices is None:
         raise ConfigError(
@@ -167,7 +172,7 @@ def with_clients(simulation: Simulation, clients: int) -> Simulation:
 
 def require_examples(block: RegimesConfig, simulation: Simulation) -> np.ndarray:
     """Return the examples of each client; refuse batches that are larger than the smallest client's data."""
-    batch = simulation.local.batch_size
+    batch = simulation.local.examples_per_step
     if block.along == "batch_size":
         batch = block.values[-1]
     if block.along == "clients":

@@ -76,6 +76,7 @@ def _plain(simulation: Simulation) -> bool:
     decay = getattr(optimizer, "weight_decay", 0)
     averages = isinstance(rule, Averaging) and rule.server is None
     changed = simulation.uplink or simulation.downlink or simulation.local.objective
+    changed = changed or simulation.local.clip_norm or simulation.local.layers
     return plain and decay == 0 and averages and not changed
 
 
@@ -88,10 +89,10 @@ def _batch(simulation: Simulation, along: str, clients: int) -> float | None:
     if (
         along == "clients"
         and local.steps == 1
-        and local.batch_size
+        and local.examples_per_step
         and not isinstance(simulation.cohort, int)
     ):
-        return local.batch_size * (simulation.cohort or 1.0)
+        return local.examples_per_step * (simulation.cohort or 1.0)
     return None
 
 

@@ -20,6 +20,8 @@ GATHERED = 1 << 16
 def client_by_client(batches: Batches) -> Iterator[tuple[Tensor, Tensor, Tensor | None]]:
     """Yield inputs, targets and key of each client's steps: what ``Batches.at`` has for it, without padding.
 
+    A step of several batches has the examples of all; ``accumulation.batches_of`` divides them.
+
     A step's examples may be overwritten once the next step is requested.
     """
     augment, device, steps_C = batches.augment, batches.key_C.device, batches.steps_C

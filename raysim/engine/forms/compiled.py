@@ -35,7 +35,7 @@ class Compiled(Stacked):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self._compiled: dict[tuple[Optimizer, int], Callable[..., Any]] = {}
+        self._compiled: dict[tuple[Optimizer, float | None, int], Callable[..., Any]] = {}
         self._compiles = True  # until it fails
 
     def uncompiled(self) -> Form:
@@ -45,22 +45,24 @@ class Compiled(Stacked):
     def train_steps(
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
     ) -> Tensor:
-        """Train in compiled chunks, or step by step if there is a pull or a line search."""
-        if step.pull is not None or step.optimizer.searches or not self._compiles:
+        """Train in compiled chunks, or step by step with a pull, a line search or several batches in a step."""
+        if step.pull is not None or step.optimizer.searches or batches.at_once or not self._compiles:
             return super().train_steps(x_CP, state, batches, step, start_P)
         steps, total_C = batches.steps, x_CP.new_zeros(len(x_CP))
         if steps == 0:
             return total_C
         chunk = 1 if self.objective else max(n for n in range(1, UNROLL + 1) if steps % n == 0)
-        run, lr = self._function(step.optimizer, chunk), _column(step.lr, x_CP)
+        run, lrs = self._function(step, chunk), [_column(step.lr, x_CP)]
         trained_CP = x_CP[:, : x_CP.shape[1] - self.network.statistics]
         term = None if step.term is None else _term_tensors(step.term, trained_CP, step.optimizer.reads)
         for first in range(0, steps, chunk):
             padded, active = self._chunk(x_CP, batches, range(first, first + chunk))
+            if step.factor_CKG is not None:
+                lrs = [_step_sizes(step, k, x_CP) for k in range(first, first + chunk)]
             try:
                 # The compiler fuses plain attention; on GPUs, the fast kernels have no batching rule:
                 with sdpa_kernel(SDPBackend.MATH) if x_CP.is_cuda else contextlib.nullcontext():
-                    x, new, loss_C = run(x_CP, state, padded, active, lr, term)
+                    x, new, loss_C = run(x_CP, state, padded, active, lrs, term)
             except RuntimeError as error:
                 if first > 0 or not _cannot_compile(error):
                     raise
@@ -76,11 +78,11 @@ class Compiled(Stacked):
             total_C += loss_C
         return total_C
 
-    def _function(self, optimizer: Optimizer, chunk: int) -> Callable[..., Any]:
-        """The compiled function for ``chunk`` steps of an optimiser."""
-        key = (optimizer, chunk)
+    def _function(self, step: LocalStep, chunk: int) -> Callable[..., Any]:
+        """The compiled function for ``chunk`` steps."""
+        key = (step.optimizer, step.clip_norm, chunk)
         if key not in self._compiled:
-            self._compiled[key] = torch.compile(functools.partial(_steps, self, optimizer), dynamic=False)
+            self._compiled[key] = torch.compile(functools.partial(_steps, self, *key[:2]), dynamic=False)
         return self._compiled[key]
 
     def _chunk(
@@ -107,6 +109,13 @@ def _column(a: Coefficient, x_CP: Tensor) -> Tensor:
     return a if isinstance(a, Tensor) else torch.full((1, 1), a, device=x_CP.device)
 
 
+def _step_sizes(step: LocalStep, k: int, x_CP: Tensor) -> Tensor | tuple[Tensor, ...]:
+    """The step size of step k, or one for each group of layers, as columns of a shape that never changes."""
+    lr = step.at(k).lr
+    column = lambda a: _column(a, x_CP).expand(len(x_CP), 1).contiguous()
+    return tuple(map(column, lr)) if isinstance(lr, tuple) else column(lr)
+
+
 def _term_tensors(term: Term, x_CP: Tensor, whole: bool) -> tuple[Any, ...]:
     """A term's fields as tensors; centres only if the term's constants are needed."""
     centres = tuple((_column(s, x_CP), _rows(z, x_CP)) for s, z in term.centres) if whole else ()
@@ -127,19 +136,21 @@ def _padded(batch: Batch, rows: int) -> tuple[Tensor | None, ...]:
 def _steps(
     form: Stacked,
     optimizer: Optimizer,
+    clip_norm: float | None,
     x_CP: Tensor,
     state: Rows,
     padded: list,
     active: Tensor | None,
-    lr: Tensor,
+    lrs: list,
     term: tuple[Any, ...] | None,
 ) -> tuple[Tensor, Rows, Tensor]:
-    """A chunk of local steps as a pure function, for the compiler."""
+    """A chunk of local steps as a pure function, for the compiler. ``lrs`` has one step size, or one for each."""
     total_C = torch.zeros_like(x_CP[:, 0])
     for k, parts in enumerate(padded):
         x, rows = x_CP.clone(), {n: r.clone() for n, r in state.items()}
         added = None if term is None else Term(*term)
-        loss_C = BatchObjective(form, Batch(*parts), added, optimizer.reads).step(optimizer, x, rows, lr)
+        on_batch = BatchObjective(form, Batch(*parts), added, optimizer.reads, clip_norm)
+        loss_C = on_batch.step(optimizer, x, rows, lrs[k % len(lrs)])
         if active is not None:
             x = torch.where(active[k], x, x_CP)
             rows = {n: torch.where(active[k], r, state[n]) for n, r in rows.items()}

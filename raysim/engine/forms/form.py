@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
@@ -13,6 +12,9 @@ from raysim.core import streams
 from raysim.core.optimizer import Coefficient, Objective, Optimizer, Rows
 from raysim.engine.arithmetic import is_zero
 from raysim.engine.batches import Batches
+from raysim.engine.by_layer import by_layer_in
+from raysim.engine.clipping import clip
+from raysim.engine.forms import accumulation
 from raysim.engine.local_training import LocalStep, LocalTraining, Trained, weighted_sum
 from raysim.engine.terms import Term
 from raysim.network.batch import Batch
@@ -75,10 +77,18 @@ class Form:
         """Free the memory of ``gradient_rows``."""
         self._gradients = torch.empty(0)
 
-    def without_gradient(self, tensors: Sequence[Tensor]) -> Saved:
-        """Save the parts of rows [C, P] that belong to ``unused``; tensors of other widths are left out."""
-        wide = [t for t in tensors if t.shape[1:] == (self.network.P,)] if self.unused else ()
-        return tuple((t[place], t[place].clone()) for t in wide for place in self.unused)
+    def without_gradient(self, optimizer: Optimizer, x_CP: Tensor, state: Rows) -> Saved:
+        """Save the parameters in ``unused``, and the optimiser's state for each of their numbers."""
+        if not self.unused:
+            return ()
+        if layers := by_layer_in(optimizer):
+            own = layers.state_of(state)
+            views = [x_CP[place] for place in self.unused]
+            views += [t[rows] for rows, at in self.unused for t in own[layers.columns.index(at)].values()]
+        else:
+            wide = [t for t in (x_CP, *state.values()) if t.shape[1:] == (self.network.P,)]
+            views = [t[place] for t in wide for place in self.unused]
+        return tuple((view, view.clone()) for view in views)
 
     def total_gradient(self, x_P: Tensor, batch: Batch, weight_C: Tensor) -> Tensor:
         """Weighted sum of all clients' gradients at one point, [P]."""
@@ -103,7 +113,7 @@ class Form:
         """
         if self.objective is None or batch.key_C is None:
             return batch
-        gradient = lambda x_CB: self.input_gradient(x_CP, replace(batch, x_CB=x_CB))
+        gradient = lambda x_CB: accumulation.input_gradient(self, x_CP, replace(batch, x_CB=x_CB))
         key_C = streams.key(batch.key_C, "objective")
         return replace(batch, x_CB=self.objective.inputs(gradient, batch.x_CB, key_C))
 
@@ -147,8 +157,9 @@ class Form:
         total_C = x_CP.new_zeros(len(x_CP))
         for k in range(batches.steps):
             C = batches.active(k)
-            now, x = step.rows(0, C), x_CP[:C]
-            on_batch = BatchObjective(self, self.perturbed(x, batches.at(k)), now.term, now.optimizer.reads)
+            now, x = step.rows(0, C).at(k), x_CP[:C]
+            batch = self.perturbed(x, batches.at(k))
+            on_batch = BatchObjective(self, batch, now.term, now.optimizer.reads, now.clip_norm)
             total_C[:C] += on_batch.step(now.optimizer, x, {n: r[:C] for n, r in state.items()}, now.lr)
             if now.pull is not None:
                 now.pull.apply(x)
@@ -184,21 +195,23 @@ class BatchObjective:
         batch: the step's examples.
         term: added to the loss by the rule.
         whole: include the term's constants, for optimisers that use the loss itself and do not only compare losses.
+        clip_norm: largest norm of the gradients; None for no limit.
     """
 
     form: Form
     batch: Batch
     term: Term | None = None
     whole: bool = False
+    clip_norm: float | None = None
     loss_C: Tensor | None = None  # at the first point evaluated, without the term: this is reported
     after_CS: Tensor | None = None  # running statistics after the batch, at that point
-    moving: tuple[Tensor, ...] = ()  # parameters and state of the step that is being taken
-    skipped: Saved = ()  # their parts that have no gradient, as they were
+    moving: tuple[Optimizer, Tensor, Rows] | None = None  # the step that is being taken
+    skipped: Saved = ()  # its parameters and state that have no gradient, as they were
 
     def step(self, optimizer: Optimizer, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
         """Take a step in place, and return the loss before it, [C], without the term."""
         if skips_unused(optimizer, self.term):
-            self.moving = (x_CP, *state.values())
+            self.moving = (optimizer, x_CP, state)
         loss_C = optimizer.step(self, x_CP, state, lr)
         put_back(self.skipped)
         self.settle(x_CP)
@@ -206,19 +219,20 @@ class BatchObjective:
 
     def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
         """Loss [C] and gradient [C, P] at ``x_CP``."""
-        loss_C, grad_CP = self.form.gradient(x_CP, self.batch)
+        loss_C, grad_CP = accumulation.gradient(self.form, x_CP, self.batch)
         after_CS = self.form.network.without_statistics(grad_CP)
         if self.loss_C is None:
             self.loss_C, self.after_CS = loss_C, after_CS
-            self.skipped = self.form.without_gradient(self.moving)
-        if self.term is None:
-            return loss_C, grad_CP
-        self.term.add_gradient(self._trained(x_CP), self._trained(grad_CP))
-        return loss_C + self._added(self.term, x_CP), grad_CP
+            self.skipped = self.form.without_gradient(*self.moving) if self.moving else ()
+        if self.term is not None:
+            self.term.add_gradient(self._trained(x_CP), self._trained(grad_CP))
+            loss_C = loss_C + self._added(self.term, x_CP)
+        clip([grad_CP], self.clip_norm)
+        return loss_C, grad_CP
 
     def value(self, x_CP: Tensor) -> Tensor:
         """Loss [C] at ``x_CP``."""
-        loss_C = self.form.value(x_CP, self.batch)
+        loss_C = accumulation.value(self.form, x_CP, self.batch)
         return loss_C if self.term is None else loss_C + self._added(self.term, x_CP)
 
     def key(self, purpose: str) -> Tensor:
@@ -245,4 +259,4 @@ class BatchObjective:
         if len(index_A) == len(self.batch.y_CB):
             return self
         term = self.term and self.term.picked(index_A)
-        return BatchObjective(self.form, self.batch.picked(index_A), term, self.whole)
+        return BatchObjective(self.form, self.batch.picked(index_A), term, self.whole, self.clip_norm)

@@ -16,21 +16,31 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 import torch
-from numpy.lib.stride_tricks import as_strided
 from torch import Tensor
 
 from raysim.core import streams
-from raysim.core.local import Local
 from raysim.core.losses import CrossEntropy, SquaredError, name_of
-from raysim.core.optimizer import Coefficient, Objective, Optimizer, Rows
+from raysim.core.optimizer import Objective, Rows
 from raysim.core.plugin import ConfigError
 from raysim.engine import threads
 from raysim.engine.batches import Batches, Examples
+from raysim.engine.by_layer import ByLayer
 from raysim.engine.examples_on_disk import gathered
+from raysim.engine.forms.accumulation import key_of
 from raysim.engine.forms.form import Form, mean_loss
+from raysim.engine.forms.fused_formulas import (
+    PLAIN,
+    Formulas,
+    column,
+    factors,
+    has_formula,
+    moments,
+    numbers,
+    rows_of,
+)
 from raysim.engine.forms.inplace import InPlace
 from raysim.engine.forms.loop import Loop
-from raysim.engine.formulas import Formula, Velocity, declares
+from raysim.engine.formulas import Velocity
 from raysim.engine.local_training import LocalStep, LocalTraining, Models, Trained
 from raysim.engine.per_row import VARIED
 from raysim.engine.terms import Term
@@ -42,10 +52,6 @@ from raysim.network.stages import Dropout, Embedding, Shift, Stage
 
 if TYPE_CHECKING:
     from raysim.engine.fused.program import Program
-
-PLAIN, VELOCITY = 0, 1
-SQUARES = ("", "", "mean", "bounded", "sum")
-"""Codes of the update rules in ``engine/fused/steps.py``."""
 
 
 def stages_of(network: NetworkFunction, training: bool = True) -> list[Stage]:
@@ -77,15 +83,8 @@ def _outside_training(network: NetworkFunction) -> list[Stage]:
     return [] if any(isinstance(stage, Dropout) for stage in stages) else stages
 
 
-def has_formula(local: Local) -> bool:
-    """Return whether the compiled loops support these local steps."""
-    optimizer = local.optimizer
-    known = type(optimizer).formula is not Optimizer.formula and declares(optimizer, "formula")
-    return known and local.objective is None
-
-
 class Fused(Form):
-    """Trains in compiled loops. Supports all optimisers that have a formula, with terms and pulls.
+    """Trains in compiled loops. Supports all optimisers that have a formula, with terms, pulls and clipping.
 
     The loops also take single gradients: for other optimisers, augmented images and rules that request gradients. Plain
     perceptrons take these as in the form ``inplace``, and networks with an embedding as in ``loop``.
@@ -164,11 +163,12 @@ class Fused(Form):
                 steps_C,
                 program.keys(key_C if key_C is None else key_C[:, None]),
             ),
-            (_rows(grad_CP), starts.address_C, *_moments(PLAIN, {}, C, P)),
-            _numbers(Velocity(), -1.0, {}, C),
-            (_column(0.0, C), _shared_rows(None, P)),
+            (rows_of(grad_CP), starts.address_C, *moments(PLAIN, {}, C, P)),
+            (*numbers(Velocity(), -1.0, {}, C), factors(None)),
+            (column(0.0, C), _shared_rows(None, P)),
             (np.float32(0), _shared_rows(None, P)),
             loss_C,
+            None,
         )
         _deal(partial(_train, program, B, given), size_C1[:, 0], (0, C), threads.for_clients())
         if S := self.network.statistics:  # their values after the batch, not their change
@@ -227,7 +227,8 @@ class Fused(Form):
     def _supports(self, batches: Batches, step: LocalStep) -> bool:
         """Return whether the compiled loops can take these steps on these examples."""
         known = self.objective is None and batches.augment is None and not step.by_parameter
-        program = self._program(batches.keys) if known and declares(step.optimizer, "formula") else None
+        known = known and has_formula(step.optimizer, lr_changes=step.factor_CKG is not None)
+        program = self._program(batches.keys) if known else None
         return program is not None and self._arrays(batches.examples, program) is not None
 
     def _arrays(self, examples: Examples, program: Program) -> _Arrays | None:
@@ -267,32 +268,30 @@ class Fused(Form):
         """
         torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
         C, P = x_CP.shape
-        formula = step.optimizer.formula(state, step.lr)
-        program = self._program(batches.keys)
-        assert formula is not None  # see ``_supports``
-        assert program is not None
+        program, T = self._program(batches.keys), P - self.network.statistics
+        assert program is not None  # see ``_supports``
         term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
-        numbers = _numbers(formula, step.lr, state, C)
+        formulas, at_once = (
+            Formulas(step, state, C, (T, P)),
+            min(batches.at_once or batches.width, batches.width),
+        )
+        A, scale, whole = -(-batches.width // at_once), formulas.decay + term.scale, None
+        if step.clip_norm or batches.at_once or isinstance(step.optimizer, ByLayer):
+            scale, whole = term.scale, (float(step.clip_norm or 0), A, *formulas.runs())
         arguments = (
-            (
-                _rows(x_CP),
-                starts.address_C if starts else np.empty(0, np.int64),
-                *_moments(numbers[0], state, C, P),
-            ),
-            numbers,
-            (_column(formula.decay + term.scale, C), _shared_rows(term.linear, P - self.network.statistics)),
+            (rows_of(x_CP), starts.address_C if starts else np.empty(0, np.int64), *formulas.moments),
+            formulas.numbers,
+            (column(scale, C), _shared_rows(term.linear, T)),
             (np.float32(pull.strength if pull else 0), _shared_rows(pull and pull.towards, P)),
             loss_C,
+            whole,
         )
-        key_CKD = program.keys(_step_keys(batches) if program.dropouts else None)
+        key_CKD = program.keys(_step_keys(batches, A) if program.dropouts else None)
         for clients, arrays, index_KCB in self._seen(batches, program):
             given = tuple(arrays), (index_KCB, size_CK, steps_C, key_CKD), *arguments
-            _deal(
-                partial(_train, program, index_KCB.shape[2], given), steps_C, clients, threads.for_clients()
-            )
-        if "step" in state and len(state["step"]) == C:
-            state["step"].add_(torch.from_numpy(batches.steps_C).to(torch.float32).unsqueeze(1))
+            _deal(partial(_train, program, at_once, given), steps_C, clients, threads.for_clients())
+        formulas.finish(steps_C)
         return torch.from_numpy(loss_C)
 
     def _seen(
@@ -336,44 +335,9 @@ def _starts(training: LocalTraining) -> _Starts:
     return _Starts.of(start, np.arange(C) % (start.numel() // P), P)
 
 
-def _rows(x_CP: Tensor) -> np.ndarray:
-    """Rows to write to, [C, >= P], with the padding between them."""
-    assert x_CP.stride(1) == 1
-    return as_strided(x_CP.numpy(), (len(x_CP), x_CP.stride(0)), (4 * x_CP.stride(0), 4))
-
-
 def _shared_rows(t: Tensor | None, P: int) -> np.ndarray:
     """Rows to read: one for each client, or a few that clients use in turn; no rows for None."""
     return np.empty((0, P), np.float32) if t is None else t.reshape(-1, P).contiguous().numpy()
-
-
-def _moments(rule: int, state: Rows, C: int, P: int) -> tuple[Any, ...]:
-    """The optimiser's velocity or mean, and its squares, as ``train`` takes them: for each client, or one for all."""
-    kept, fresh = [], []
-    for names, needed in ((("velocity", "mean"), rule != PLAIN), (("square",), rule > VELOCITY)):
-        rows = next((state[name] for name in names if name in state), None)
-        if rows is not None and len(rows) == C:
-            kept.append(_rows(rows))
-            fresh.append(np.empty(0, np.float32))
-        else:
-            kept.append(np.empty((0, P), np.float32))
-            fresh.append(np.zeros(P * needed, np.float32) if rows is None else rows[0].contiguous().numpy())
-    return *kept, tuple(fresh), P
-
-
-def _numbers(formula: Formula, lr: Coefficient, state: Rows, C: int) -> tuple[int, np.ndarray, np.ndarray]:
-    """The rule; lr and the rule's numbers for each client, [C, 5]; and its steps so far, [C], for bias correction."""
-    if isinstance(formula, Velocity):
-        rule = VELOCITY if "velocity" in state else PLAIN
-        numbers = (formula.momentum, formula.gradient, formula.velocity, 0.0)
-    else:
-        rule = SQUARES.index(formula.square)
-        numbers = (formula.beta1, formula.beta2, formula.eps, formula.shrink)
-    numbers_C5 = np.empty((C, 5), np.float32)
-    for i, number in enumerate((lr, *numbers)):
-        numbers_C5[:, i] = _column(number, C)
-    taken_C = _column(state["step"], C).astype(np.int64) if "step" in state else np.empty(0, np.int64)
-    return rule, numbers_C5, taken_C
 
 
 class _Arrays(NamedTuple):
@@ -400,9 +364,10 @@ def _counted(x: Tensor, stages: Sequence[Stage]) -> Tensor:
     return x
 
 
-def _step_keys(batches: Batches) -> Tensor:
-    """The key that ``Batches.at`` gives each client at each step, [C, K]."""
-    return streams.key(batches.key_C[:, None], "step", torch.arange(batches.steps))
+def _step_keys(batches: Batches, A: int) -> Tensor:
+    """The key of each client's batches, [C, K A], for steps of A batches."""
+    key_CK = streams.key(batches.key_C[:, None], "step", torch.arange(batches.steps))
+    return torch.stack([key_of(key_CK, number) for number in range(A)], 2).flatten(1)
 
 
 def _train(program: Program, examples: int, given: Sequence[Any], first: int, end: int) -> None:
@@ -427,13 +392,6 @@ def _sizes(batches: Batches) -> tuple[np.ndarray, np.ndarray]:
     weight_CKB = batches.weight_CKB
     size_CK = np.full((C, K), B) if weight_CKB is None else (weight_CKB > 0).sum(-1).numpy()
     return size_CK, batches.steps_C.astype(np.int64)
-
-
-def _column(value: Coefficient, clients: int) -> np.ndarray:
-    """A number for every client, [C]."""
-    column_C = np.empty(clients, np.float32)
-    column_C[:] = value.reshape(-1).numpy() if isinstance(value, Tensor) else value
-    return column_C
 
 
 @cache

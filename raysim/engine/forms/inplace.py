@@ -5,6 +5,8 @@ See ``network/chain.py``. Together with ``fused``, it is the fastest form for su
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import torch
 from torch import Tensor
 
@@ -76,11 +78,12 @@ class InPlace(Form):
     ) -> Tensor:
         """Run steps in place if they begin by accumulating the gradient; otherwise use ``Form.train_steps``."""
         folds = step.term is None or not isinstance(step.term.scale, Tensor)
-        if not folds or _accumulation(step, x_CP, state) is None:
+        if not folds or _needs_gradient(step, batches) or not _accumulates(step, x_CP, state):
             return super().train_steps(x_CP, state, batches, step, start_P)
         chain, total_C = self.chain, x_CP.new_zeros(len(x_CP))
-        for C, steps in batches.segments():
-            x, rows, now = x_CP[:C], {n: r[:C] for n, r in state.items()}, step.rows(0, C)
+        singly = ((batches.active(k), range(k, k + 1)) for k in range(batches.steps))
+        for C, steps in batches.segments() if step.factor_CKG is None else singly:
+            x, rows, now = x_CP[:C], {n: r[:C] for n, r in state.items()}, step.rows(0, C).at(steps[0])
             begins = _accumulation(now, x, rows)
             assert begins is not None
             target, beta, alpha = begins
@@ -108,7 +111,7 @@ class InPlace(Form):
             Each client's summed losses, [C]; None, with nothing done, if the steps are not of plain SGD.
         """
         chain, x_CP, batches, step = self.chain, training.x_CP, training.batches, training.step
-        alpha = self._plain_step(step, x_CP)
+        alpha = self._plain_step(step, batches, x_CP)
         if alpha is None or int(batches.steps_C[-1]) == 0:
             return None
         start_P = training.begin
@@ -143,11 +146,13 @@ class InPlace(Form):
             return None
         if (training.batches.steps_C != 1).any() or (isinstance(start, Tensor) and start.dim() > 1):
             return None
-        alpha = self._plain_step(training.step, training.x_CP[:1])
+        alpha = self._plain_step(training.step, training.batches, training.x_CP[:1])
         return None if isinstance(alpha, Tensor) else alpha
 
-    def _plain_step(self, step: LocalStep, x_CP: Tensor) -> Coefficient | None:
+    def _plain_step(self, step: LocalStep, batches: Batches, x_CP: Tensor) -> Coefficient | None:
         """-lr if a step adds -lr times the gradient to the parameters and does nothing else; None otherwise."""
+        if step.factor_CKG is not None or _needs_gradient(step, batches):
+            return None
         if self.objective or step.term or step.pull or cut(step.optimizer, 0, 1).init(x_CP[:1]):
             return None
         begins = _accumulation(step, x_CP, {})
@@ -180,6 +185,18 @@ class InPlace(Form):
         x_n, y_n = batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1)
         total_P, loss_n = joint_gradient(self.chain, models_VP, [end * B for end in ends], x_n, y_n, share_n)
         return total_P, (loss_n.view(C, B) * share_CB).sum(1)
+
+
+def _needs_gradient(step: LocalStep, batches: Batches) -> bool:
+    """Return whether a step needs its whole gradient before anything moves."""
+    return step.clip_norm is not None or batches.at_once is not None
+
+
+def _accumulates(step: LocalStep, x_CP: Tensor, state: Rows) -> bool:
+    """Return whether all steps begin with an accumulation, which may depend on the type of their step size."""
+    if step.factor_CKG is not None and (step.factor_CKG != step.factor_CKG[:1]).any():
+        step = replace(step, lr=x_CP.new_ones(len(x_CP), 1))
+    return _accumulation(step, x_CP, state) is not None
 
 
 def _accumulation(step: LocalStep, x_CP: Tensor, state: Rows) -> Accumulation | None:

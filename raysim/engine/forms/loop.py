@@ -9,11 +9,13 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from raysim.core.optimizer import Rows
+from raysim.core.optimizer import Optimizer, Rows
+from raysim.engine.by_layer import ByLayer
+from raysim.engine.forms.accumulation import batches_of
 from raysim.engine.forms.client_batches import client_by_client
 from raysim.engine.forms.form import Form, mean_loss, put_back, skips_unused
-from raysim.engine.forms.pieces import Pieces, by_coordinate
-from raysim.engine.formulas import needs_loss
+from raysim.engine.forms.pieces import LayerPieces, Pieces
+from raysim.engine.formulas import by_coordinate, needs_loss
 from raysim.engine.local_training import LocalStep, LocalTraining, Trained
 from raysim.network.batch import Batch
 
@@ -44,9 +46,7 @@ class Loop(Form):
         x_CP, first = training.x_CP, step.rows(0, 1).optimizer
         # A block of a large model has a single client, which needs no second row.
         x_1P = x_CP if len(x_CP) == 1 else x_CP.new_empty(1, network.P)
-        whole = not by_coordinate(first, x_CP.device)
-        if whole not in self._pieces:
-            self._pieces[whole] = Pieces(network, whole)
+        pieces = self._pieces_for(first, x_CP.device)
         network.on_cpu.active = True
         network.train(batches.keys)
         steps, total_C = client_by_client(batches), x_CP.new_zeros(len(x_CP))
@@ -62,7 +62,7 @@ class Loop(Form):
                 for name in first.counted:
                     state[name].zero_()
                 own = itertools.islice(steps, batches.steps_C[c])
-                self._take_steps(parameters, self._pieces[whole], x_1P, state, own, now, total)
+                self._take_steps(parameters, pieces, x_1P, state, own, now, total, batches.at_once)
                 if training.change:
                     torch.sub(x_P, begin_P, out=end_P)
                 else:
@@ -71,24 +71,37 @@ class Loop(Form):
                     value_C[c] = state[name][0, 0]
         return training.trained(mean_loss(total_C, batches) | reported)
 
+    def _pieces_for(self, optimizer: Optimizer, device: torch.device) -> Pieces | LayerPieces:
+        if isinstance(optimizer, ByLayer):
+            return LayerPieces(self.network, optimizer)
+        whole = not by_coordinate(optimizer, device)
+        if whole not in self._pieces:
+            self._pieces[whole] = Pieces(self.network, whole)
+        return self._pieces[whole]
+
     def _take_steps(
         self,
         parameters: dict[str, Tensor],
-        pieces: Pieces,
+        pieces: Pieces | LayerPieces,
         x_1P: Tensor,
         state: Rows,
         steps: Iterator[tuple[Tensor, Tensor, Tensor | None]],
         step: LocalStep,
         total: Tensor,
+        at_once: int | None,
     ) -> None:
         """Train the row that ``parameters`` view on a client's batches, and add its losses to ``total``."""
-        network, cut, draws = self.network, pieces.of(x_1P, state), self.network.draws
-        moving = (x_1P, *state.values()) if skips_unused(step.optimizer, step.term) else ()
-        for x_B, y_B, key in steps:
-            loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key if draws else None)
+        network, draws, skips = self.network, self.network.draws, skips_unused(step.optimizer, step.term)
+        cut: Any = pieces.of(x_1P, state)
+        for k, (x_B, y_B, key) in enumerate(steps):
+            if at_once is None:
+                loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key if draws else None)
+            else:
+                batches = batches_of(x_B, y_B, key if draws else None, at_once)
+                loss, gradients, after_S = self._accumulated(parameters, x_1P, batches)
             self.unused = [(slice(None), network.columns[name]) for name in network.unused]
-            skipped = self.without_gradient(moving) if self.unused else ()
-            pieces.update(cut, gradients, step)
+            skipped = self.without_gradient(step.optimizer, x_1P, state) if skips else ()
+            pieces.update(cut, gradients, step.at(k))
             del gradients  # before the next ones are computed
             put_back(skipped)
             if after_S is not None:
@@ -96,6 +109,29 @@ class Loop(Form):
             if step.pull is not None:
                 step.pull.apply(x_1P)
             total.add_(loss)
+
+    def _accumulated(
+        self,
+        parameters: dict[str, Tensor],
+        x_1P: Tensor,
+        batches: Iterator[tuple[Tensor, Tensor, Tensor | None, float]],
+    ) -> tuple[Tensor, list[Tensor], Tensor | None]:
+        """As ``NetworkFunction.gradients``, for the batches of a step; running statistics change after each."""
+        network, mean, sums, after_S = self.network, x_1P.new_zeros(()), [], None
+        unused = set(network.columns)
+        for x_B, y_B, key, share in batches:
+            loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key)
+            if sums:
+                torch._foreach_add_(sums, gradients, alpha=share)
+            else:  # in new memory, since autograd may return one tensor for several parameters
+                sums = list(torch._foreach_mul(gradients, share))
+            del gradients  # before the next ones are computed
+            if after_S is not None:
+                x_1P[:, -len(after_S) :] = after_S
+            mean.add_(loss, alpha=share)
+            unused.intersection_update(network.unused)
+        network.unused = [name for name in network.unused if name in unused]
+        return mean, sums, after_S
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """A backward pass for each row."""

@@ -13,21 +13,15 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim.core.optimizer import Optimizer, Rows
-from raysim.engine.formulas import declares
+from raysim.core.optimizer import Rows
+from raysim.engine.by_layer import ByLayer
+from raysim.engine.clipping import clip
 from raysim.engine.local_training import LocalStep
 from raysim.engine.terms import Term
 from raysim.network.function import NetworkFunction
 
 LARGE, LARGE_ON_GPUS = 1 << 15, 1 << 20
 """Numbers in a parameter from which copying its gradient takes longer than the calls for another piece."""
-
-
-def by_coordinate(optimizer: Optimizer, device: torch.device) -> bool:
-    """Return whether an optimiser is known to treat each number of a row on its own, as all formulas do."""
-    if type(optimizer).formula is Optimizer.formula or not declares(optimizer, "formula"):
-        return False
-    return optimizer.formula(optimizer.init(torch.zeros(1, 1, device=device)), 1.0) is not None
 
 
 class Pieces:
@@ -70,27 +64,63 @@ class Pieces:
         """Take a step in what ``of`` returned, with a gradient for each tensor of the row; these may be overwritten."""
         if self._small:
             torch._foreach_copy_(self._places, [gradients[i] for i in self._small])
-        large = iter(self._writable([gradients[i] for i in self._large]))
-        for (x, state, others), joined, part in zip(pieces, self._joined, self._columns, strict=True):
-            grad = next(large) if joined is None else joined
-            if step.term is not None and (width := min(part.stop, self._trained) - part.start) > 0:
-                _cut(step.term, part.start, width).add_gradient(x[:, :width], grad[:, :width])
+        large = iter(_writable([gradients[i] for i in self._large], self._hooked))
+        grads = [next(large) if joined is None else joined for joined in self._joined]
+        if step.term is not None:
+            for (x, _, _), grad, part in zip(pieces, grads, self._columns, strict=True):
+                if (width := min(part.stop, self._trained) - part.start) > 0:
+                    _cut(step.term, part.start, width).add_gradient(x[:, :width], grad[:, :width])
+        clip(grads, step.clip_norm)
+        for (x, state, others), grad, part in zip(pieces, grads, self._columns, strict=True):
             # Every piece must find a step counter as it was before the step.
             if part is not self._columns[-1]:
                 others = {name: rows.clone() for name, rows in others.items()}
             step.optimizer.update(x, grad, state | others, step.lr)
 
-    def _writable(self, gradients: list[Tensor]) -> list[Tensor]:
-        """Return gradients as rows that share no memory.
 
-        Autograd returns one tensor for both parameters of a sum, and a hook may keep the one that it has seen.
-        """
-        memories = [g.untyped_storage().data_ptr() for g in gradients]
-        shared = self._hooked or len(set(memories)) < len(memories)
-        return [
-            (g.clone(memory_format=torch.contiguous_format) if shared else g.contiguous()).view(1, -1)
-            for g in gradients
-        ]
+class LayerPieces:
+    """As ``Pieces``, for settings by layer: the optimiser has its own parts, and takes the gradients as they are.
+
+    Args:
+        network: the network.
+        optimizer: the settings.
+    """
+
+    def __init__(self, network: NetworkFunction, optimizer: ByLayer) -> None:
+        self._hooked, self._optimizer = bool(network.hooked), optimizer
+
+    def of(self, x_1P: Tensor, state: Rows) -> tuple[list[Tensor], list[tuple[list[Tensor], Rows]]]:
+        """Return views of each parameter, and the optimiser's parts."""
+        return [x_1P[:, part] for part in self._optimizer.columns], self._optimizer.cut(x_1P, state)
+
+    def update(
+        self,
+        pieces: tuple[list[Tensor], list[tuple[list[Tensor], Rows]]],
+        gradients: Sequence[Tensor],
+        step: LocalStep,
+    ) -> None:
+        """See ``Pieces.update``."""
+        (views, parts), optimizer = pieces, self._optimizer
+        grads = _writable(gradients[: len(views)], self._hooked)
+        if step.term is not None:
+            for x, grad, part in zip(views, grads, optimizer.columns, strict=True):
+                _cut(step.term, part.start, x.shape[1]).add_gradient(x, grad)
+        joined = optimizer.joined(grads)
+        clip(joined, step.clip_norm)
+        optimizer.take(parts, joined, step.lr)
+
+
+def _writable(gradients: Sequence[Tensor], hooked: bool) -> list[Tensor]:
+    """Return gradients as rows that share no memory.
+
+    Autograd returns one tensor for both parameters of a sum, and a hook may keep the one that it has seen.
+    """
+    memories = [g.untyped_storage().data_ptr() for g in gradients]
+    shared = hooked or len(set(memories)) < len(memories)
+    return [
+        (g.clone(memory_format=torch.contiguous_format) if shared else g.contiguous()).view(1, -1)
+        for g in gradients
+    ]
 
 
 def _cut(term: Term, first: int, width: int) -> Term:

@@ -1,6 +1,7 @@
 """Loops compiled by Numba, which train small networks for the form ``fused`` and read rows of files.
 
 training.py       all local steps of some clients, or the sum of their gradients; steps.py takes a step of an optimiser
+whole_gradient.py the same for steps with clipping, several batches or settings by layer
 passes.py         the forward and backward pass through the stages of a network; losses.py comes between them
 program.py        turns the stages of ``network/stages.py`` into records and memory, with builder.py
 

@@ -12,7 +12,8 @@ from raysim.engine.fused.arrays import address, copy, numbers_at
 from raysim.engine.fused.compile import inlined, inner, kept
 from raysim.engine.fused.losses import mean_loss
 from raysim.engine.fused.passes import backward, forward
-from raysim.engine.fused.steps import step
+from raysim.engine.fused.steps import finish, step
+from raysim.engine.fused.whole_gradient import LANES, clip_factor, move_layers
 
 TOGETHER = 96
 """Examples of clients with the same model that ``sum_gradients`` takes at once, unless one client has more."""
@@ -54,53 +55,100 @@ def row_of(rows, c):
     return rows[c % len(rows)] if len(rows) else rows.reshape(-1)
 
 
+@inlined
+def whole_gradient(network, examples, places, room, keys_AD, at, term, grad):
+    """Write the gradient of a step's mean loss and its term, batch by batch; returns the loss, without the term.
+
+    Args:
+        network: see ``train``; its memory is that of a batch.
+        examples: see ``train``.
+        places: positions of the step's examples.
+        room: see ``room_for``.
+        keys_AD: the keys of dropouts in each batch; empty if there are none.
+        at: the parameters, [P].
+        term: see ``step``.
+        grad: receives the gradient.
+    """
+    (stages, now, rows, (out, end), after), (s, b), this, loss = network, term, network[1][0], 0.0
+    copy(at[len(at) - len(after) :], after)
+    for first in range(0, len(places), len(rows)):
+        n = min(len(rows), len(places) - first)
+        gather(examples, places[first : first + n], room, 0)
+        this.keys = address(keys_AD[first // len(rows)]) if len(keys_AD) else 0
+        forward(stages, now[0], at, n)
+        share = n / len(places)
+        loss += share * mean_loss(rows[:n, out:end], room[1][:n], room[2][:n])
+        backward(
+            stages, now[0], grad if first else at, grad, np.float32(1) if first else s, np.float32(share)
+        )
+    for j in range(len(b)):
+        grad[j] += b[j]
+    return loss
+
+
 @kept
-def train(network, examples, batches, rows, formula, term, pull, loss_C, part):
+def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, part):
     """Take all steps of some clients.
 
     Args:
         network: see ``Program.with_memory``.
         examples: inputs [N, I], and labels [N] or targets [N, O]; the other is empty.
         batches: examples of each step, [K, C, B]; their number, [C, K]; number of steps of each client, [C]; and
-            the keys of dropouts, [C, K, D] or empty.
+            the keys of dropouts, [C, K A, D] for steps of A batches, or empty.
         rows: x, [C, >= P], receives the trained rows. With the address of the row that each client starts from, [C], x
             receives the change from it instead. Both moments are rows like x, or empty; then all clients start with the
             pair that follows, [P] each, or empty if the rule has no such moment. The last entry is P.
-        formula: the rule; lr and its numbers for every client, [C, 5]; and earlier steps, [C], for bias correction, or
-            empty for no correction.
+        formula: the rule; lr and its numbers for every client, [C, 5]; earlier steps, [C], for bias correction, or
+            empty for no correction; and factors of lr for each client, step and group of layers, [C, K, G], or one.
         term: s for every client, [C], and rows b.
         pull: strength a and rows z of a move x <- x + a (z - x) after every step; no rows for no move.
         loss_C: receives the sum of each client's losses.
+        whole: None, or for steps that need their whole gradient: its largest norm, or 0; A; and the runs of
+            ``move_layers``, with numbers for each client. Each case is compiled by itself.
         part: the clients begin..end-1.
     """
     (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh, P) = batches, rows
-    (rule, numbers_C5, taken_C), (s_C, linear), (strength, towards) = formula, term, pull
+    (rule, numbers_C5, taken_C, factor_CKG), (s_C, linear), (strength, towards) = formula, term, pull
     (K, _, B), room, this = index_KCB.shape, room_for(network, examples), network[1][0]
     grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
-    own = np.empty_like(fresh[0]), np.empty_like(fresh[1])
+    own, sums = (np.empty_like(fresh[0]), np.empty_like(fresh[1])), np.empty(LANES, np.float32)
     for c in range(part[0], part[1]):
         w, own_term, own_pull = x_CP[c, :P], (s_C[c], row_of(linear, c)), (strength, row_of(towards, c))
         begin = numbers_at(start_C[c], P) if len(start_C) else w[:0]
         moments = first[c, :P] if len(first) else own[0], second[c, :P] if len(second) else own[1]
         before = moments[0] if len(first) else fresh[0], moments[1] if len(second) else fresh[1]
-        numbers = numbers_C5[c]
-        own_formula = rule, numbers[0], (numbers[1], numbers[2], numbers[3], numbers[4])
+        numbers, factor_KG = numbers_C5[c], factor_CKG[c % len(factor_CKG)]
         for j in range(0 if steps_C[c] else len(begin)):
             w[j] = 0
         for k in range(steps_C[c]):
             now, last = min(k, K - 1), k + 1 == steps_C[c]  # full batches are listed once for all steps
             n = size_CK[c, now]
-            gather(examples, index_KCB[now, c, :n], room, 0)
             # The next batch: this client's, or else the first of the next client.
             then, d, coming = (0, c + 1, 0) if last else (min(k + 1, K - 1), c, 0)
             if d < part[1]:
                 coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)
             this.coming, this.ahead = address(coming_B), coming
-            this.keys = address(key_CKD[c, k]) if len(key_CKD) else 0
             parameters = begin if k == 0 and len(begin) else w, w, begin if last else begin[:0]
-            state, batch = (moments if k else before, moments), (room[1][:n], room[2][:n])
+            state, factor_G = (moments if k else before, moments), factor_KG[min(k, len(factor_KG) - 1)]
             t = taken_C[c] + k + 1 if len(taken_C) else 0
-            loss_C[c] += step(network, parameters, state, own_formula, own_term, own_pull, batch, grad_P, t)
+            if whole is None:
+                gather(examples, index_KCB[now, c, :n], room, 0)
+                this.keys = address(key_CKD[c, k]) if len(key_CKD) else 0
+                how = rule, numbers[0] * factor_G[0], (numbers[1], numbers[2], numbers[3], numbers[4])
+                batch = room[1][:n], room[2][:n]
+                loss_C[c] += step(network, parameters, state, how, own_term, own_pull, batch, grad_P, t)
+            else:
+                most, A, runs_R4, numbers_CR5 = whole
+                keys_AD = key_CKD[c, k * A : (k + 1) * A] if len(key_CKD) else key_CKD.reshape(0, 0)
+                places, T = index_KCB[now, c, :n], P - len(network[4])
+                loss_C[c] += whole_gradient(
+                    network, examples, places, room, keys_AD, parameters[0], own_term, grad_P
+                )
+                factor = clip_factor(grad_P[:T], most, sums) if most else np.float32(1)
+                runs, lr = (runs_R4, numbers_CR5[c]), (numbers[0], factor_G)
+                move_layers(parameters, state, runs, lr, own_pull, grad_P, factor, t)
+                copy(network[4], w[T:])
+                finish(w[T:], strength, own_pull[1][T:], parameters[2][T:])
 
 
 @inner

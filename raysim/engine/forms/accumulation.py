@@ -1,0 +1,109 @@
+"""A step's examples in several batches, of which one at a time passes through the network (``Local.accumulate``).
+
+The step's loss and gradient are means over all of its examples. Each batch has random numbers of its own, and is
+normalised by its own statistics.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import torch
+from torch import Tensor
+
+from raysim.core import streams
+from raysim.network.batch import Batch
+
+if TYPE_CHECKING:
+    from raysim.engine.forms.form import Form
+
+
+def key_of(key: Tensor, number: int) -> Tensor:
+    """Return the key of one of a step's batches, from that of the step."""
+    return streams.key(key, "batch", number) if number else key
+
+
+def batches_of(
+    x_B: Tensor, y_B: Tensor, key: Tensor | None, at_once: int | None
+) -> Iterator[tuple[Tensor, Tensor, Tensor | None, float]]:
+    """Yield inputs, targets and key of each batch in one client's step, and its share of the step's examples."""
+    for number, (x, y) in enumerate(zip(*(t.split(at_once or len(t)) for t in (x_B, y_B)), strict=True)):
+        yield x, y, None if key is None else key_of(key, number), len(y) / len(y_B)
+
+
+class _Piece(NamedTuple):
+    """One batch of a step: the clients that have examples in it, its places in the step, and their shares [A, 1]."""
+
+    batch: Batch
+    clients: list[int]
+    rows: slice | Tensor
+    places: slice
+    share_A1: Tensor
+
+
+def _pieces(step: Batch) -> Iterator[_Piece]:
+    (C, B), weight_CB, at_once = step.y_CB.shape[:2], step.weight_CB, step.at_once
+    assert at_once is not None
+    sizes = [B] * C if weight_CB is None else (weight_CB > 0).sum(1).tolist()  # padding comes last
+    for number, first in enumerate(range(0, max(sizes), at_once)):
+        clients, places = [c for c in range(C) if sizes[c] > first], slice(first, first + at_once)
+        rows = slice(None) if len(clients) == C else torch.tensor(clients, device=step.y_CB.device)
+        x_AB, y_AB = step.x_CB[rows, places].contiguous(), step.y_CB[rows, places].contiguous()
+        if weight_CB is None:
+            weight_AB, share_A1 = None, torch.full((C, 1), y_AB.shape[1] / B, device=y_AB.device)
+        else:
+            share_A1 = weight_CB[rows, places].sum(1, keepdim=True)
+            weight_AB = weight_CB[rows, places] / share_A1
+        key_A = None if step.key_C is None else key_of(step.key_C[rows], number)
+        yield _Piece(Batch(x_AB, y_AB, weight_AB, key_A, step.normalises), clients, rows, places, share_A1)
+
+
+def gradient(form: Form, x_CP: Tensor, step: Batch) -> tuple[Tensor, Tensor]:
+    """As ``Form.gradient``, batch by batch."""
+    if step.at_once is None:
+        return form.gradient(x_CP, step)
+    S, loss_C, total_CP = form.network.statistics, x_CP.new_zeros(len(x_CP)), torch.zeros_like(x_CP)
+    x_CP = x_CP.clone() if S else x_CP  # each batch continues from the running statistics of the last
+    unused: list[Any] | None = None
+    for batch, clients, rows, _, share_A1 in _pieces(step):
+        loss_A, grad_AP = form.gradient(x_CP[rows], batch)
+        if S:
+            x_CP[rows, -S:] = grad_AP[:, -S:]
+        loss_C[rows] += loss_A * share_A1[:, 0]
+        total_CP[rows] += grad_AP.mul_(share_A1)
+        del grad_AP  # before the next one is computed
+        unused = form.unused if unused is None else [u for u in unused if _still(u, clients, form.unused)]
+    form.unused = unused or []
+    if S:
+        total_CP[:, -S:] = x_CP[:, -S:]
+    return loss_C, total_CP
+
+
+def _still(place: tuple[slice, slice], clients: list[int], unused: list[Any]) -> bool:
+    """Return whether a parameter has no gradient in a further batch of these clients either."""
+    rows, columns = place
+    if rows.start is None or rows.start not in clients:
+        return True
+    row = clients.index(rows.start)
+    return (slice(row, row + 1), columns) in unused
+
+
+def value(form: Form, x_CP: Tensor, step: Batch) -> Tensor:
+    """As ``Form.value``, batch by batch."""
+    if step.at_once is None:
+        return form.value(x_CP, step)
+    loss_C = x_CP.new_zeros(len(x_CP))
+    for batch, _, rows, _, share_A1 in _pieces(step):
+        loss_C[rows] += form.value(x_CP[rows], batch) * share_A1[:, 0]
+    return loss_C
+
+
+def input_gradient(form: Form, x_CP: Tensor, step: Batch) -> Tensor:
+    """As ``Form.input_gradient``, batch by batch."""
+    if step.at_once is None:
+        return form.input_gradient(x_CP, step)
+    grad_CB = torch.zeros_like(step.x_CB)
+    for batch, _, rows, places, _ in _pieces(step):
+        grad_CB[rows, places] = form.input_gradient(x_CP[rows], batch)
+    return grad_CB

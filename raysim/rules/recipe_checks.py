@@ -1,0 +1,69 @@
+"""Check that a rule can train with clipping, schedules by step and settings by layer."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from raysim.core.layers import Group
+from raysim.core.local import Local
+from raysim.core.plugin import ConfigError, schedules_in, shown
+from raysim.engine.cohort import ONE_STEP_SIZE
+from raysim.engine.formulas import needs_loss
+from raysim.experiment import Experiment
+from raysim.rule import Rule
+from raysim.rules.alignment import GradAlign, SequentialGradAlign
+from raysim.rules.asynchronous import Asynchronous
+from raysim.rules.slowmo import SlowMo
+
+
+def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
+    """Refuse what the rule would ignore or get wrong. ``Cohort`` refuses what only shows when clients train.
+
+    Raises:
+        ConfigError: the message names the fields to change.
+    """
+    rule, local = simulation.rule, simulation.local
+    if local.clip_norm is not None and isinstance(rule, SequentialGradAlign):
+        raise ConfigError(
+            "SequentialGradAlign compares each step's gradient with the mean of full gradients, which Local.clip_norm "
+            "does not limit. Leave clip_norm out, or use FedGA."
+        )
+    for path, schedule in schedules_in(simulation):  # type: ignore[arg-type]  # it is a plug-in
+        if schedule.by_step:
+            _fit_steps(f"{path} is {shown(schedule)}", path.startswith("local."), rule, local)
+    if local.layers:
+        _fit_layers(rule, local, clients, cohort)
+
+
+def _fit_steps(what: str, of_clients: bool, rule: Rule, local: Local) -> None:
+    if not of_clients and (local.steps != 1 or not rule.waits):
+        raise ConfigError(
+            f"{what}, which counts local steps, but it is read once a round. Give its length in rounds. Steps are "
+            "rounds only with Local.steps=1, under a rule that waits for its cohort."
+        )
+    if isinstance(rule, Asynchronous) and rule.grace_time:
+        raise ConfigError(
+            f"{what}, which counts local steps, but {type(rule).__name__} waits for more clients, so the steps in a "
+            "round are not known. Give its length in rounds, or leave the grace time out."
+        )
+
+
+def _fit_layers(rule: Rule, local: Local, clients: int, cohort: int) -> None:
+    for optimizer in (local.optimizer, *(entry.optimizer for entry in local.layers)):
+        if optimizer is not None and (needs_loss(optimizer) or optimizer.reported):
+            raise ConfigError(
+                f"Local.layers trains each group of layers from one gradient, but {type(optimizer).__name__} takes "
+                "steps of the whole network. Leave layers out, or use optimisers such as SGD and AdamW."
+            )
+    for i, entry in enumerate(local.layers):
+        try:
+            optimizer, factor = Group.of(local.optimizer, [entry])
+        except ConfigError:  # it may be meant for another entry's optimiser; the network's names decide
+            continue
+        # These two read the step size at the server.
+        if isinstance(rule, (SlowMo, GradAlign)) and (factor != 1 or optimizer.lr != local.optimizer.lr):
+            raise ConfigError(ONE_STEP_SIZE.format(type(rule).__name__))
+        try:
+            rule.fit(clients, cohort, replace(local, optimizer=optimizer, layers=()))
+        except ConfigError as error:
+            raise ConfigError(f"With Local.layers[{i}]: {error}") from None
