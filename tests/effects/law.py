@@ -13,6 +13,7 @@ from tests.effects import places
 from tests.effects.changes import changes, instances
 from tests.effects.places import UNEQUAL, experiment
 
+Layers = rs.optimizers.Layers
 VALUES = {
     "Adversarial.clip": [(-0.5, 0.5)],
     "Arrays.groups": [np.arange(120) % 2],
@@ -24,6 +25,10 @@ VALUES = {
     "Evaluation.models": [("tuned",)],
     "LoRA.targets": [("nothing",)],
     "LoRA.trained": [("*.bias",)],
+    "Layers.max_axes": [1],
+    "Layers.names": [("*.bias",)],
+    "Local.clip_norm": [0.01],
+    "Local.layers": [(Layers("*.bias", lr_factor=0.5),), (Layers(min_axes=2, weight_decay=0.1),)],
     "Local.optimizer": [],  # its fields are changed instead
     "Simulation.cohort": [4],
     "Simulation.keep": [("*.bias",)],

@@ -191,6 +191,7 @@ STARTS = {
     "Constant": {"lr": 0.1},
     "Cosine": {"lr": 0.1, "rounds": 4},
     "InverseSqrt": {"lr": 0.1},
+    "Layers": {"lr_factor": 0.5},
     "Step": {"lr": 0.1, "every": 1},
     "WarmUp": {"rounds": 2, "then": 0.1},
     "ErdosRenyi": {"probability": 0.7},
@@ -307,6 +308,7 @@ PLACES = {
     "probe": {"probes": lambda part: run(experiment(probes=(part,)))},
     "loss": {"loss": _with_loss},
     "metric": {"metrics": lambda part: run(experiment(evaluation=rs.Evaluation(metrics=(part,))))},
+    "Layers": {"local": lambda part: run(_local(layers=(part,)))},
     "Stop": {"stop": lambda part: run(experiment(stop=(part,), rounds=12))},
 }
 """By kind of part, and then by place: what is seen of an experiment with the part there."""

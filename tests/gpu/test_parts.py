@@ -8,6 +8,8 @@ from raysim import spec
 from raysim.core.interfaces import Optimizer, Probe
 from tests import laws
 from tests.channel.test_transforms import TRANSFORMS, experiment
+from tests.engine import recipe_by_hand
+from tests.engine.test_recipe import CASES
 from tests.experiments import digits
 from tests.gpu.both import agree, run
 from tests.rules.test_laws import FEW, RULES
@@ -72,6 +74,13 @@ FIELDS = {
     "adversarial training": {
         "local": rs.Local(SGD(lr=0.1), steps=2, objective=rs.objectives.Adversarial(0.1, 2))
     },
+    "a line search on several batches": {
+        "local": rs.Local(rs.optimizers.Armijo(1.0), epochs=1, batch_size=3, accumulate=2)
+    },
+    "a schedule by step, asynchronous": {
+        "rule": rs.rules.FedBuff(buffer=3),
+        "local": rs.Local(SGD(rs.schedules.Cosine(0.1, steps=9), 0.5), epochs=1, batch_size=4),
+    },
     "personal layers": {
         "keep": ("3.*",),
         "evaluation": MEASURED,
@@ -90,6 +99,15 @@ FIELDS = {
 @pytest.mark.parametrize("name", FIELDS)
 def test_other_fields(name):
     briefly(digits(**FIELDS[name]))
+
+
+@pytest.mark.parametrize("form", ["stacked", "loop"])
+@pytest.mark.parametrize("name", ["perceptron", "normalised", "wide"])
+@pytest.mark.parametrize("case", ["everything", "accumulated", "two optimisers", "Muon"])
+def test_the_usual_recipe_as_in_pytorch(case, name, form):
+    result, ready, _ = run(recipe_by_hand.experiment(recipe_by_hand.network(name), CASES[case][0], form))
+    assert ("GPU" in ready.device, ready.form) == (True, form)
+    recipe_by_hand.assert_same(result, recipe_by_hand.by_hand(recipe_by_hand.network(name), *CASES[case]))
 
 
 G = rs.augmentations

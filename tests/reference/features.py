@@ -1,6 +1,6 @@
 """The features of small experiments, and their values."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import torch
@@ -10,7 +10,7 @@ import raysim as rs
 from raysim.core.interfaces import Rule
 
 R, O, C, A, P = rs.rules, rs.optimizers, rs.compressors, rs.attacks, rs.privacy
-D, L = rs.devices, rs.losses
+D, L, S = rs.devices, rs.losses, rs.schedules
 FIELDS = {
     "step_seconds": 0.5,
     "speed": D.Chosen((2, 3, 6), 0.1, 1.0),
@@ -105,7 +105,7 @@ FEATURES = {
     "optimizer": {
         "SGD": {"optimizer": O.SGD(lr=0.1)},
         "momentum": {"optimizer": O.SGD(lr=0.03, momentum=0.9, weight_decay=0.01)},
-        "Adam, kept": {"optimizer": O.Adam(lr=0.03, eps=1e-3), "keep_state": True},
+        "Adam, kept": {"optimizer": O.Adam(lr=0.03, eps=0.03), "keep_state": True},
         "SAM": {"optimizer": O.SAM(lr=0.1, rho=0.2)},
     },
     "work": {
@@ -114,6 +114,24 @@ FEATURES = {
         "epochs": {"epochs": 2, "batch_size": 4},
         "whole data": {"steps": 2},
         "equal time": {"steps": 7, "batch_size": 4, "work": "equal time"},
+    },
+    "clipping": {"unclipped": None, "short gradients": 0.6},
+    "batches": {"one batch": 1, "two batches": 2},
+    "schedule": {
+        "constant": lambda lr: lr,
+        "cosine": lambda lr: S.Cosine(lr, steps=12, final=lr / 10),
+        "warm, stable, decay": lambda lr: S.WarmUp(
+            steps=2, then=S.StableDecay(lr, None, lr / 5, 6, decay=0.7)
+        ),
+    },
+    "layers": {
+        "alike": lambda head: [],
+        "matrices decay": lambda head: [O.Layers(weight_decay=0.2), O.Layers(max_axes=1, weight_decay=0)],
+        "faster head": lambda head: [
+            O.Layers(head, lr_factor=2),
+            O.Layers("0.weight", lr=S.Step(0.05, 1, 0.5)),
+        ],
+        "head by AdamW": lambda head: [O.Layers(head, optimizer=O.AdamW(S.Cosine(0.03, steps=15), eps=1e-2))],
     },
     "keep": {
         "nothing": {"linear": [], "normalised": []},
@@ -192,8 +210,23 @@ SIGNS = ("signs", "signs, feedback")
 DEADLINES = ("until a deadline", "enough by a deadline")
 KEPT, CUT = ("output", "normalisation"), ("the first four", *DEADLINES)
 SEVERAL = ("steps", "epochs", "whole data", "equal time")
+OWN_SIZES = ("faster head", "head by AdamW")
+BY_LAYER = ("matrices decay", *OWN_SIZES)
+ONE_SIZE = (*OWN_STEPS, "FedNova", "SlowMo")
 
 REFUSED = (
+    ("all of a client's data are one batch", "work", ("whole data",), "batches", ("two batches",)),
+    ("the mean gradient is not clipped", "rule", ("step by step",), "clipping", ("short gradients",)),
+    ("its steps are of the whole network", "optimizer", ("SAM",), "layers", BY_LAYER),
+    ("they need one step size", "rule", ONE_SIZE, "layers", OWN_SIZES),
+    (
+        "no optimiser takes their steps",
+        "rule",
+        ("majority", "gradient tracking", "GradAlign", "a user's rule"),
+        "layers",
+        BY_LAYER,
+    ),
+    ("their single step has no state", "rule", ONE_GRADIENT, "layers", ("head by AdamW",)),
     ("one gradient a round is no local training", "rule", ONE_GRADIENT, "work", SEVERAL),
     ("their own steps take the optimiser's place", "rule", OWN_STEPS, "optimizer", (*STATEFUL, "SAM")),
     ("clients take one gradient at a time", "rule", ("APFL", "pFedMe"), "optimizer", ("SAM",)),
@@ -274,6 +307,14 @@ def experiment(choice):
     at = {name: FEATURES[name][value] for name, value in choice.items()}
     ends, numbers = np.cumsum(SIZES), choice["loss"] in ("squared", "Huber")
 
+    optimizer, head = at["optimizer"]["optimizer"], {"linear": "0.bias", "normalised": "3.*"}[choice["model"]]
+    recipe = {
+        "optimizer": replace(optimizer, lr=at["schedule"](optimizer.lr)),
+        "clip_norm": at["clipping"],
+        "accumulate": at["batches"],
+        "layers": at["layers"](head),
+    }
+
     def model():
         torch.manual_seed(2)
         return at["model"](3)
@@ -283,7 +324,7 @@ def experiment(choice):
         partition=rs.partitions.Explicit([list(range(e - n, e)) for e, n in zip(ends, SIZES, strict=True)]),
         model=rs.models.Custom(model),
         loss=at["loss"],
-        local=rs.Local(**at["optimizer"], **at["work"]),
+        local=rs.Local(**at["optimizer"] | recipe, **at["work"]),
         rule=at["rule"](at["weighting"]),
         keep=at["keep"][choice["model"]],
         uplink=at["uplink"],

@@ -6,6 +6,7 @@ Running statistics are no parameters: they are averaged as clients leave them, w
 import torch
 
 import raysim as rs
+from tests.reference.recipe import step_size
 from tests.reference.transforms import compressed
 
 OWN_MODELS = (
@@ -99,10 +100,11 @@ def FedNova(w, rule):
 
     def work(c):
         a = counter = 0.0
-        for _ in range(w.steps(c)):
+        for k in range(w.steps(c)):
+            share = step_size(w, local.lr, k, w.steps(c)) / w.lr
             gradient = 1 - w.lr * rule.mu * a
             counter = local.momentum * counter + gradient
-            a += gradient + local.momentum * counter if local.nesterov else counter
+            a += share * (gradient + local.momentum * counter if local.nesterov else counter)
         change = w.train(c, x, _near(rule.mu, x)) - x
         return [torch.where(w.moved, change / a, change), x.new_tensor([w.steps(c) if rule.mu else a])]
 
@@ -187,7 +189,8 @@ def MimeLite(w, rule):
     x, m = w.down(w.x), w.down(mean, "mean")
 
     def work(c):
-        return [w.train(c, x, lambda y, g: (1 - beta) * g + beta * m) - x, w.full_gradient(c, x)]
+        change = w.train(c, x, lambda y, g: g + beta / (1 - beta) * m, share=1 - beta) - x
+        return [change, w.full_gradient(c, x)]
 
     answers = w.exchange(work)
     change = w.mean(answers, rule.weighting)
@@ -240,7 +243,7 @@ def SequentialGradAlign(w, rule):
         for k in range(w.steps(c)):
             loss, grad, seen = w.gradient(c, y, k)
             _, aligned, _ = w.gradient(c, y + rule.beta * (grad - mean) * w.moved, k)
-            y, losses = w.stepped(steps, y, aligned, seen), [*losses, loss]
+            y, losses = w.stepped(steps, y, aligned, seen, c, k), [*losses, loss]
         c.train_loss = sum(losses) / len(losses)
         c.kept["optimizer"] = steps
         return [y - x]
@@ -290,8 +293,8 @@ def APFL(w, rule):
         for k in range(w.steps(c)):
             _, by_shared, seen = w.gradient(c, shared, k)
             _, by_mixed, seen_mixed = w.gradient(c, alpha * own + (1 - alpha) * shared, k)
-            shared = w.stepped(steps[0], shared, by_shared, seen)
-            own = w.stepped(steps[1], own, alpha * by_mixed, seen_mixed)
+            shared = w.stepped(steps[0], shared, by_shared, seen, c, k)
+            own = w.stepped(steps[1], own, alpha * by_mixed, seen_mixed, c, k)
         c.kept["model"] = own
         return [shared - x]
 
@@ -306,8 +309,8 @@ def PFedMe(w, rule):
         steps = w.new_steps()
         for k in range(w.steps(c)):
             for _ in range(rule.inner_steps):
-                _, grad, seen = w.gradient(c, theta, k)
-                theta = w.stepped(steps, theta, grad + rule.lam * (theta - mine) * w.moved, seen)
+                _, grad, seen = w.gradient(c, theta, k, _near(rule.lam, mine))
+                theta = w.stepped(steps, theta, grad, seen, c, k)
             mine = torch.where(w.moved, mine - rule.lr * rule.lam * (mine - theta), theta)
         c.kept["model"] = theta
         return [mine - x]

@@ -19,19 +19,13 @@ from tests.reference.draws import Draws
 from tests.reference.losses import loss_of
 from tests.reference.measures import of_clients, scores
 from tests.reference.network import Network
+from tests.reference.recipe import LayerSteps, clipped, step_size, value
 from tests.reference.steps import Steps
 from tests.reference.transforms import compressed, sent as transformed
 
 
 class Skipped(Exception):
     """Too few clients answered: the model stays as it is."""
-
-
-def at_round(lr, round):
-    """A step size, which may be a schedule."""
-    if isinstance(lr, rs.schedules.Step):
-        return lr.lr * lr.factor ** (round // lr.every)
-    return lr
 
 
 class Client:
@@ -95,13 +89,14 @@ class Simulator:
     def passes(self, client):
         """Steps that are as much work as all of a client's data."""
         size = self.sim.local.batch_size
-        return 1 if size is None else math.ceil(client.size / size)
+        return 1 if size is None else math.ceil(client.size / (size * self.sim.local.accumulate))
 
     def batch(self, client, step):
         """What a client sees at one step: its epochs one after the other, each in a new order."""
         size = self.sim.local.batch_size
         if size is None:
             return client.share.x, client.share.y
+        size *= self.sim.local.accumulate
         epoch, number = divmod(step, self.passes(client))
         chosen = self.draws.order(self.round + (self.again << 40), client.number, epoch)[
             number * size : (number + 1) * size
@@ -110,23 +105,37 @@ class Simulator:
 
     @property
     def lr(self):
-        """The step size of clients in this round."""
-        return at_round(self.sim.local.optimizer.lr, self.round)
+        """The step size of clients in this round: the mean of their steps'."""
+        return step_size(self, self.sim.local.optimizer.lr)
 
     def new_steps(self):
         """An optimiser that starts anew."""
-        return Steps(self.sim.local.optimizer)
+        return LayerSteps(self)
 
-    def gradient(self, client, shared, step=None):
+    def of_step(self, x, inputs, targets):
+        """As ``Network.gradient``, for the batches of a step one after the other."""
+        size, loss, grad = self.sim.local.batch_size or len(targets), 0, 0
+        for some, their in zip(inputs.split(size), targets.split(size), strict=True):
+            own_loss, own_grad, seen = self.network.gradient(x, some, their)
+            loss, grad = (
+                t + own * len(their) / len(targets) for t, own in ((loss, own_loss), (grad, own_grad))
+            )
+            x = torch.cat([x[: self.network.weights], seen])
+        return loss, grad, seen
+
+    def gradient(self, client, shared, step=None, adjust=None):
         """(loss, gradient, running statistics after it) at some shared layers, on a step's batch or all data."""
-        batch = (client.share.x, client.share.y) if step is None else self.batch(client, step)
-        loss, grad, seen = self.network.gradient(self.whole(shared, client.kept["own"]), *batch)
+        x = self.whole(shared, client.kept["own"])
+        if step is None:
+            loss, grad, seen = self.network.gradient(x, client.share.x, client.share.y)
+        else:
+            loss, grad, seen = self._adjusted(x, self.batch(client, step), adjust)
         client.work += 1 if step is not None else self.passes(client)
         return loss, grad[~self.own], seen
 
-    def stepped(self, steps, x, grad, seen):
-        """Shared layers after a step, with the running statistics that the batch left."""
-        return torch.cat([steps.step(x[self.moved], grad[self.moved], self.lr), seen])
+    def stepped(self, steps, x, grad, seen, client, k):
+        """Shared layers after step k of a client, with the running statistics that the batch left."""
+        return torch.cat([steps.step(self, x[self.moved], grad[self.moved], k, self.steps(client)), seen])
 
     def full_gradient(self, client, shared):
         """Gradient of a client's loss on all of its data."""
@@ -143,7 +152,7 @@ class Simulator:
         client.train_loss, grad, _ = self.gradient(client, shared, 0)
         return grad
 
-    def train(self, client, start, adjust=None, move=0):
+    def train(self, client, start, adjust=None, move=0, share=1):
         """The shared layers after a client's local training.
 
         Args:
@@ -151,6 +160,7 @@ class Simulator:
             start: the shared layers that it begins with.
             adjust: (shared layers, gradient) -> the gradient as a rule changes it.
             move: added to the shared layers after the first step.
+            share: of each step that is taken.
         """
         local = self.sim.local
         steps = client.kept.get("optimizer") if local.keep_state else None
@@ -162,8 +172,8 @@ class Simulator:
                 uphill = x + local.optimizer.rho * grad / grad.norm()
                 grad = self._adjusted(uphill, self.batch(client, k), adjust)[1]
                 client.work += 1
-            after = steps.step(x[:weights], grad[:weights], self.lr)
-            x = torch.cat([after, statistics])
+            after = steps.step(self, x[:weights], grad[:weights], k, self.steps(client))
+            x = torch.cat([x[:weights].lerp(after, share), statistics])
             x[~self.own] += 0 if k else move
             losses.append(loss)
         client.kept |= {"own": x[self.own], "optimizer": steps}
@@ -172,11 +182,11 @@ class Simulator:
         return x[~self.own]
 
     def _adjusted(self, x, batch, adjust):
-        """Loss, gradient and running statistics at a whole model, the gradient as a rule changes it."""
-        loss, grad, statistics = self.network.gradient(x, *batch)
+        """Loss, gradient and running statistics at a whole model, the gradient as a rule changes it, clipped."""
+        loss, grad, statistics = self.of_step(x, *batch)
         if adjust:
             grad[~self.own] = adjust(x[~self.own], grad[~self.own]) * self.moved
-        return loss, grad, statistics
+        return loss, clipped(grad, self.sim.local.clip_norm), statistics
 
     # ---- what they exchange ------------------------------------------------------------------------------------
 
@@ -300,7 +310,7 @@ class Simulator:
         after = self.x + change
         if optimizer is not None:
             steps = self.state.setdefault("optimizer", Steps(optimizer))
-            lr = at_round(optimizer.lr, self.round)
+            lr = value(optimizer.lr, self.round)
             after = torch.where(self.moved, steps.step(self.x, -change, lr), after)
         self.x = after
 
