@@ -33,6 +33,7 @@ from raysim.experiment import Experiment
 from raysim.models import DenseNet, DenseNet121, ResNet
 from raysim.optimizers import Armijo, PolyakStep
 from raysim.rules import AsyncDiLoCo, FedAsync, Leader, MajorityVote
+from raysim.rules.recipe_checks import fit_recipe
 
 MOST_CLIENTS = 100_000_000
 
@@ -59,6 +60,7 @@ def check_rule(simulation: Experiment, clients: int) -> None:
                 f"{type(rule).__name__}.{name} is {type(value).__name__}, which needs the loss on a batch, and a "
                 "server has none. Use it as Local.optimizer, and SGD or Adam here."
             )
+    fit_recipe(simulation, clients, size)
     fit_layers(simulation.keep, rule, simulation.local)
     _fit_channel(simulation, clients)
     if not rule.waits:
@@ -148,8 +150,8 @@ def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
         f"{type(simulation.rule).__name__} takes gradients on all of a client's examples, and no local steps"
     )
     several = [name for name in ("steps", "epochs") if (getattr(local, name) or 0) > 1]
-    batches = [] if simulation.devices else ["batch_size"]  # a gradient takes the time of its batches
-    _warn(local, " ".join([*several, *batches, "shuffle objective"]), reason)
+    batches = [] if simulation.devices else ["batch_size", "accumulate"]  # a gradient takes their time
+    _warn(local, " ".join([*several, *batches, "shuffle objective clip_norm layers"]), reason)
     if draws:
         warnings.warn(f"The model's dropout and other random layers have no effect: {reason}.", stacklevel=2)
 

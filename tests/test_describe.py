@@ -48,6 +48,10 @@ def test_every_part_is_described():
             Stop,
             Pretrained,
             rs.privacy.GaussianMechanism,
+            rs.optimizers.Layers,
+            rs.schedules.Cosine,
+            rs.schedules.StableDecay,
+            rs.schedules.WarmUp,
         ):
             continue  # these need one of several fields
         assert spec.build(cls, fields, "pasted") == cls(), cls

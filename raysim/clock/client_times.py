@@ -122,7 +122,7 @@ class ClientTimes:
             round_C: the round, or one for each client; None to leave out the jitter.
         """
         sizes_C = self.sizes_N[ids_C]
-        batch_C = sizes_C if self.local.batch_size is None else np.minimum(sizes_C, self.local.batch_size)
+        batch_C = np.minimum(sizes_C, self.local.examples_per_step or sizes_C)
         per_epoch_C = -(-sizes_C // np.maximum(batch_C, 1))
         by_steps = self.devices.example_seconds is None
         seconds = self.devices.step_seconds if by_steps else self.devices.example_seconds

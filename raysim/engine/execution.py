@@ -112,7 +112,7 @@ def choose_execution(
         The form, "fastest" if the forms are still to be timed, and the clients per block.
     """
     steps_N = local.steps_of(shards.sizes_N)
-    batch_N = np.minimum(shards.sizes_N, local.batch_size or shards.sizes_N)
+    batch_N = np.minimum(shards.sizes_N, local.examples_per_step or shards.sizes_N)
 
     def block_of(form: str) -> int:
         if execution.block:

@@ -265,7 +265,7 @@ class Host:
     def _widest(self) -> int:
         """Number of examples in the largest batch."""
         largest = int(self.examples.shards.sizes_N.max())
-        return largest if self.local.batch_size is None else min(self.local.batch_size, largest)
+        return min(largest, self.local.examples_per_step or largest)
 
     def batches(self, plan: RoundPlan, begin: int, end: int) -> Batches:
         """This round's batches of clients begin..end-1 of the plan, drawn for many blocks at once."""
@@ -292,7 +292,7 @@ class Host:
     def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
         """Return how many clients, from ``begin`` on, see ``DRAW`` examples together."""
         sizes = self.examples.shards.sizes_N[plan.ids_C[begin:]]
-        numbers = steps_C[begin:] * np.minimum(sizes, self.local.batch_size or sizes)
+        numbers = steps_C[begin:] * np.minimum(sizes, self.local.examples_per_step or sizes)
         return int(np.searchsorted(np.cumsum(numbers), DRAW))
 
     def _part(self, drawn: Drawn, plan: RoundPlan, begin: int, end: int) -> Batches:

@@ -66,7 +66,8 @@ class LocalStep:
         if self.factor_CKG is None:
             return self
         sizes = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
-        return replace(self, lr=sizes if len(sizes) > 1 else sizes[0], factor_CKG=None)
+        lr = sizes if len(sizes) > 1 else sizes[0]
+        return LocalStep(self.optimizer, lr, self.term, self.pull, self.clip_norm, None, self.device)
 
     def of_client(self, c: int, k: int) -> LocalStep:
         """Step ``k`` of client ``c``, whose ``lr`` is a plain number."""
@@ -76,7 +77,7 @@ class LocalStep:
 
 def coefficient(value_C: np.ndarray, device: torch.device | str) -> Coefficient:
     """Return a number for each client as a column [C, 1]; as a plain number if all are equal."""
-    if (value_C == value_C[0]).all():
+    if len(value_C) == 1 or (value_C == value_C[0]).all():
         return float(value_C[0])
     return torch.from_numpy(value_C.astype(np.float32)).to(device).unsqueeze(1)
 

@@ -24,6 +24,7 @@ from raysim.clock.round_clock import seconds_of
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
 from raysim.engine import global_generators
+from raysim.engine.by_layer import with_layers
 from raysim.engine.round_plan import RoundPlan
 from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 from raysim.rule import Rule
@@ -98,6 +99,7 @@ class Coordinator:
         self._lost = self._gone_back = 0
         self._own_code = global_generators.has_own_code(ready.simulation)
         waiting = Rounds if ready.times is None else TimedRounds
+        self._rule = with_layers(ready.simulation.rule, ready.layout.shared_parameters)
         self.rounds = (waiting if ready.simulation.rule.waits else AsynchronousRounds)(ready, fleet)
 
     def tell(self, event: Event) -> None:
@@ -239,7 +241,7 @@ class Coordinator:
             after = clients.skipped(server)
         else:
             begun = Server(server.x_P, server.round, server.state, self.ready.statistics)
-            after = clients.settled(server_after(self.simulation.rule, clients, begun))
+            after = clients.settled(server_after(self._rule, clients, begun))
         return Server(after.x_P, server.round + 1, after.state, after.statistics)
 
     def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:

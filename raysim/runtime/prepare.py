@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +16,7 @@ from raysim.clock.client_times import ClientTimes
 from raysim.clock.devices import Devices
 from raysim.core import streams, vectors
 from raysim.core.interfaces import Dataset
-from raysim.core.plugin import ConfigError, Plugin, Schedule, at_round, field_types, shown
+from raysim.core.plugin import ConfigError
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
 from raysim.engine.host import Setup, share_initial
@@ -40,7 +40,9 @@ from raysim.network.function import NetworkFunction
 from raysim.network.proof import prove_network
 from raysim.privacy import planned
 from raysim.rule import Rule
+from raysim.rules.asynchronous import pace_of
 from raysim.runtime.device import choose_device, device_of
+from raysim.runtime.idle_rounds import idle_rounds
 from raysim.runtime.statistics_fit import fit_statistics
 from raysim.runtime.torch_check import agreeing_forms, is_users
 from raysim.stopping import stops_of
@@ -142,8 +144,8 @@ class Prepared:
     def planned(self, ids: np.ndarray, round: int, tasks: Tasks = ALIKE) -> RoundPlan:
         """Return the plan of a round with given clients."""
         sim = self.simulation
-        own = sim.rule.own_models
-        return plan_round(sim.local, self.shards, ids, round, self.block, own, tasks, self.shares)
+        own, pace = sim.rule.own_models, pace_of(sim.rule, self.cohort)
+        return plan_round(sim.local, self.shards, ids, round, self.block, own, tasks, self.shares, pace)
 
     def running_as(self, form: str) -> Prepared:
         """Return the same experiment in another execution form."""
@@ -168,6 +170,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     network = prove_network(module, dataset, known.get("network"), sim.model.output)
     share_initial(network, module)
     layout = layout_of(network, sim.keep)
+    layout.local(sim.local)  # refuses settings for layers that the network does not have
     fit_statistics(sim, network, dataset, shards, layout.statistics)
     channel = Channel(
         sim.seed,
@@ -178,7 +181,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     )
     for caution in (
         *channel.cautions(),
-        *(_still(sim, sim.rounds) if known else ()),
+        *idle_rounds(sim, shards, resumed=bool(known)),
         *planned.cautions(sim, shards.number),
     ):
         warnings.warn(caution, stacklevel=2)
@@ -257,28 +260,6 @@ def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:
             "shrinks it. Freeze it with requires_grad_(False).",
             stacklevel=3,
         )
-
-
-def _still(part: Plugin, rounds: int, where: str = "") -> Iterator[str]:
-    """Yield warnings about schedules that reach 0 before the last round, for a run resumed with more rounds.
-
-    Args:
-        part: the experiment, or a part of it.
-        rounds: number of rounds in the run.
-        where: path of the part in the experiment.
-    """
-    for name in field_types(type(part)):
-        value, path = getattr(part, name), f"{where}.{name}" if where else name
-        if isinstance(value, Schedule) and at_round(value, rounds - 1) == 0:
-            first = rounds - 1
-            while first and at_round(value, first - 1) == 0:
-                first -= 1
-            yield (
-                f"{path} is 0 from round {first} on, so the last {rounds - first} of {rounds} rounds train nothing: it "
-                f"is {shown(value)}. Start a run with a schedule that lasts as long as the run."
-            )
-        elif isinstance(value, Plugin):
-            yield from _still(value, rounds, path)
 
 
 def state_width(simulation: Simulation, x_P: Tensor) -> int:

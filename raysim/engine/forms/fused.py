@@ -273,7 +273,7 @@ class Fused(Form):
         term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
         formulas, at_once = (
-            Formulas(step, state, C, (T, P)),
+            Formulas(step, state, C, T, P),
             min(batches.at_once or batches.width, batches.width),
         )
         A, scale, whole = -(-batches.width // at_once), formulas.decay + term.scale, None

@@ -87,11 +87,12 @@ class Formulas:
         step: the local step.
         state: its optimiser's state, for each client or one row for all.
         C: number of clients.
-        widths: trained numbers in a row, and all numbers.
+        T: trained numbers in a row.
+        P: all numbers in a row.
     """
 
-    def __init__(self, step: LocalStep, state: Rows, C: int, widths: tuple[int, int]) -> None:
-        optimizer, (T, P), self._views = step.optimizer, widths, []
+    def __init__(self, step: LocalStep, state: Rows, C: int, T: int, P: int) -> None:
+        optimizer, self._views = step.optimizer, []
         if isinstance(optimizer, ByLayer):
             parts = [
                 (part.optimizer, own)
