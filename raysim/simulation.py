@@ -24,10 +24,13 @@ from raysim.core.local import Local
 from raysim.core.losses import GivenLoss
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Plugin
-from raysim.data import loading
+from raysim.data import loading, own_items
 from raysim.data.own_function import OwnData, as_data
+from raysim.data.partitions import ByGroup
+from raysim.data.partitions.partitioner import as_partition
 from raysim.engine import global_generators, memory
 from raysim.engine.execution import Execution
+from raysim.engine.file_array import LazyArray
 from raysim.engine.round_plan import Shards
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.evaluation.evaluation import Evaluation
@@ -51,6 +54,9 @@ if TYPE_CHECKING:
     from raysim.result import Result  # for ``run`` alone
 
 Fraction = Annotated[float, Field(gt=0, le=1)]
+_BY_OWNER = (
+    ByGroup()
+)  # not a default_factory, which would lend its name to a partition that lacks one in YAML
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,8 +66,10 @@ class Simulation(Plugin):
     Paper: none.
 
     Args:
-        data: the data set. In Python also arrays (x_train, y_train, x_test, y_test), or a function that returns them.
-        partition: how the training examples are split among clients.
+        data: the data set. In Python also arrays (x_train, y_train, x_test, y_test), a list or mapping of
+            PyTorch's data sets, one for each client, or a function that returns either.
+        partition: how the training examples are split among clients; by default each owner in the data is a client.
+            In Python also a partitioner of Flower Datasets.
         model: the network. In Python also an ``nn.Module``, its class, or a function that creates one.
         loss: the loss to train on and report; None for the data set's own. In Python also a function (outputs, targets)
             -> loss of each example.
@@ -93,7 +101,7 @@ class Simulation(Plugin):
     """
 
     data: Data
-    partition: Partition
+    partition: Partition = _BY_OWNER
     model: Model
     loss: GivenLoss = None
     local: Local
@@ -119,8 +127,9 @@ class Simulation(Plugin):
     record: Literal["clients"] | None = None
 
     def __post_init__(self) -> None:
-        """Convert arrays to data and networks to models, then check every field."""
+        """Convert the user's own data, partitioner and network to parts, then check every field."""
         object.__setattr__(self, "data", as_data(self.data))
+        object.__setattr__(self, "partition", as_partition(self.partition))
         object.__setattr__(self, "model", as_model(self.model))
         super().__post_init__()
 
@@ -167,7 +176,13 @@ class Simulation(Plugin):
             ConfigError: a client has no examples, or the rule cannot run with these clients.
             DataError: files are missing or damaged.
         """
-        dataset = loading.with_loss(read or self._read(), self.loss, type(self.data).__name__)
+        read = read or self._read()
+        dataset = loading.with_loss(
+            dataclasses.replace(read, items=None), self.loss, type(self.data).__name__
+        )
+        trains = getattr(self.local, "train", None) is not None
+        items = own_items.for_training(read, trains, dataset.loss.of_network)
+        del read  # its arrays may be replaced by copies
         fit_metrics(self.evaluation.metrics, dataset)
         for rule in self.stop:
             rule.fit_loss(dataset.loss)
@@ -183,9 +198,12 @@ class Simulation(Plugin):
         warn_of_draws(self.devices, shards.number)
         memory.require_steps(self.local, shards.sizes_N)
         dataset = learnt_from(loading.stored(dataset, order, self.data), shards)
+        clean = own_items.marks(dataset) if items and self.uplink else None
         for i, transform in enumerate(self.uplink):
             with global_generators.seeded(self.seed, "poison", i):
                 dataset = transform.poison(dataset, shards, self.seed)
+        if items:
+            dataset = dataclasses.replace(dataset, items=own_items.served(items, order, dataset, clean))
         return dataset, shards
 
     def _read(self) -> Dataset:
@@ -193,7 +211,11 @@ class Simulation(Plugin):
             return loading.read(self.data)
         return global_generators.repeatable(
             lambda: loading.read(self.data),
-            lambda data: (data.x_train, data.y_train, data.x_test, data.y_test),
+            lambda data: (
+                a
+                for a in (data.x_train, data.y_train, data.x_test, data.y_test)
+                if not isinstance(a, LazyArray)
+            ),
             f"The data {type(self.data).__name__}",
             "Draw from np.random.default_rng(0), or from a torch.Generator with a seed.",
         )

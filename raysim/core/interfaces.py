@@ -112,6 +112,7 @@ class Dataset:
         notes: how the arrays were made from the source, as plain data that runs record.
         items: returns the training examples a..b-1 as a map-style data set of the user's own items, for
             ``Local.train``; None if the arrays are all there is.
+        columns: the field that holds a column of the source, "y_train" or "groups", by the column's name.
     """
 
     x_train: np.ndarray
@@ -128,6 +129,7 @@ class Dataset:
     categories: tuple[int, ...] = ()
     notes: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     items: Callable[[int, int], Any] | None = None
+    columns: Mapping[str, str] = dataclasses.field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Accept ``augment`` and ``optimum`` in their old positions, before ``owners`` existed."""

@@ -18,6 +18,7 @@ from raysim.data.arrays import Arrays
 from raysim.data.convert import NUMBERS, as_owners, is_missing
 from raysim.data.spelling import unify_spelling, warn_of_letter_case
 from raysim.evaluation.held_out import by_label, spread
+from raysim.network.packed_inputs import unpack
 
 TestPart = str | Annotated[float, Field(gt=0, lt=1)]
 """The test set: its name, or the share of every client's training examples to hold out."""
@@ -126,6 +127,10 @@ def make_dataset(
         _check_labels(train, test, names, classes)
     single = lambda x: x.ndim == 1 and x.dtype.kind in NUMBERS  # one number per example
     x_train, x_test = (x[:, None] if single(x) else x for x in (train.x, test.x))
+    if (
+        inputs and train.y.ndim == 2 and train.y.dtype.kind in "iu"
+    ):  # labels of tokens must be held against tokens
+        x_train, x_test = (_by_name(x, inputs) for x in (x_train, x_test))
     try:
         arrays = Arrays(
             x_train,
@@ -145,6 +150,10 @@ def make_dataset(
         if test.clients is not None:
             all_notes["clients_only_in_test"] = len(set(test.named()) - set(all_notes["clients"]))
     return dataclasses.replace(made, inputs=inputs, owners=[*map(str, train.named())], notes=all_notes)
+
+
+def _by_name(x: np.ndarray, inputs: tuple[Input, ...]) -> dict[str, np.ndarray]:
+    return {name: value.numpy() for name, value in unpack(torch.from_numpy(x), inputs).items()}
 
 
 def hold_out(clients: np.ndarray | None, examples: int, share: float) -> tuple[np.ndarray, np.ndarray]:

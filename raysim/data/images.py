@@ -48,10 +48,14 @@ def from_bytes(x_train: A, x_test: A, *, normalize: bool) -> tuple[A, A, dict[st
             mean = share @ value
             std = np.sqrt(share @ (value - mean) ** 2)
             means[g], stds[g] = float(mean), float(std) if std > 0 else 1.0
-    levels_GL = np.stack([(value - mean) / std for mean, std in zip(means, stds, strict=True)])
-    levels_GL = levels_GL.astype(np.float32)
     notes = {"bytes": {"mean": means, "std": stds}}
-    return _look_up(x_train, levels_GL), _look_up(x_test, levels_GL), notes
+    return standardised(x_train, means, stds), standardised(x_test, means, stds), notes
+
+
+def standardised(x: A, mean: list[float], std: list[float]) -> A:
+    """Convert bytes to (value / 255 - mean) / std in float32, with a mean and std for each channel or one for all."""
+    levels_GL = np.stack([(np.arange(256) / 255 - m) / s for m, s in zip(mean, std, strict=True)])
+    return _look_up(x, levels_GL.astype(np.float32))
 
 
 def _counts(x: AnyArray, groups: int) -> np.ndarray:

@@ -13,7 +13,7 @@ from raysim.core.losses import OwnLoss, Standardized, name_of
 from raysim.core.plugin import ConfigError, shown
 from raysim.data.convert import as_numbers, require_finite
 from raysim.engine import memory
-from raysim.engine.file_array import AnyArray, FileArray, in_file
+from raysim.engine.file_array import AnyArray, FileArray, LazyArray, in_file
 from raysim.engine.torch_defaults import torch_defaults
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
@@ -42,7 +42,14 @@ def read(data: Data) -> Dataset:
     memory.require(what, _MADE * data.numbers(), advice)
     with memory.explained(what, advice):
         dataset = data.load()
-    return checked(dataset, type(data).__name__) if _is_users(data) else dataset
+    return checked(dataset, type(data).__name__) if _is_users(data) else _with_columns(dataset, data)
+
+
+def _with_columns(dataset: Dataset, data: Data) -> Dataset:
+    """Add the names of columns, which all of raysim's sources that have any take as ``y`` and ``clients``."""
+    names = {"y_train": getattr(data, "y", None), "groups": getattr(data, "clients", None)}
+    columns = {name: field for field, name in names.items() if name and isinstance(name, str)}
+    return dataclasses.replace(dataset, columns=columns) if columns else dataset
 
 
 def with_loss(dataset: Dataset, loss: Loss | None, name: str) -> Dataset:
@@ -134,6 +141,8 @@ def checked(dataset: Any, name: str) -> Dataset:
 
 def _to_plain(name: str, value: Any, may_stay: bool) -> AnyArray:
     """Return an array in native byte order without negative strides, or one that stays on disk."""
+    if isinstance(value, LazyArray):  # its rows are checked when they are read
+        return value
     on_disk = in_file(value) if may_stay else None
     if on_disk is None:
         array = as_numbers(name, value)

@@ -1,135 +1,186 @@
-"""Map-style data sets of PyTorch."""
+"""Map-style data sets of PyTorch: one in all, or one for each client."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import dataclasses
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated, Any
 
 import numpy as np
-import torch
 
-from raysim.core.interfaces import Data, DataError, Dataset, Input
+from raysim.core import streams
+from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
-from raysim.data.convert import as_owners, of_tensor
+from raysim.data import when_needed
+from raysim.data.client_sets import ClientSets, as_set, called, is_function, needs_argument
+from raysim.data.convert import as_owners
 from raysim.data.examples import Examples, hold_out, make_dataset
-from raysim.network.packed_inputs import pack
-
-_PALETTES = ("P", "PA", "LA")  # modes of Pillow with palettes or transparency
-_INPUT, _TARGET = "the input", "the target"  # the spaces distinguish them from names of inputs
+from raysim.data.items import Reader
+from raysim.data.own_items import OwnItems
 
 
 @dataclass(frozen=True)
 class TorchDataset(Data):
-    """Your ``torch.utils.data.Dataset`` objects with items (x, y). Each item is read once, into memory.
+    """Your ``torch.utils.data.Dataset`` objects: one in all, one for each client, or a function that makes a client's.
 
-    x is a tensor, an array, a Pillow image or a number; or a mapping of several inputs by name. They are treated as by
-    ``Arrays``. A data set with random transforms is refused, as the first draw would be used throughout. For random
-    augmentation of every batch set ``Dataset.augment`` to a function (x [clients, batch, ...], key [clients]) -> x such
-    as ``raysim.data.augment.crop_and_flip``::
+    Anything with ``__getitem__`` and ``__len__`` serves, such as a list or a data set of Hugging Face. A ``DataLoader``
+    stands for its examples. Items are pairs (x, y) or dictionaries. x is a tensor, an array, a Pillow image or a
+    number; or a mapping of several inputs by name. They are treated as by ``Arrays``.
+
+    Data sets that you give are read once, into memory. Those of a function of the client are read when the client
+    trains or is measured. Only the test set and a few hundred items are read at the start; they determine the classes
+    and the mean and standard deviation of bytes.
+
+    Random transforms need ``Local.train``, which gets the items themselves. Otherwise they are refused, as one draw
+    would be used throughout. For random augmentation of every batch set ``Dataset.augment`` to a function (x [clients,
+    batch, ...], key [clients]) -> x such as ``raysim.data.augment.crop_and_flip``::
 
         def data():
             return dataclasses.replace(TorchDataset(train, test).load(), augment=crop_and_flip)
 
     Args:
-        train: the training set.
-        test: the test set, or the share of every client's training examples to hold out.
-        clients: the client of each training example, [n], integers or words; None for no natural clients.
-        classes: number of classes, if the test set may have classes that the training set lacks.
+        train: the training set; or a list of them, one for each client, or a mapping from clients' names to them; or a
+            function without arguments that returns one of these; or a function from a client's id to its training set.
+        test: the test set, in any of these forms; or the share of every client's training examples to hold out. With a
+            function of the client, only as many clients contribute as give 10,000 examples.
+        clients: for one training set, the client of each example, [n], integers or words; None for no natural clients.
+            For a function of the client, the number of clients, whose ids count from 0, or a list of their ids.
+        classes: number of classes, if the examples that are read at the start may lack some.
         normalize: standardise bytes.
+        x: key of the input, if items are dictionaries; several are passed to the network by name. None for all others
+            that hold numbers.
+        y: key of the target; None for "label", "labels", "target", "targets" or "y".
+        sizes: length of each client's training set, or one for all, if ``train`` is a function of the client. None
+            calls it once for each client at the start, to ask for ``len``.
 
     Paper: Paszke et al., PyTorch: An Imperative Style, High-Performance Deep Learning Library, 2019,
     https://arxiv.org/abs/1912.01703
     """
 
     train: Annotated[Any, Opaque]
-    test: Annotated[Any, Opaque]
+    test: Annotated[Any, Opaque] = 0.2
     clients: Annotated[Any, Opaque] = None
     classes: Count | None = None
     normalize: bool = True
+    x: str | tuple[str, ...] | None = None
+    y: str | None = None
+    sizes: Count | tuple[Count, ...] | None = None
+
+    def __hash__(self) -> int:
+        return hash(type(self))  # lists and mappings of data sets have no hash
 
     def check(self) -> None:
-        """Require map-style data sets, and one client per example."""
-        share = isinstance(self.test, float) and 0 < self.test < 1
-        for name, value in (("train", self.train), *([] if share else [("test", self.test)])):
-            if not hasattr(value, "__getitem__") or not hasattr(value, "__len__"):
+        """Require map-style data sets, and clients that fit them."""
+        if isinstance(self.x, tuple) and not (self.x and all(key.isidentifier() for key in self.x)):
+            raise ConfigError(
+                f"TorchDataset.x must name arguments of the network's forward, got {list(self.x)}. Write a single "
+                "input without a list."
+            )
+        if not is_function(self.test) and not (isinstance(self.test, float) and 0 < self.test < 1):
+            if isinstance(self.test, (int, float, type(None))):
                 raise ConfigError(
-                    f"TorchDataset.{name} must be a Dataset with __getitem__ and __len__, got {shown(value)}. Convert "
-                    "an IterableDataset to a list: list(itertools.islice(data, 10000))."
+                    f"TorchDataset.test must be a Dataset, or a share between 0 and 1, got {self.test}."
                 )
-        if self.clients is not None:
-            as_owners(self.clients, len(self.train), "TorchDataset.clients")
+            ClientSets.given("test", self.test)
+        if self._is_lazy:
+            number = len(self._ids())
+            if isinstance(self.sizes, tuple) and len(self.sizes) != number:
+                raise ConfigError(f"TorchDataset.sizes has {len(self.sizes)} numbers for {number} clients.")
+        elif self.sizes is not None or (is_function(self.test) and needs_argument(self.test)):
+            what = "sizes" if self.sizes is not None else "test as a function of the client"
+            raise ConfigError(f"TorchDataset.{what} needs a function of the client as TorchDataset.train.")
+        elif not is_function(self.train):
+            self._check_clients(*ClientSets.given("train", self.train))
 
     def load(self) -> Dataset:
-        """Read every item once."""
-        clients = None if self.clients is None else np.asarray(self.clients)
-        x, y, inputs = _read("train", self.train)
+        """Read every item once; or, of a function of the client, the test set and a few others."""
+        reader = Reader(self._training_sets(), self.x, self.y)
+        sets, names = reader.sets, reader.sets.names
+        client_n = sets.owners() if self.clients is None or names is not None else np.asarray(self.clients)
         if isinstance(self.test, float):
-            trains, tests = hold_out(clients, len(y), self.test)
-            train = Examples(
-                x[trains],
-                y[trains],
-                lambda i: f"item {trains[i]} of train",
-                None if clients is None else clients[trains],
-            )
-            test = Examples(x[tests], y[tests], lambda i: f"item {tests[i]} of train")
+            tester, (trains_n, tests_n) = reader, self._held_out(sets, client_n)
         else:
-            train = Examples(x, y, lambda i: f"item {i} of train", clients)
-            x, y, others = _read("test", self.test)
-            test = Examples(x, y, lambda i: f"item {i} of test")
-            if others != inputs:
-                raise DataError(f"TorchDataset: train has the inputs {inputs}, but test has {others}.")
-        return make_dataset(
-            "TorchDataset", train, test, classes=self.classes, normalize=self.normalize, inputs=inputs
-        )
-
-
-def _read(name: str, data: Any) -> tuple[np.ndarray, np.ndarray, tuple[Input, ...]]:
-    """Read all items into arrays: inputs, targets, and how to unpack several inputs."""
-    if not len(data):
-        raise DataError(f"TorchDataset.{name} has no items.")
-    first, again = _item(name, data, 0), _item(name, data, 0)
-    if any(not np.array_equal(a, again[part], equal_nan=a.dtype.kind == "f") for part, a in first.items()):
-        raise DataError(
-            f"TorchDataset.{name} returns different numbers each time that item 0 is read, but raysim reads items only "
-            "once. Remove random transforms, and augment every batch: let a function return "
-            "dataclasses.replace(TorchDataset(...).load(), augment=raysim.data.augment.crop_and_flip), and use it as "
-            "the experiment's data."
-        )
-    arrays = {part: np.empty((len(data), *value.shape), value.dtype) for part, value in first.items()}
-    for i in range(len(data)):
-        item = _item(name, data, i)
-        if _describe(item) != _describe(first):
-            raise DataError(
-                f"TorchDataset: item {i} of {name} has {_describe(item)}; item 0 has {_describe(first)}. All need the "
-                "same shapes and types."
+            tester, trains_n = (
+                Reader(self._test_sets(), reader.keys.x, reader.keys.y),
+                np.arange(len(client_n)),
             )
-        for part, value in item.items():
-            arrays[part][i] = value[()]  # unwraps a word from its 0-d array
-    y = arrays.pop(_TARGET)
-    x, inputs = (arrays[_INPUT], ()) if _INPUT in arrays else pack(arrays)
-    return x, y, inputs
-
-
-def _item(name: str, data: Any, i: int) -> dict[str, np.ndarray]:
-    """Return an item's inputs by name, and its target."""
-    item = data[i]
-    if not isinstance(item, (tuple, list)) or len(item) != 2:
-        raise DataError(
-            f"TorchDataset: item {i} of {name} must be a pair (x, y), got {shown(item)}. Return a pair "
-            "from __getitem__."
+            tests_n = np.arange(tester.sets.start_N[-1])
+        client_n = client_n[trains_n]
+        read_n = trains_n[when_needed.sample(client_n)] if self._is_lazy else trains_n
+        (x, y, inputs), (x_test, y_test, others) = reader.read(read_n), tester.read(tests_n)
+        if others != inputs:
+            raise DataError(f"TorchDataset: train has the inputs {inputs}, but test has {others}.")
+        own = client_n if names is None and self.clients is not None else None
+        train = Examples(x, y, lambda i: sets.place(read_n[i]), own)
+        test = Examples(x_test, y_test, lambda i: tester.sets.place(tests_n[i]))
+        classes = self.classes or (when_needed.classes_in(train, test) if self._is_lazy else None)
+        made = make_dataset(
+            "TorchDataset", train, test, classes=classes, normalize=self.normalize, inputs=inputs
         )
-    x = item[0] if isinstance(item[0], Mapping) else {_INPUT: item[0]}
-    return {part: _to_array(value) for part, value in {**x, _TARGET: item[1]}.items()}
+        if self._is_lazy:
+            made = when_needed.with_all_examples(made, reader, trains_n)
+        if names is not None:
+            owners = () if isinstance(names, range) else [str(name) for name in names]
+            made = dataclasses.replace(made, groups=client_n, owners=owners)
+        columns = {} if reader.keys.y is None else {reader.keys.y: "y_train"}
+        return dataclasses.replace(made, items=OwnItems.of(made, trains_n, reader, tester), columns=columns)
 
+    @property
+    def _is_lazy(self) -> bool:
+        counted = isinstance(self.clients, (int, np.integer))
+        return is_function(self.train) and (counted or needs_argument(self.train))
 
-def _to_array(value: Any) -> np.ndarray:
-    """Convert a value to an array; words to objects, so that others may be longer."""
-    if getattr(value, "mode", None) in _PALETTES:
-        value = value.convert("RGB")
-    array = of_tensor("TorchDataset.x", value) if isinstance(value, torch.Tensor) else np.asarray(value)
-    return array.astype(object) if array.dtype.kind in "US" else array
+    def _ids(self) -> Sequence[Any]:
+        """Return the arguments of a function of the client."""
+        ids = self.clients.tolist() if hasattr(self.clients, "tolist") else self.clients
+        ids = range(ids) if type(ids) is int else ids
+        if isinstance(ids, range) and ids and ids == range(len(ids)):
+            return ids
+        if not isinstance(ids, (tuple, list, range)) or not ids or len(set(map(str, ids))) < len(ids):
+            raise ConfigError(
+                "TorchDataset.train is a function of the client, so TorchDataset.clients must be the number of "
+                f"clients, or a list of their different ids, got {shown(self.clients)}."
+            )
+        return list(ids)
 
+    def _check_clients(self, sets: Sequence[Any], names: Sequence[Any] | None) -> None:
+        if self.clients is not None and names is not None:
+            raise ConfigError(
+                "TorchDataset.train has a data set for each client, so leave TorchDataset.clients out."
+            )
+        if self.clients is not None:
+            as_owners(self.clients, len(sets[0]), "TorchDataset.clients")
 
-def _describe(item: Mapping[str, np.ndarray]) -> str:
-    return ", ".join(f"{part} {value.dtype} {list(value.shape)}" for part, value in item.items())
+    def _training_sets(self) -> ClientSets:
+        if self._is_lazy:
+            ids = self._ids()
+            sizes = None if self.sizes is None else np.broadcast_to(self.sizes, len(ids)).astype(np.int64)
+            return ClientSets("train", self.train, ids, sizes)
+        sets, names = ClientSets.given("train", called(self.train) if is_function(self.train) else self.train)
+        self._check_clients(sets, names)
+        return ClientSets("train", sets, names)
+
+    def _test_sets(self) -> ClientSets:
+        if not is_function(self.test):
+            return ClientSets("test", *ClientSets.given("test", self.test))
+        if not needs_argument(self.test):
+            return ClientSets("test", *ClientSets.given("test", called(self.test, key=1)))
+        ids, sets, size = self._ids(), {}, 0
+        for client in when_needed.in_random_order(len(ids)).tolist():
+            data = called(self.test, ids[client], key=int(streams.key("test", client)))
+            if len(data := as_set(f"TorchDataset.test({ids[client]!r})", data)):
+                sets[client], size = data, size + len(data)
+            if size >= when_needed.TESTS:
+                break
+        if not sets:
+            raise DataError("TorchDataset.test has no items for any client.")
+        return ClientSets("test", [sets[c] for c in sorted(sets)], [ids[c] for c in sorted(sets)])
+
+    def _held_out(self, sets: ClientSets, client_n: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+        """Return the positions to train on and to test on."""
+        if not self._is_lazy:
+            return hold_out(client_n, len(client_n), self.test)
+        some_n = np.flatnonzero(when_needed.tested(sets.sizes_N, self.test)[client_n])
+        tests_n = some_n[hold_out(client_n[some_n], len(some_n), self.test)[1]]
+        return np.delete(np.arange(len(client_n)), tests_n), tests_n

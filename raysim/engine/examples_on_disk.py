@@ -18,7 +18,7 @@ from torch import Tensor
 
 from raysim.core.interfaces import Dataset
 from raysim.engine.batches import Batches, Examples
-from raysim.engine.file_array import AnyArray, FileArray
+from raysim.engine.file_array import AnyArray, FileArray, LazyArray
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
 
@@ -26,7 +26,9 @@ AHEAD = 4 << 20  # bytes of inputs that are read ahead; at least one batch
 
 
 class StreamedExamples(Examples):
-    """The training set with its inputs in a file or in memory, its targets in memory, and its batches on a device.
+    """The training set with its inputs in a file or in memory, and its batches on a device.
+
+    Targets are in memory, unless they are read with the inputs from the user's data sets. Then ``y`` has no values.
 
     Args:
         x: inputs of all clients, client after client.
@@ -38,7 +40,11 @@ class StreamedExamples(Examples):
     in_memory: ClassVar[bool] = False
 
     def __init__(self, x: AnyArray, dataset: Dataset, shards: Shards, device: torch.device) -> None:
-        y = as_tensor(dataset.y_train)
+        self.targets: AnyArray = dataset.y_train
+        if isinstance(self.targets, LazyArray):
+            y = torch.empty(self.targets.shape, dtype=as_tensor(self.targets.like).dtype, device="meta")
+        else:
+            y = as_tensor(self.targets)
         super().__init__(torch.empty(0), y, shards, dataset.augment)
         self.source, self._device = x, device
         self.row_bytes = max(1, x.size // len(x) * x.dtype.itemsize)
@@ -62,6 +68,10 @@ class StreamedExamples(Examples):
         self, index: Tensor, keep: bool = False, then: Callable[[], Iterator[Tensor]] | None = None
     ) -> tuple[Tensor, Tensor]:
         """As ``Examples.take``, always in new memory."""
+        if isinstance(
+            self.source, LazyArray
+        ):  # the user's code needs the global generators, so no other thread
+            return self._read(index)
         if self._ahead and torch.equal(self._ahead[0][0], index):
             _, reading = self._ahead.popleft()
             self._read_ahead()
@@ -98,7 +108,10 @@ class StreamedExamples(Examples):
             self.source.rows(index.numpy(), x.numpy())
         else:
             torch.index_select(as_tensor(self.source), 0, index, out=x)
-        torch.index_select(self.y, 0, index, out=y)
+        if isinstance(self.targets, LazyArray):
+            self.targets.rows(index.numpy(), y.numpy())
+        else:
+            torch.index_select(self.y, 0, index, out=y)
         return x.to(self._device, non_blocking=pinned), y.to(self._device, non_blocking=pinned)
 
 
@@ -125,14 +138,14 @@ class Gathered(NamedTuple):
 
     Args:
         clients: the clients begin..end-1.
-        example_n: positions of their examples in the training set.
-        x: the examples' inputs, [n, ...].
+        x: their examples' inputs, [n, ...].
+        y: their labels or targets.
         index_KCB: the examples of each step as positions in ``x``; valid only for these clients.
     """
 
     clients: tuple[int, int]
-    example_n: np.ndarray
     x: Tensor
+    y: Tensor
     index_KCB: np.ndarray
 
 
@@ -141,8 +154,8 @@ def gathered(batches: Batches) -> Iterator[Gathered]:
     examples, index_KCB = batches.examples, np.zeros(batches.index_KCB.shape, np.int64)
     for number, (a, b, example_n, place_KCB) in enumerate(_shares(batches)):
         index_KCB[:, a:b] = place_KCB
-        x, _ = examples.take(torch.from_numpy(example_n), then=lambda n=number: _following(batches, n + 1))
-        yield Gathered((a, b), example_n, x, index_KCB)
+        x, y = examples.take(torch.from_numpy(example_n), then=lambda n=number: _following(batches, n + 1))
+        yield Gathered((a, b), x, y, index_KCB)
 
 
 def _following(batches: Batches | None, first: int) -> Iterator[Tensor]:

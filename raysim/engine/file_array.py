@@ -1,10 +1,11 @@
-"""Arrays that stay in their files; rows are read when they are needed."""
+"""Arrays that stay in their files, or in the user's data sets; rows are read when they are needed."""
 
 from __future__ import annotations
 
 import functools
 import hashlib
 import mmap
+import operator
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -52,9 +53,7 @@ class FileArray:
     def rows(self, index_n: np.ndarray, out: np.ndarray | None = None) -> np.ndarray:
         """Copies of the rows at these positions, in ``out`` if given."""
         out = np.empty((len(index_n), *self.shape[1:]), self.dtype) if out is None else out
-        if len(index_n) and not 0 <= int(index_n.min()) <= int(index_n.max()) < len(self):
-            raise IndexError(f"there are {len(self)} rows, but the index has one beyond them")
-        at_n = index_n if self.order_n is None else self.order_n[index_n]
+        at_n = self._at(index_n)
         if not self.changes and out.flags.c_contiguous:
             return self.file.read(at_n, out)
         each = max(1, PIECE // max(1, abs(self.file.strides[0])))
@@ -125,6 +124,11 @@ class FileArray:
         digest.update(self.rows(np.linspace(0, len(self) - 1, SAMPLE).astype(np.int64)).tobytes())
         return digest.digest()
 
+    def _at(self, index_n: np.ndarray) -> np.ndarray:
+        if len(index_n) and not 0 <= int(index_n.min()) <= int(index_n.max()) < len(self):
+            raise IndexError(f"there are {len(self)} rows, but the index has one beyond them")
+        return index_n if self.order_n is None else self.order_n[index_n]
+
     def _changed(self, rows: np.ndarray) -> np.ndarray:
         for change in self.changes:
             rows = change(rows)
@@ -133,6 +137,89 @@ class FileArray:
     @functools.cached_property
     def _extremes(self) -> tuple[Any, Any, int, int]:
         return of_whole(self, "extremes", _extremes)
+
+
+class LazyArray(FileArray):
+    """Inputs or targets whose rows come from the user's code. Nothing ever reads all of them.
+
+    So its digest and its extremes are those of a few rows.
+
+    Args:
+        read: returns the rows at some positions.
+        like: an array without rows that has their shape and type.
+        order_n: the position of each row.
+        highest: the largest label that ``read`` lets pass; None if the rows are no labels.
+    """
+
+    def __init__(
+        self, read: Change, like: np.ndarray, order_n: np.ndarray, highest: int | None = None
+    ) -> None:
+        self.read, self.like, self.order_n, self.highest = read, like, order_n, highest
+        self.shape = (len(order_n), *like.shape[1:])
+        self.dtype, self.ndim, self.size = like.dtype, like.ndim, int(np.prod(self.shape, dtype=np.int64))
+
+    def rows(self, index_n: np.ndarray, out: np.ndarray | None = None) -> np.ndarray:
+        """See ``FileArray``."""
+        out = np.empty((len(index_n), *self.shape[1:]), self.dtype) if out is None else out
+        if len(index_n):
+            out[:] = self.read(self._at(index_n))
+        return out
+
+    def __getitem__(self, key: Any) -> Any:
+        """As for ``FileArray``; and ``[:, columns]`` is such an array again."""
+        if isinstance(key, tuple) and isinstance(key[0], slice) and key[0] == slice(None):
+            return self.changed(operator.itemgetter(key))
+        return super().__getitem__(key)
+
+    def __array__(self, *_: Any, **__: Any) -> np.ndarray:
+        raise ConfigError(
+            "A part of this experiment needs all examples or labels at once, as partitions by label, balanced class "
+            "weights and attacks on data do, but a function gives each client's only when they are needed. Leave that "
+            "part out, or give a list of the clients' data sets."
+        )
+
+    copy = __array__
+
+    def __eq__(self, other: object) -> bool:
+        return bool(self.__array__())  # a comparison of labels must not pass for one that is false everywhere
+
+    __hash__ = FileArray.__hash__
+
+    def reordered(self, order_n: np.ndarray) -> LazyArray:
+        """See ``FileArray``."""
+        return LazyArray(self.read, self.like, self._at(order_n), self.highest)
+
+    def changed(self, change: Callable[..., np.ndarray], *beside: LazyArray) -> LazyArray:
+        """The array with a function applied to its rows, and to those of other arrays in the same order."""
+        arrays = (self, *beside)
+        like = change(*(np.zeros((1, *a.shape[1:]), a.dtype) for a in arrays))[:0]
+        assert self.order_n is not None
+        return LazyArray(functools.partial(_applied, change, [a.read for a in arrays]), like, self.order_n)
+
+    def max(self) -> Any:
+        """Return the largest label that may occur, or the largest element of a few rows."""
+        return super().max() if self.highest is None else self.highest
+
+    def few(self) -> tuple[np.ndarray, np.ndarray]:
+        """Return the positions of a few rows, and these rows."""
+        index_n = np.linspace(0, len(self) - 1, SAMPLE).astype(np.int64)
+        return index_n, self.rows(index_n)
+
+    def digest(self) -> bytes:
+        """SHA-256 of the order and of a few rows."""
+        digest = hashlib.sha256(np.ascontiguousarray(self.order_n, np.int64).data)
+        digest.update(self.few()[1].tobytes())
+        return digest.digest()
+
+    @functools.cached_property
+    def _extremes(self) -> tuple[Any, Any, int, int]:
+        (index_n, rows), width = self.few(), self.size // len(self)
+        low, high = (int(index_n[i // width] * width + i % width) for i in (rows.argmin(), rows.argmax()))
+        return rows.min(), rows.max(), low, high
+
+
+def _applied(change: Callable[..., np.ndarray], reads: list[Change], at_n: np.ndarray) -> np.ndarray:
+    return change(*(read(at_n) for read in reads))
 
 
 AnyArray = np.ndarray | FileArray

@@ -13,7 +13,7 @@ from raysim.core.interfaces import Dataset
 from raysim.engine.alignment import ALIGN, aligned
 from raysim.engine.batches import Examples
 from raysim.engine.examples_on_disk import StreamedExamples
-from raysim.engine.file_array import AnyArray, FileArray
+from raysim.engine.file_array import AnyArray, FileArray, LazyArray
 from raysim.engine.memory import outputs_at_once
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
@@ -37,7 +37,7 @@ class MeasuredSets:
     def __init__(self, dataset: Dataset, examples: Examples, streamed: bool = False) -> None:
         x, y = dataset.x_test, as_tensor(dataset.y_test, "cpu" if streamed else examples.device)
         stays = streamed or isinstance(x, FileArray)
-        self._sets: dict[str, tuple[Tensor | AnyArray, Tensor]] = {
+        self._sets: dict[str, tuple[Tensor | AnyArray, Tensor | LazyArray]] = {
             TEST: (x if stays else aligned(as_tensor(x, examples.device)), y)
         }
         self.examples, self._chunk = examples, examples_in_chunk(dataset)
@@ -51,22 +51,26 @@ class MeasuredSets:
         x_n, y_n = self.of(part)
         at = slice(number * self._chunk, (number + 1) * self._chunk)
         device = self.examples.device
-        return x_n[at] if isinstance(x_n, Tensor) else _read(x_n, at, device), y_n[at].to(device)
+        x = x_n[at] if isinstance(x_n, Tensor) else _read(x_n, at, device)
+        return x, y_n[at].to(device) if isinstance(y_n, Tensor) else as_tensor(y_n[at], device)
 
-    def of(self, part: str) -> tuple[Tensor | AnyArray, Tensor]:
+    def of(self, part: str) -> tuple[Tensor | AnyArray, Tensor | LazyArray]:
         """Inputs and targets of a whole set; inputs that are streamed stay where they are."""
         if part not in self._sets:
             examples, start_N = self.examples, self.examples.shards.held[part].start_N
             a, b = int(start_N[0]), int(start_N[-1])
             x: Tensor | AnyArray
+            y: Tensor | LazyArray = examples.y[a:b]
             if isinstance(examples, StreamedExamples):
                 source = examples.source
                 x = source.reordered(np.arange(a, b)) if isinstance(source, FileArray) else source[a:b]
+                if isinstance(examples.targets, LazyArray):
+                    y = examples.targets.reordered(np.arange(a, b))
             else:
                 x = examples.x[a:b]
                 # A second copy on a GPU would cost its memory.
                 x = aligned(x) if x.device.type == "cpu" else x
-            self._sets[part] = x, examples.y[a:b]
+            self._sets[part] = x, y
         return self._sets[part]
 
 

@@ -12,6 +12,7 @@ import torch
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
+from raysim.engine.file_array import LazyArray
 from raysim.engine.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.evaluation import Evaluation
@@ -31,7 +32,7 @@ def hold_out(
         evaluation: the evaluation settings.
         shards: each client's examples.
         order_n: their positions in the training set, sorted by client.
-        y_n: labels or targets in the order of the training set.
+        y_n: labels or targets in the order of the training set. Those that are read only when needed do not count.
         seed: the experiment's seed.
 
     Returns:
@@ -45,7 +46,8 @@ def hold_out(
     N, client_n = shards.number, np.repeat(np.arange(shards.number), shards.sizes_N)
     trains_N, draws = _trains(evaluation, N, seed), streams.key(seed, "held out")
     part_n = np.where(trains_N, TRAINS, 1 + PARTS.index(UNSEEN)).astype(np.int8)[client_n]
-    sorted_n = by_label(client_n, y_n[order_n], streams.key(draws, torch.from_numpy(order_n)).numpy())
+    label_n = np.zeros(len(order_n), np.int8) if isinstance(y_n, LazyArray) else y_n[order_n]
+    sorted_n = by_label(client_n, label_n, streams.key(draws, torch.from_numpy(order_n)).numpy())
     first_N = torch.from_numpy(order_n[shards.start_N[:-1]])
     for part, share in ((CLIENTS_TEST, evaluation.test), (VALIDATION, evaluation.validation)):
         if share:
@@ -74,7 +76,8 @@ def learnt_from(dataset: Dataset, shards: Shards) -> Dataset:
     fitted = getattr(dataset.loss, "fitted", None)
     if fitted is None:
         return dataset
-    return replace(dataset, loss=fitted(dataset.y_train[: int(shards.start_N[-1])]))
+    y, end = dataset.y_train, int(shards.start_N[-1])
+    return replace(dataset, loss=fitted(y.reordered(np.arange(end)) if isinstance(y, LazyArray) else y[:end]))
 
 
 def training_clients(evaluation: Evaluation, clients: int) -> int:

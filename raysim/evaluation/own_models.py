@@ -10,7 +10,7 @@ from torch import Tensor
 from raysim.core.server import Server
 from raysim.engine.batches import whole
 from raysim.engine.cohort import Cohort
-from raysim.engine.personal_layers import PersonalLayers
+from raysim.engine.personal_layers import PersonalLayers, whole_model
 from raysim.evaluation.metric import Metric
 from raysim.network.batch import Batch
 from raysim.rule import Rule
@@ -31,7 +31,7 @@ def measured(
     Args:
         cohort: the clients.
         models: "own" for the model that the rule keeps for each client, "tuned" for the server's after local
-            training.
+            training, "server" for that as it is.
         parts: sets of held-out examples.
         metrics: metrics to measure besides loss and accuracy.
         rule: the experiment's rule.
@@ -39,8 +39,11 @@ def measured(
     """
     after = Server.of(*server)
     for model in sorted(models):  # measure "own" first, because training changes what clients keep
-        x = rule.personal_models(cohort, after) if model == "own" else cohort.train(after.x_P)
-        x = cohort.layout.whole(x, cohort.state)
+        if model == "server":
+            x = whole_model(after)
+        else:
+            x = rule.personal_models(cohort, after) if model == "own" else cohort.train(after.x_P)
+            x = cohort.layout.whole(x, cohort.state)
         for part in parts:
             for name, value_C in scores(cohort, x, part, metrics).items():
                 cohort.report(key(model, part, name), value_C)

@@ -8,12 +8,13 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import numpy as np
 import torch
 from torch import Tensor
 
 from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.plugin import ConfigError
-from raysim.engine.file_array import FileArray
+from raysim.engine.file_array import FileArray, LazyArray
 from raysim.network.packed_inputs import join
 
 
@@ -67,19 +68,26 @@ class ModelLoss(Loss):
             raise ConfigError(
                 f"ModelLoss.labels must be a keyword argument of the network's forward, got {self.labels!r}."
             )
-        if isinstance(data.x_train, FileArray):
+        if type(data.x_train) is FileArray:
             raise ConfigError(
                 "ModelLoss adds the targets to the inputs, which is not possible for data on disk. Leave it out, and "
                 "let the network return scores."
             )
         inputs = data.inputs or (Input("", data.x_train.shape[1:], str(data.x_train.dtype)),)
-        x_train, joined = join(data.x_train, inputs, self.labels, data.y_train)
-        x_test, _ = join(data.x_test, inputs, self.labels, data.y_test)
+        with_labels = functools.partial(_with_labels, inputs, self.labels)
+        x, y = data.x_train, data.y_train
+        lazy = isinstance(x, LazyArray) and isinstance(y, LazyArray)
+        x_train = x.changed(with_labels, y) if lazy else with_labels(x, y)
+        x_test, joined = with_labels(data.x_test, data.y_test), join(x[:1], inputs, self.labels, y[:1])[1]
         shape = data.x_train.shape[1:]
         augment = data.augment and functools.partial(_augmented, data.augment, shape)
         return dataclasses.replace(
             data, x_train=x_train, x_test=x_test, inputs=joined, augment=augment, loss=self, optimum=None
         )
+
+
+def _with_labels(inputs: tuple[Input, ...], name: str, x: np.ndarray, y: np.ndarray) -> np.ndarray:
+    return join(x, inputs, name, y)[0]
 
 
 def _augmented(change: Callable, shape: tuple[int, ...], x_CBI: Tensor, key_C: Tensor) -> Tensor:

@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Callable, Sequence
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -72,6 +73,8 @@ def check_labels(dataset: Dataset, x_n: Tensor, labels: str, losses: Callable[[T
     """
     at = columns(dataset.inputs)[labels]
     for part, x in (("x_train", dataset.x_train), ("x_test", dataset.x_test)):
+        if not isinstance(x, np.ndarray):  # its rows are read when they are needed
+            continue
         hidden_n = (x[:, at] == HIDDEN).sum(1)
         most = int(hidden_n.argmax()) if len(x) else 0
         if len(x) and hidden_n[most] and losses(as_tensor(x[most : most + 1])).isnan():

@@ -16,6 +16,7 @@ from raysim.channel.exchange import Exchange, Partial, ask
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
 from raysim.core.server import PersonalState, Server
+from raysim.engine.file_array import LazyArray
 from raysim.engine.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VALIDATION
 from raysim.engine.personal_layers import PersonalLayers, whole_model
 from raysim.engine.round_plan import Shards
@@ -148,7 +149,8 @@ class Evaluator:
     def on_clients(self, x_P: Tensor, part: str) -> list[ClientNumbers]:
         """Metrics of the server's model on each client's examples in a set."""
         scores = self.fleet.scores(x_P, part, bool(self.asked.metrics))
-        scores_by_client = by_client(scores, self.held[part], self._targets(part), self.asked.metrics)
+        y_n = self._targets(part) if self.asked.metrics else np.empty(0)
+        scores_by_client = by_client(scores, self.held[part], y_n, self.asked.metrics)
         chosen = slice(None) if part == UNSEEN else self.ids
         sizes_C = self.held[part].sizes_N[chosen]
         return of_model(
@@ -160,6 +162,13 @@ class Evaluator:
     def _training_clients(self, server: Server) -> list[ClientNumbers]:
         """Metrics of each model for the evaluated clients that train."""
         x_P, theirs = whole_model(server), tuple(m for m in self.models if m != "server")
+        if (
+            isinstance(self.ready.setup.dataset.x_train, LazyArray)
+            and len(self.ids) < self.ready.shards.number
+        ):
+            # Scores of whole sets would read the examples of all clients.
+            numbers = self._own_models(server, self.models)
+            return [n for n in numbers if not (theirs and n.model == "server" and n.part == VALIDATION)]
         numbers = self.on_clients(x_P, CLIENTS_TEST) if "server" in self.models else []
         if VALIDATION in self.held and not theirs:
             numbers += self.on_clients(x_P, VALIDATION)

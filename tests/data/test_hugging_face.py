@@ -12,6 +12,7 @@ from raysim.core.plugin import ConfigError
 from raysim.data import HuggingFace
 from raysim.data.tokenizers import Bytes, Words
 from raysim.network.packed_inputs import unpack
+from tests.data.test_client_sets import experiment
 from tests.data.test_tokenizers import small
 
 PIXELS = streams.integers(streams.key(1), 256, 6, 5, 4, 3).numpy().astype(np.uint8)
@@ -219,7 +220,7 @@ def test_random_transforms_are_refused(pets):
 
     made = DatasetDict(train=pets["train"].with_transform(noisy), test=pets["test"])
     with pytest.raises(DataError, match="augment="):
-        HuggingFace(dataset=made, x="pixels", y="digit").load()
+        experiment(HuggingFace(dataset=made, x="pixels", y="digit")).load()
 
 
 def test_labels_and_clients_that_differ_in_white_space_are_the_same():

@@ -1,4 +1,4 @@
-"""TorchDataset: items of all types, and errors for items that cannot be read once."""
+"""TorchDataset: items of all types, and errors for items that cannot be read."""
 
 import numpy as np
 import pytest
@@ -81,7 +81,6 @@ def test_several_inputs_reach_the_network_by_name():
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda i: (torch.rand(3), 0), "item 0 .*augment="),
         (lambda i: (torch.zeros(3 + i // 2), 0), r"item 2 of train .*\[4\].*item 0 .*\[3\]"),
         (lambda i: (np.zeros(3), 0.5 if i else 0), "item 1 of train .*float64"),
         (lambda i: torch.zeros(3), "item 0 of train"),

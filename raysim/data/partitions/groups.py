@@ -31,8 +31,11 @@ class ByGroup(Partition):
         if data.groups is None:
             raise ConfigError(
                 "ByGroup needs data with natural owners (Leaf, TFF, Text, or others with the field clients or groups "
-                "set), but this data set has none. Use IID, Dirichlet or another partition."
+                "set), but this data set has none. Set Simulation.partition to IID, Dirichlet or another partition."
             )
+        if self.clients is None and (data.groups[1:] >= data.groups[:-1]).all():  # sorting takes much memory
+            first = np.flatnonzero(data.groups[1:] != data.groups[:-1]) + 1
+            return IndexVectors(np.arange(len(data.groups)), np.concatenate([[0], first, [len(data.groups)]]))
         _, owner, size = np.unique(data.groups, return_inverse=True, return_counts=True)
         clients = self.clients or len(size)
         if clients > len(size):

@@ -35,6 +35,7 @@ from torch import Tensor
 from raysim.channel.exchange import Node, Partial, Tree
 from raysim.core import vectors
 from raysim.core.plugin import ConfigError
+from raysim.data import TorchDataset
 from raysim.engine.alignment import aligned
 from raysim.engine.table import LazyTable, Table
 from raysim.network import gradient_hooks
@@ -379,7 +380,13 @@ def carried(value: Any, tensors: Iterable[Tensor] = (), read_only: bool = False)
     apart = {_place(t): t.detach() for t in tensors if _is_plain(t)}
     if sum(t.nbytes for t in apart.values()) < vectors.LARGE:
         apart = {}
-    return _Carried(value, apart, read_only) if import_paths.added or apart else value
+    return _Carried(value, apart, read_only) if import_paths.added or apart or _has_items(value) else value
+
+
+def _has_items(value: Any) -> bool:
+    """Return whether an experiment or its setup holds the user's data sets, which are often slices of one tensor."""
+    items = getattr(getattr(value, "dataset", None), "items", None)
+    return items is not None or isinstance(getattr(value, "data", None), TorchDataset)
 
 
 def _is_plain(t: Tensor) -> bool:
@@ -400,7 +407,7 @@ class _Carried:
     def __reduce__(self) -> tuple[Any, ...]:
         file = io.BytesIO()
         pickler = _Pickler(file, pickle.HIGHEST_PROTOCOL)
-        pickler.apart = self.apart
+        pickler.apart, pickler.storages = self.apart, {}
         pickler.dump(self.value)
         arrays = {place: t.view(-1).view(torch.uint8).numpy() for place, t in self.apart.items()}
         return _unwrapped, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
@@ -408,11 +415,28 @@ class _Carried:
 
 class _Pickler(ray.cloudpickle.CloudPickler):
     apart: dict[tuple[Any, ...], Tensor]
+    storages: dict[tuple[int, torch.dtype], Tensor]
+
+    def reducer_override(self, obj: Any) -> Any:
+        """Pickle the memory of slices once. Torch would pickle all of it again with each slice."""
+        bare = type(obj) is Tensor and not obj.requires_grad and not vars(obj) and obj.layout == torch.strided
+        if bare and obj.is_cpu and not (obj.is_quantized or obj.is_nested or obj.is_conj() or obj.is_neg()):
+            storage = obj.untyped_storage()
+            if storage.nbytes() > obj.nbytes:
+                key = storage.data_ptr(), obj.dtype
+                if key not in self.storages:
+                    self.storages[key] = obj.as_strided((storage.nbytes() // obj.itemsize,), (1,), 0)
+                return _slice, (self.storages[key], tuple(obj.shape), obj.stride(), obj.storage_offset())
+        return super().reducer_override(obj)
 
     def persistent_id(self, obj: Any) -> Any:
         """Name a tensor that travels apart. A parameter is pickled around a bare tensor, and keeps its hooks."""
         bare = type(obj) is Tensor and not obj.requires_grad and not vars(obj) and _is_plain(obj)
         return _place(obj) if bare and _place(obj) in self.apart else None
+
+
+def _slice(whole: Tensor, shape: tuple[int, ...], stride: tuple[int, ...], offset: int) -> Tensor:
+    return whole.as_strided(shape, stride, whole.storage_offset() + offset)
 
 
 class _Unpickler(pickle.Unpickler):
