@@ -177,14 +177,15 @@ class ClientSets:
         return vars(self) | {"_open": OrderedDict(), "_open_items": 0}
 
     def __getitem__(self, client: int) -> Any:
-        """Return a client's data set; a function is called only if it was not called lately."""
+        """Return a client's data set; a function is called only if it is no longer open."""
         if not callable(self.source):
             return self.source[client]
-        with global_generators.restored():  # also keeps other threads out
-            if client not in self._open:
-                self._add(client, self._made(client))
-            self._open.move_to_end(client)
-            return self._open[client]
+        data = self._open.get(client)
+        if data is None:
+            with global_generators.restored():  # also keeps other threads out
+                data = self._made(client)
+                self._add(client, data)
+        return data
 
     def name(self, client: int) -> str:
         """Return the code that gives a client's data set, for messages."""
@@ -226,7 +227,7 @@ class ClientSets:
                 f"TorchDataset.{self.name(client)} has {len(data)} items, but {self.sizes_N[client]} were expected. "
                 "The function must return the same data each time, and TorchDataset.sizes their lengths."
             )
-        self._open_items += len(data)
+        self._open_items += 0 if client in self._open else len(data)
         while self._open and (
             self._open_items * self.item_bytes > OPEN_BYTES or len(self._open) >= OPEN_SETS
         ):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,7 +21,7 @@ from raysim.network.packed_inputs import pack
 INPUT, TARGET = "the input", "the target"  # the spaces distinguish them from names of inputs
 TARGET_KEYS = ("label", "labels", "target", "targets", "y")
 _PALETTES = ("P", "PA", "LA")  # modes of Pillow with palettes or transparency
-_PIECE = 256  # items that are held at once before they are copied
+_PIECE = 256  # items that are read before the generators are checked for draws
 _PROBES = 16  # readings that look for random transforms; each misses a random flip half of the time
 
 Parts = dict[str, np.ndarray]
@@ -119,13 +119,13 @@ class Reader:
         self.unseeded = False
         """True if such numbers come from a generator that cannot be seeded from outside."""
         with global_generators.restored():
-            item = self._seeded(sets[0], 0, 0)
+            item = self._seeded(0)
             self.keys = Keys.of(item, x, y)
             self.first = self._parts(item, 0)
             values = self.keys.values(item) or {}
             self.pictures = any(is_picture(value) for value in values.values())
             """True if inputs are images of Pillow."""
-            self._probe(sets[0], range(min(_PROBES, len(sets[0]))), 0)
+            self._probe(range(min(_PROBES, sets.sizes_N[0])))
         sets.item_bytes = sum(array.nbytes for array in self.first.values())
 
     @property
@@ -145,31 +145,24 @@ class Reader:
             DataError: an item differs from the first in its form, shapes or types.
         """
         arrays = {part: np.empty((len(at_n), *a.shape), a.dtype) for part, a in self.first.items()}
-        client_n, index_n = self.sets.located(at_n)
-        row_n = np.argsort(at_n, kind="stable")
+        row_n = np.argsort(at_n, kind="stable")  # client after client, so that each data set is opened once
         with global_generators.restored():
-            for own in np.split(row_n, np.flatnonzero(np.diff(client_n[row_n])) + 1) if len(at_n) else ():
-                client = int(client_n[own[0]])
-                data, start = self.sets[client], int(self.sets.start_N[client])
-                for a in range(0, len(own), _PIECE):
-                    rows = own[a : a + _PIECE]
-                    self._fill(arrays, rows.tolist(), data, index_n[rows].tolist(), start)
+            for a in range(0, len(at_n), _PIECE):
+                self._fill(arrays, row_n[a : a + _PIECE], at_n[row_n[a : a + _PIECE]])
         y = arrays.pop(TARGET)
         x, inputs = (arrays[INPUT], ()) if INPUT in arrays else pack(arrays)
         return x, y, inputs
 
-    def _fill(self, arrays: Parts, rows: list[int], data: Any, indices: list[int], start: int) -> None:
-        """Copy items of one data set into rows. Seeding each is slow, so it begins once some item draws."""
+    def _fill(self, arrays: Parts, row_n: np.ndarray, at_n: np.ndarray) -> None:
+        """Copy the items at these positions into rows. Seeding each is slow, so it begins once some item draws."""
         before = None if self._draws else global_generators.state()
-        for row, index in zip(rows, indices, strict=True):
-            item = self._seeded(data, index, start) if self._draws else data[index]
-            parts = self._parts(item, start + index)
-            if parts.keys() != arrays.keys() or any(
-                a.shape != self.first[part].shape or a.dtype != self.first[part].dtype
-                for part, a in parts.items()
-            ):
+        client_n, index_n = self.sets.located(at_n)
+        kinds = {part: (a.shape, a.dtype) for part, a in self.first.items()}
+        for row, at, client, index in np.stack([row_n, at_n, client_n, index_n], 1).tolist():
+            parts = self._parts(self._seeded(at) if self._draws else self.sets[client][index], at)
+            if {part: (a.shape, a.dtype) for part, a in parts.items()} != kinds:
                 raise DataError(
-                    f"TorchDataset: {self.sets.place(start + index)} has {_describe(parts)}; "
+                    f"TorchDataset: {self.sets.place(at)} has {_describe(parts)}; "
                     f"{self.sets.place(0).removesuffix(f' of {self.sets.field}')} has {_describe(self.first)}. All "
                     "need the same shapes and types: resize images, and pad tokens to one length."
                 )
@@ -177,27 +170,27 @@ class Reader:
                 arrays[part][row] = value[()]  # unwraps a word from its 0-d array
         if before is not None and global_generators.state() != before:
             self._draws = True
-            self._probe(data, indices, start)
-            self._fill(arrays, rows, data, indices, start)
+            for client in np.unique(client_n):
+                self._probe(at_n[client_n == client].tolist())
+            self._fill(arrays, row_n, at_n)
 
-    def _seeded(self, data: Any, index: int, start: int, draw: int = 0) -> Any:
-        seed_generators(int(streams.key(self.sets.field, "item", start + index, draw)))
-        return data[index]
+    def _seeded(self, at: int, draw: int = 0) -> Any:
+        client, index = self.sets.located(np.array(at))
+        data = self.sets[int(client)]
+        seed_generators(int(streams.key(self.sets.field, "item", at, draw)))
+        return data[int(index)]
 
-    def _probe(self, data: Any, indices: Any, start: int) -> None:
+    def _probe(self, positions: Sequence[int]) -> None:
         """Find out whether items depend on random numbers, by reading some with the same seed and with another."""
         for k in range(_PROBES if self.random is None else 0):
-            index = indices[k * len(indices) // _PROBES]
+            at = positions[k * len(positions) // _PROBES]
             first, again, other = (
-                {
-                    part: a.copy()
-                    for part, a in self._parts(self._seeded(data, index, start, draw), start + index).items()
-                }
+                {part: a.copy() for part, a in self._parts(self._seeded(at, draw), at).items()}
                 for draw in (0, 0, k + 1)
             )
             self.unseeded |= not _alike(first, again)
             if self.unseeded or not _alike(first, other):
-                self.random = self.random or self.sets.place(start + index)
+                self.random = self.random or self.sets.place(at)
 
     def _parts(self, item: Any, at: int) -> Parts:
         values = self.keys.values(item)

@@ -319,3 +319,16 @@ def test_other_data_do_not_resume(tmp_path):
             rs.resume(folder, experiment(made(lambda c: of_client(c + 4))))
         assert torch.equal(weights(rs.resume(folder, sim)), weights(sim.run(None)))
         assert len(rs.Result.read(folder, sim).metrics) == 4
+
+
+@pytest.mark.ray
+@pytest.mark.usefixtures("ray_session")
+def test_actors_give_the_same_bits():
+    make = lambda client: TensorDataset(torch.randn(12, 5), torch.arange(12) % 3)
+    x, y = of_client(3).tensors
+    for data in (TorchDataset(make, clients=40), [TensorDataset(x[c:], y[c:]) for c in range(8)]):
+        evaluation = rs.Evaluation(test=0.2, clients=5)
+        sim = experiment(data, cohort=8, evaluation=evaluation, execution=rs.Execution(block=2))
+        here, there = sim.run(None), sim.replaced(placement=rs.Placement(actors=2)).run(None)
+        assert torch.equal(here.x_P, there.x_P)
+        assert here.clients.equals(there.clients)

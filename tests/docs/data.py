@@ -24,6 +24,9 @@ def check(page, folder):
     learns(page["mine"].replaced(rounds=2, evaluation=rs.Evaluation()))
     learns(page["femnist"].replaced(rounds=2))
 
+    learns(page["listed"])
+    learns(page["many"])
+
     on_photos = page["sales"].replaced(
         data=page["photos"], evaluation=rs.Evaluation(), rounds=2, model=rs.models.Linear()
     )
