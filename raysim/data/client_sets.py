@@ -53,7 +53,7 @@ def is_function(value: Any) -> bool:
     return callable(value) and (isinstance(value, type) or not hasattr(value, "__getitem__"))
 
 
-def needs_argument(function: Callable[..., Any]) -> bool:
+def needs_argument(function: Any) -> bool:
     """Return whether a function cannot be called without arguments."""
     try:
         inspect.signature(function).bind()

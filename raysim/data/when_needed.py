@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+from typing import Any
 
 import numpy as np
 
@@ -82,7 +83,7 @@ class _Rows:
         self._hidden = isinstance(made.loss, MarkedCrossEntropy)
         self._last: tuple[np.ndarray, list[np.ndarray]] | None = None
 
-    def __getstate__(self) -> dict[str, object]:
+    def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_last": None}
 
     def read(self, which: int, at_n: np.ndarray) -> np.ndarray:

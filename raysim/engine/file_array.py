@@ -178,7 +178,7 @@ class LazyArray(FileArray):
             "part out, or give a list of the clients' data sets."
         )
 
-    copy = __array__
+    copy = reshape = __array__
 
     def __eq__(self, other: object) -> bool:
         return bool(self.__array__())  # a comparison of labels must not pass for one that is false everywhere

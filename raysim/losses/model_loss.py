@@ -76,8 +76,10 @@ class ModelLoss(Loss):
         inputs = data.inputs or (Input("", data.x_train.shape[1:], str(data.x_train.dtype)),)
         with_labels = functools.partial(_with_labels, inputs, self.labels)
         x, y = data.x_train, data.y_train
-        lazy = isinstance(x, LazyArray) and isinstance(y, LazyArray)
-        x_train = x.changed(with_labels, y) if lazy else with_labels(x, y)
+        if isinstance(x, LazyArray) and isinstance(y, LazyArray):
+            x_train = x.changed(with_labels, y)
+        else:
+            x_train = with_labels(x, y)
         x_test, joined = with_labels(data.x_test, data.y_test), join(x[:1], inputs, self.labels, y[:1])[1]
         shape = data.x_train.shape[1:]
         augment = data.augment and functools.partial(_augmented, data.augment, shape)

@@ -218,7 +218,7 @@ def test_random_transforms_are_refused(pets):
     def noisy(batch):
         return {"pixels": [np.random.rand(3) for _ in batch["photo"]], "digit": batch["digit"]}  # noqa: NPY002
 
-    made = DatasetDict(train=pets["train"].with_transform(noisy), test=pets["test"])
+    made = DatasetDict(train=pets["train"], test=pets["test"]).with_transform(noisy)
     with pytest.raises(DataError, match="augment="):
         experiment(HuggingFace(dataset=made, x="pixels", y="digit")).load()
 
