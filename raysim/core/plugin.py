@@ -194,6 +194,12 @@ def _validated(where: str, adapter: TypeAdapter, value: Any) -> Any:
     try:
         return adapter.validate_python(value, strict=True)
     except ValidationError as error:
+        if isinstance(value, (str, Plugin)) and any(e["type"] == "tuple_type" for e in error.errors()):
+            try:  # a single entry needs no list
+                return _validated(where, adapter, (value,))
+            except ConfigError:
+                if isinstance(value, Plugin):
+                    raise
         cure = " In YAML a text that looks like this needs quotes." if _wants_text(error, value) else ""
         if "is_instance_of" in str(error) and (type(value) is str or hasattr(value, "__dict__")):
             cure = (

@@ -83,7 +83,7 @@ def _require_one_input(data: Dataset, model: str) -> None:
 
 def _warn_of_labels(data: Dataset) -> None:
     """Warn if float targets look like labels, as after reading them from a text file."""
-    y = data.y_train
+    y = data.y_train if isinstance(data.y_train, np.ndarray) else data.y_test  # of data that are not read yet
     if type(data.loss) is not SquaredError or y.shape[1:] != (1,) or (y != np.round(y)).any():
         return
     classes = np.unique(y)

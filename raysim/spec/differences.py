@@ -90,7 +90,7 @@ def _recorded(was: Any, now: Plugin) -> dict[str, Any] | None:
 
 
 def _same(was: Any, now: Any) -> bool:
-    if was is now:
+    if was is now or (isinstance(was, str) and isinstance(now, (int, float)) and was == fingerprint(now)):
         return True
     if now is None or isinstance(now, (bool, int, float, str, dict)):
         both_nan = isinstance(was, float) and isinstance(now, float) and math.isnan(was) and math.isnan(now)

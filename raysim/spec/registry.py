@@ -35,6 +35,7 @@ from raysim.core.losses import OwnLoss
 from raysim.core.plugin import ConfigError, Plugin, Schedule, shown
 from raysim.data.augmentations import Augmentation
 from raysim.data.own_function import OwnData
+from raysim.data.partitions.partitioner import OwnPartitioner, is_partitioner
 from raysim.data.tokenizers import Tokenizer
 from raysim.evaluation.metric import Metric
 from raysim.evaluation.probe import Probe
@@ -185,6 +186,8 @@ def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: st
             return called(thing, OwnNetwork, fields), fields
         if Data in kinds and is_function:
             return called(thing, OwnData, fields), fields
+        if Partition in kinds and is_partitioner(thing):
+            return called(thing, OwnPartitioner, fields), fields
     except ConfigError as error:
         raise ConfigError(f"{where}: {error}") from None
     if Loss in kinds and is_function:

@@ -103,7 +103,7 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
         yield OwnPart(where, code_of(type(plugin)), is_class=True, by_name=rebuilt_by_name(plugin))
     for name, hint in field_types(type(plugin)).items():
         value, path = getattr(plugin, name), f"{where}.{name}" if where else name
-        if value is not None and Opaque in getattr(hint, "__metadata__", ()):
+        if Opaque in getattr(hint, "__metadata__", ()) and not _is_plain(value):
             yield OwnPart(path, value)
         entries = (
             {f"{path}[{i}]": v for i, v in enumerate(value)} if isinstance(value, tuple) else {path: value}
@@ -111,6 +111,13 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
         for place, part in entries.items():
             if isinstance(part, Plugin):
                 yield from own_parts(part, place)
+
+
+def _is_plain(value: Any) -> bool:
+    """Return whether a file can hold a value: nothing, a number, or a list of numbers or words."""
+    if isinstance(value, tuple):
+        return all(type(entry) in (int, str) for entry in value)
+    return value is None or type(value) in (int, float)
 
 
 def opaque(plugin: Plugin, where: str = "") -> list[str]:

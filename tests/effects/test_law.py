@@ -22,7 +22,7 @@ RIGHTLY_NOTHING = {
 }
 TRIED_ELSEWHERE = {
     "*.path *.folder Arrays.?_* OnDisk.?_* OnDisk.groups OnDisk.x OnDisk.y OnDisk.owner ImageFolder.train "
-    "TorchDataset.train TorchDataset.test Trace.clients Table.sheet": "say where the data are",
+    "TorchDataset.train TorchDataset.test TorchDataset.[xy] Trace.clients Table.sheet": "say where the data are",
     "Custom.* Explicit*.* OwnLoss.* OwnMetric.* ModelLoss.*": "hold the user's own object",
     "CIFAR*.* *MNIST.* TFF.* Leaf.* HuggingFace.* Pretrained.*": "need their makers' files; tests/data has these",
     "MLflow.* TensorBoard.* Trackio.* WandB.* Simulation.loggers": "tests/loggers reads back what they write",

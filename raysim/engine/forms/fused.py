@@ -233,12 +233,12 @@ class Fused(Form):
     def _arrays(self, examples: Examples, program: Program) -> _Arrays | None:
         """The training set in the loops' layout, made once; None if its types or shapes do not fit them."""
         if getattr(self, "_read", (None,))[0] is not examples:
-            x = examples.x
+            x, y = examples.x, examples.y
             if not examples.in_memory:
-                x, _ = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
+                x, y = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
             elif not x.is_floating_point():
                 x = _counted(x, self._stages)
-            self._read = examples, self._laid_out(x, examples.y, program)
+            self._read = examples, self._laid_out(x, y, program)
         return self._read[1]
 
     def _laid_out(self, x: Tensor, y: Tensor, program: Program) -> _Arrays | None:
@@ -304,8 +304,13 @@ class Fused(Form):
         if batches.examples.in_memory:
             yield (0, len(batches.steps_C)), arrays, batches.index_KCB.contiguous().numpy()
             return
-        for clients, example_n, x, index_KCB in gathered(batches):
-            yield clients, arrays.of(example_n, x.view(len(x), -1).numpy()), index_KCB
+        for clients, x, y, index_KCB in gathered(batches):
+            arrays = self._laid_out(x, y, program)
+            if arrays is None:
+                raise ValueError(
+                    f"Labels must be below the network's {program.outputs} outputs, and not negative."
+                )
+            yield clients, arrays, index_KCB
 
 
 class _Starts(NamedTuple):
@@ -382,11 +387,6 @@ class _Arrays(NamedTuple):
     x_NI: np.ndarray
     label_N: np.ndarray
     y_NO: np.ndarray
-
-    def of(self, example_n: np.ndarray, x_nI: np.ndarray) -> _Arrays:
-        """The arrays of some examples, whose inputs were read from disk."""
-        label_n, y_nO = (a[example_n] if len(a) else a for a in (self.label_N, self.y_NO))
-        return _Arrays(x_nI, label_n, y_nO)
 
 
 def _counted(x: Tensor, stages: Sequence[Stage]) -> Tensor:
