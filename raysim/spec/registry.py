@@ -38,6 +38,7 @@ from raysim.core.own_code import OwnOptimizer, OwnScheduler, OwnTraining
 from raysim.core.plugin import ConfigError, Plugin, Schedule, shown
 from raysim.data.augmentations import Augmentation
 from raysim.data.own_function import OwnData
+from raysim.data.partitions.partitioner import OwnPartitioner, is_partitioner
 from raysim.data.tokenizers import Tokenizer
 from raysim.evaluation.metric import Metric
 from raysim.evaluation.probe import Probe
@@ -191,15 +192,17 @@ def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: st
         return thing, fields
     is_function = inspect.isroutine(thing)
     is_class = isinstance(thing, type)
+    steps = is_function or (is_class and hasattr(thing, "step"))
     callers = [
-        (Model, OwnNetwork, is_class and issubclass(thing, nn.Module)),
-        (Data, OwnData, False),
-        (Optimizer, OwnOptimizer, is_class and hasattr(thing, "step")),
-        (OwnScheduler, OwnScheduler, is_class and hasattr(thing, "step")),
-        (OwnTraining, OwnTraining, False),
+        (Model, OwnNetwork, is_function or (is_class and issubclass(thing, nn.Module))),
+        (Data, OwnData, is_function),
+        (Partition, OwnPartitioner, is_partitioner(thing)),
+        (Optimizer, OwnOptimizer, steps),
+        (OwnScheduler, OwnScheduler, steps),
+        (OwnTraining, OwnTraining, is_function),
     ]
-    for kind, caller, its_class in callers:
-        if kind in kinds and (is_function or its_class):
+    for kind, caller, fits in callers:
+        if kind in kinds and fits:
             try:
                 return called(thing, caller, fields), fields
             except ConfigError as error:
