@@ -26,6 +26,7 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.evaluation.client_names import client_names
 from raysim.models import building
 from raysim.models.lora import LoRA
+from raysim.models.text_encoder import TextEncoder
 from raysim.network import torch_generator
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import VARIANCE, row_of
@@ -269,7 +270,9 @@ class Result:
                 dataset, shards = self.simulation.load()
         except (ConfigError, DataError):
             return []
-        same = json.loads(json.dumps(dict(dataset.notes))) == json.loads(json.dumps(self.data_notes))
+        # Earlier releases wrote no note of texts.
+        plain = lambda notes: json.loads(json.dumps({**notes, "texts": None}))
+        same = plain(dataset.notes) == plain(self.data_notes)
         names_N = client_names(dataset, shards) if same else None
         return [] if names_N is None else [str(name) for name in names_N]
 
@@ -314,7 +317,7 @@ class Result:
         Returns:
             The rows with a column "predicted NAME" in the labels or unit of the target column, and for classes a column
             "predicted NAME, probability". Rows with a missing number get no prediction, unless ``Table.missing`` is
-            "mean" or "median".
+            "mean" or "median"; nor do rows without text.
 
         Raises:
             ConfigError: the experiment's data is not a ``Table``.
@@ -339,10 +342,11 @@ class Result:
         columns as they are and returns predictions as labels or in the column's unit, and its predict.py runs that
         model without raysim. For a network with adapters (``LoRA``), it is for
         ``peft.PeftModel.from_pretrained(base, path)``, and holds the adapters, all else that was trained, and frozen
-        layers that the base's checkpoint lacks.
+        layers that the base's checkpoint lacks. For ``TextEncoder``, with or without adapters, it holds the whole
+        network, its tokenizer and the names of the classes, for ``transformers.pipeline("text-classification", path)``.
 
-        What is written is first loaded by its reader (safetensors, torch, onnxruntime or peft) and compared with the
-        network. If they differ, nothing is written, and an earlier file stays.
+        What is written is first loaded by its reader (safetensors, torch, onnxruntime, peft or transformers) and
+        compared with the network. If they differ, nothing is written, and an earlier file stays.
 
         Args:
             path: the output file or folder.
@@ -359,7 +363,13 @@ class Result:
 
         # Some of peft's own adapters change frozen weights when they are loaded.
         module = self._trained(self._row(None, client), not hasattr(self._module, "peft_config"))
-        place, is_folder = saving.destination(path, has_adapters(module) or "features" in self.data_notes)
+        sim: Any = self._simulation
+        texts = sim is not None and isinstance(getattr(sim.model, "model", sim.model), TextEncoder)
+        folders = texts or has_adapters(module) or "features" in self.data_notes
+        place, is_folder = saving.destination(path, folders)
+        if is_folder and texts:
+            saving.save_for_texts(module, place, sim.data.tokenizer, self.data_notes)
+            return
         given = None if inputs is None else given_inputs(inputs)
         if is_folder and has_adapters(module):
             data = self._data_if_there()
@@ -426,7 +436,7 @@ class Result:
         ):
             from raysim.data.tables.encoding import examples  # imports pyarrow, which takes a while
 
-            return loading.with_loss(examples(self.data_notes, data.encode), loss, "Table")
+            return loading.with_loss(examples(self.data_notes, data.encode, data.tokenizer), loss, "Table")
         return loading.load(data, loss)
 
     @overload

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any
 from torch import nn
 
 from raysim.core.plugin import ConfigError
+from raysim.data.tokenizers import Pretrained
 from raysim.files.folder_names import expanded
 from raysim.files.staging import staged_folder
-from raysim.models import adapter_folder, building
+from raysim.models import adapter_folder, building, text_folder
 from raysim.models.lora import adapted_layers
 from raysim.network.export import KINDS, SUFFIXES, save_network
 from raysim.network.read_back import Inputs
@@ -86,6 +87,19 @@ def save_adapters(
     _warn_of_unit(unit, folder)
 
 
+def save_for_texts(module: nn.Module, folder: Path, tokenizer: Pretrained, notes: Mapping[str, Any]) -> None:
+    """Save a trained ``TextEncoder`` as a folder of transformers, with its tokenizer.
+
+    Args:
+        module: the trained network.
+        folder: a new or empty folder.
+        tokenizer: that of the data.
+        notes: ``Dataset.notes`` of the training texts.
+    """
+    unit = building.remove_unit(module)
+    text_folder.save_classifier(module, folder, tokenizer.loaded(), notes["texts"]["length"], unit)
+
+
 def save_for_table(
     module: nn.Module, folder: Path, inputs: Callable[[], Inputs], table: Table, notes: Mapping[str, Any]
 ) -> None:
@@ -100,6 +114,11 @@ def save_for_table(
     """
     from raysim.data.tables import new_rows, program_check
 
+    if table.text:
+        raise ConfigError(
+            "After a run on a table's text, a folder can hold the model TextEncoder, or adapters. Save this network "
+            "as .safetensors, .pt2 or .onnx."
+        )
     new_rows.require_one_encoding(notes)
     with staged_folder(folder) as place, tempfile.TemporaryDirectory() as scratch:
         network = Path(scratch) / "model.onnx"

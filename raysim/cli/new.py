@@ -33,12 +33,27 @@ def new(
             "the data among at random; default: a guess."
         ),
     ] = None,
+    text: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="A table's column of free text to predict from (repeat it for several), or none; default: a guess."
+        ),
+    ] = None,
+    encoder: Annotated[
+        str | None,
+        typer.Option(
+            help="The pretrained network for that text: its name on the Hugging Face hub, or its folder; default: a "
+            "small one."
+        ),
+    ] = None,
 ) -> None:
     """Write a first experiment for your data, with comments.
 
     Without data, write the quick start.
     """
     if data is None:
+        if text or encoder:
+            raise config_error("--text and --encoder need data: raysim new DATA --text COLUMN.")
         if target is not None or clients is not None:
             raise config_error("--target and --clients need data: raysim new DATA --target COLUMN.")
         file = _free(out, "quickstart")
@@ -54,7 +69,7 @@ def new(
 
     data = expanded(data)
     file = _free(out, data.resolve().name.partition(".")[0] or "experiment")
-    draft = propose(data, file.resolve().parent, target, clients)
+    draft = propose(data, file.resolve().parent, target, clients, text or (), encoder)
     _write(file, draft.text(str(file)))
     try:
         prepare(read_file(file))

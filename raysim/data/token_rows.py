@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import warnings
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import numpy as np
 
@@ -11,6 +13,8 @@ from raysim.core.interfaces import DataError, Dataset, Input
 from raysim.data.examples import Examples, make_dataset
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
 from raysim.network.packed_inputs import pack
+
+_UNREAD = 0.1  # share of unknown tokens from which a pretrained tokenizer does not suit the texts
 
 
 def windows(stream: np.ndarray, length: int) -> np.ndarray:
@@ -55,7 +59,8 @@ def text_dataset(
         return make_dataset(source, parts[0], parts[1], classes=vocabulary.size, notes=vocabulary.notes())
     n = len(train.x)
     place = lambda i: train.place(i) if i < n else test.place(i - n)
-    x, inputs = to_classify([*train.x, *test.x], place, vocabulary, length)
+    tokens, notes = to_classify([*train.x, *test.x], place, vocabulary, length)
+    x, inputs = padded(tokens, vocabulary.padding, mask=vocabulary.mask and len(set(map(len, tokens))) > 1)
     return make_dataset(
         source,
         dataclasses.replace(train, x=x[:n]),
@@ -63,7 +68,7 @@ def text_dataset(
         classes=classes,
         names=names,
         inputs=inputs,
-        notes=vocabulary.notes(),
+        notes=notes,
     )
 
 
@@ -103,29 +108,57 @@ def next_tokens(source: str, texts: Examples, vocabulary: Vocabulary, length: in
 
 def to_classify(
     texts: Sequence[str], place: Callable[[int], str], vocabulary: Vocabulary, length: int
-) -> tuple[np.ndarray, tuple[Input, ...]]:
-    """Return one row of tokens per text, truncated to ``length`` and padded to the longest.
+) -> tuple[list[np.ndarray], dict[str, Any]]:
+    """Return the tokens of each text, cut to ``length``, and entries for ``Dataset.notes``.
 
     Args:
-        texts: the texts of training and test set together, so that their rows have the same width.
+        texts: the texts.
         place: returns the position of text i, for messages.
         vocabulary: converts them to tokens.
-        length: maximum tokens of a row.
-
-    Returns:
-        Tokens [n, width] int64 and no inputs by name; or, if the vocabulary has a mask and rows are padded, tokens and
-        mask packed side by side and how to unpack them.
+        length: maximum tokens of a text.
 
     Raises:
         DataError: a text that needs a mask has no token.
     """
-    tokens = vocabulary.single(texts, length)
-    size_n = np.array([len(text) for text in tokens])
-    mask = np.arange(max(size_n.max(), 1)) < size_n[:, None]
-    rows = np.full(mask.shape, vocabulary.padding, np.int64)
-    rows[mask] = np.concatenate(tokens)
-    if not vocabulary.mask or mask.all():
-        return rows, ()
-    if not size_n.all():
+    tokens = vocabulary.single(texts, length + 1)
+    cut = [i for i, own in enumerate(tokens) if len(own) > length]
+    # The tokenizer cuts them itself, since it may end a text with a token of its own.
+    for i, own in zip(cut, vocabulary.single([texts[i] for i in cut], length), strict=True):
+        tokens[i] = own
+    size_n = np.array([len(own) for own in tokens])
+    if vocabulary.mask and not size_n.all():
         raise DataError(f"The text of {place(int(size_n.argmin()))} has no tokens. Leave empty texts out.")
-    return pack({"input_ids": rows, "attention_mask": mask.astype(np.int64)})
+    if vocabulary.unknown is not None and tokens:
+        _warn_of_unknown(float((np.concatenate(tokens) == vocabulary.unknown).mean()))
+    note = {"length": length, "cut": len(cut), "padding": vocabulary.padding, "pretrained": vocabulary.source}
+    return tokens, vocabulary.notes() | {"texts": note}
+
+
+def _warn_of_unknown(share: float) -> None:
+    if share > _UNREAD:
+        warnings.warn(
+            f"The tokenizer cannot read {100 * share:.0f} % of the tokens in these texts, and replaces them by its "
+            "unknown token. Use one that was made for their language.",
+            stacklevel=2,
+        )
+
+
+def padded(
+    tokens: Sequence[np.ndarray], padding: int, *, mask: bool, width: int = 1
+) -> tuple[np.ndarray, tuple[Input, ...]]:
+    """Return one row of tokens per text, padded to the longest.
+
+    Args:
+        tokens: of each text.
+        padding: the token to pad with.
+        mask: whether the network gets an attention mask.
+        width: minimum length of the rows.
+
+    Returns:
+        Tokens [n, width] int64 and no inputs by name; or tokens and mask packed side by side, and how to unpack them.
+    """
+    size_n = np.array([len(text) for text in tokens])
+    real = np.arange(max(size_n.max(), width)) < size_n[:, None]
+    rows = np.full(real.shape, padding, np.int64)
+    rows[real] = np.concatenate(tokens)
+    return pack({"input_ids": rows, "attention_mask": real.astype(np.int64)}) if mask else (rows, ())

@@ -9,6 +9,7 @@ from raysim.models.lora import LoRA
 from raysim.models.mlp import MLP
 from raysim.models.resnet import ResNet
 from raysim.models.tabular import Tabular
+from raysim.models.text_encoder import TextEncoder
 from raysim.models.theory import DeepReLU, TwoLayer
 from raysim.models.transformer import Transformer
 
@@ -26,6 +27,7 @@ __all__ = [
     "LoRA",
     "ResNet",
     "Tabular",
+    "TextEncoder",
     "Transformer",
     "TwoLayer",
 ]

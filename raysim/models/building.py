@@ -37,8 +37,10 @@ class InUnit:
     mean: float
     std: float
 
-    def __call__(self, module: nn.Module, args: Any, out: Any) -> Tensor:
-        """Return out * std + mean."""
+    def __call__(self, module: nn.Module, args: Any, out: Any) -> Any:
+        """Return out * std + mean; for a network of transformers, its output with such ``logits``."""
+        if isinstance(out, Mapping) and list(out) == ["logits"]:
+            return type(out)(logits=self(module, args, out["logits"]))  # type: ignore[call-arg]
         if not isinstance(out, Tensor):
             raise ConfigError(
                 f"Standardised targets need a network that returns a tensor, got {type(out).__name__}. Return only "

@@ -91,7 +91,7 @@ def _state(module: nn.Module) -> dict[str, Tensor]:
 def _reloaded(part: Any) -> nn.Module | None:
     """Return a model of transformers as its checkpoint gives it, with other random numbers for what that lacks."""
     try:
-        with _quiet(), torch_generator.seeded(streams.key("another start")):
+        with quiet(), torch_generator.seeded(streams.key("another start")):
             return type(part).from_pretrained(
                 part.name_or_path,
                 config=copy.deepcopy(part.config),
@@ -104,8 +104,8 @@ def _reloaded(part: Any) -> nn.Module | None:
 
 
 @contextmanager
-def _quiet() -> Iterator[None]:
-    """Hide the reports and progress bars of transformers, which the user has seen already."""
+def quiet() -> Iterator[None]:
+    """Hide the reports and progress bars of transformers."""
     from transformers.utils import logging
 
     level, bars = logging.get_verbosity(), logging.is_progress_bar_enabled()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -24,12 +24,16 @@ class Request(NamedTuple):
         target: the column to predict, or one of the classes of images; None to guess.
         owner: the column that names clients, or the folder of one client; None to guess.
         number: of clients among which the examples are split at random; None to guess.
+        texts: the columns of text to predict from, () for none; None to guess.
+        encoder: name or folder of the pretrained network for a text; None to choose one.
     """
 
     beside: Path
     target: str | None = None
     owner: str | None = None
     number: int | None = None
+    texts: tuple[str, ...] | None = None
+    encoder: str | None = None
 
     def shown(self, path: Path) -> str:
         """Return a path as the experiment's file has it."""
@@ -52,6 +56,24 @@ class Choice(NamedTuple):
     why: str = ""
 
 
+class Effort(NamedTuple):
+    """How a proposed experiment trains.
+
+    Args:
+        optimizer: name of the clients' optimiser.
+        steps: of a client in each round.
+        cohort: maximum number of clients in a round.
+        rounds: their number.
+        slow: whether it takes minutes, so that more threads are worth a hint.
+    """
+
+    optimizer: str = "SGD"
+    steps: int = 10
+    cohort: int = 10
+    rounds: int = 30
+    slow: bool = False
+
+
 @dataclass
 class Draft:
     """A proposed experiment.
@@ -64,6 +86,7 @@ class Draft:
         lr: step size of the clients.
         summary: a description of the data.
         chosen: what was chosen and left out, as topic and text.
+        effort: optimiser, steps, cohort and rounds.
     """
 
     data: Sequence[Choice]
@@ -73,6 +96,7 @@ class Draft:
     lr: float
     summary: str
     chosen: Sequence[tuple[str, str]]
+    effort: Effort = field(default_factory=Effort)
 
     def report(self) -> list[str]:
         """Return the lines that say what was chosen and left out."""
@@ -94,23 +118,24 @@ class Draft:
         Args:
             name: the file's name, for the commands in its comments.
         """
+        effort = self.effort
         local = [
             Choice(
                 "optimizer",
-                {"name": "SGD", "lr": self.lr},
+                {"name": effort.optimizer, "lr": self.lr},
                 "matters most: try a third of it and three times it",
             ),
-            Choice("steps", 10, "steps of a client in each round"),
+            Choice("steps", effort.steps, "steps of a client in each round"),
             Choice("batch_size", 16),
         ]
         rest = [
             Choice("rule", "Averaging", "FedAvg; `raysim describe` lists the others"),
             *(
-                [Choice("cohort", 10, f"of {self.clients} clients, in each round")]
-                if self.clients > 10
+                [Choice("cohort", effort.cohort, f"of {self.clients} clients, in each round")]
+                if self.clients > effort.cohort
                 else []
             ),
-            Choice("rounds", 30),
+            Choice("rounds", effort.rounds),
         ]
         blocks = [
             *(
@@ -123,6 +148,7 @@ class Draft:
         after = [
             "Next:",
             f"  {command('run', name)} local.optimizer.lr={self.lr / 3:.2g}   change anything by its path",
+            *([f"  {command('run', name)} placement.threads=2   use two cores"] if effort.slow else []),
             f"  {command('plot', '--partition', name)}   see what each client holds",
             "  raysim describe   list the rules, partitions and other parts",
             "  Which of them fit which task: docs/where_to_begin.md in raysim's repository",

@@ -14,7 +14,9 @@ def _listed(text: str) -> tuple[str, ...]:
 
 TARGETS = _listed("target label labels y outcome response")
 """Names of a target, the likeliest first."""
-EVENTS = _listed("survived churn churned diagnosis attrition exited fraud stroke satisfaction species")
+EVENTS = _listed(
+    "survived churn churned diagnosis attrition exited fraud stroke satisfaction species sentiment"
+)
 """What is usually predicted if a table has it."""
 RESULTS = _listed("price saleprice charges quality rating salary sales mpg")
 """What is often predicted, but as often an input."""
@@ -40,7 +42,9 @@ IDS = _listed("id uuid guid key")
 NUMBERINGS = _listed("no nr number index idx")
 CODES = _listed("zip zipcode postcode postalcode plz code")
 TIMES = _listed("date time timestamp datetime at")
-TEXTS = _listed("text review comment comments description message sentence tweet notes title body content")
+MAIN_TEXTS = _listed("text review sentence tweet message body content")
+"""Texts that a table is about, unlike remarks beside its numbers."""
+TEXTS = (*MAIN_TEXTS, *_listed("comment comments description notes title"))
 _PARTS: dict[Part, tuple[str, ...]] = {
     "train": _listed("train training trainset"),
     "test": _listed("test testing testset holdout"),

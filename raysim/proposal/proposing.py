@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
@@ -26,7 +27,14 @@ KINDS = (
 )
 
 
-def propose(path: Path, beside: Path, target: str | None = None, clients: str | None = None) -> Draft:
+def propose(
+    path: Path,
+    beside: Path,
+    target: str | None = None,
+    clients: str | None = None,
+    texts: Sequence[str] = (),
+    encoder: str | None = None,
+) -> Draft:
     """Propose an experiment for a file or folder.
 
     Args:
@@ -34,6 +42,8 @@ def propose(path: Path, beside: Path, target: str | None = None, clients: str | 
         beside: folder of the experiment's file, against which its paths are resolved.
         target: the column to predict, or one of the classes of images; None to guess.
         clients: their number, the column that names them, or the folder of one; None to guess.
+        texts: the columns of text to predict from, or "none"; () to guess.
+        encoder: name or folder of the pretrained network for a text; None to choose one.
 
     Raises:
         DataError: the file does not exist, or is not a kind of data that raysim can read.
@@ -46,7 +56,17 @@ def propose(path: Path, beside: Path, target: str | None = None, clients: str | 
     number = int(clients) if clients and clients.removeprefix("-").isdecimal() else None
     if number is not None and number < 1:
         raise ConfigError(f"--clients is {number}. Give at least 1, or the column that names the clients.")
-    request = Request(beside, target, None if number else clients, number)
+    named = () if list(texts) == ["none"] else tuple(texts) or None
+    draft = _by_kind(path, Request(beside, target, None if number else clients, number, named, encoder))
+    if (named or encoder) and not any(choice.name == "text" for choice in draft.data):
+        raise ConfigError(
+            f"--text and --encoder are for a table's column of free text, but none of {path} is used. Name one with "
+            "--text, or leave these options out."
+        )
+    return draft
+
+
+def _by_kind(path: Path, request: Request) -> Draft:
     name = path.name.lower()
     if path.is_dir():
         return _folder(path, request)

@@ -130,7 +130,7 @@ def restates(column: Column, y: Column, *, classes: bool) -> bool:
 
 def reveals(column: Column, y: Column, *, classes: bool) -> bool:
     """Return whether the target follows from a column in every row of a sample."""
-    row_m = _sample(~y.missing_n if classes else ~(y.missing_n | column.missing_n))
+    row_m = sample(~y.missing_n if classes else ~(y.missing_n | column.missing_n))
     x_m, y_m = np.nan_to_num(column.value_n[row_m], nan=np.inf), y.value_n[row_m]
     different = len(np.unique(x_m))
     if len(row_m) < 4 * FEW or different < 2:
@@ -146,7 +146,7 @@ def reveals(column: Column, y: Column, *, classes: bool) -> bool:
 def summands(columns: Sequence[Column], y: Column) -> list[Column]:
     """Return the columns of which the target is a weighted sum, as a total is of its parts; [] if it is none."""
     numbers = [c for c in columns if isinstance(c.values, Numbers) and not c.missing_n.any()]
-    row_m = _sample(~y.missing_n)
+    row_m = sample(~y.missing_n)
     if not 0 < FEW * len(numbers) < len(row_m):
         return []
     all_mk = np.column_stack([c.value_n[row_m] for c in (*numbers, y)])
@@ -156,6 +156,7 @@ def summands(columns: Sequence[Column], y: Column) -> list[Column]:
     return [c for c, weight in zip(numbers, weight_k, strict=True) if exact and abs(weight) > 1e-6]
 
 
-def _sample(used_n: np.ndarray) -> np.ndarray:
+def sample(used_n: np.ndarray) -> np.ndarray:
+    """Return the positions of some of the used rows, evenly spread."""
     row_m = np.flatnonzero(used_n)
     return row_m if len(row_m) <= _SAMPLE else row_m[np.linspace(0, len(row_m) - 1, _SAMPLE).astype(int)]

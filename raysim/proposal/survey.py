@@ -21,10 +21,15 @@ FEW = 5
 """Minimum number of rows per client or category."""
 MOST_WORDS = 100
 """Maximum number of categories; each becomes an input."""
+TEXT = "free text"
+"""The flaw of a column that only ``Table.text`` can read."""
 _SOME = 20  # different values that are categories, whatever they look like
 _DATES = "dates, which networks cannot read"
 _INDEX = re.compile(r"\s*|__index_level_.*|Unnamed: .*")  # as pandas calls a DataFrame's index
 _NUMBER = re.compile(r"\s*[-+$€£¥]*\s*\.?\d[\d.,' ]*([eE][-+]?\d+)?\s*[%$€£¥]?\s*")
+_UNSPACED = re.compile(
+    "[\u0e00-\u0eff\u3040-\u30ff\u3400-\u9fff]{2}"
+)  # about a word of Thai, Japanese or Chinese
 _NO_VALUE = re.compile(r"\?+|#[A-Z/0]+[!?]|\\N")
 _NO_NUMBER = re.compile(r"[-–—.*]*|n\.?/?a\.?|n\.?d\.?|nan|null|none|missing|unknown", re.IGNORECASE)
 
@@ -154,7 +159,7 @@ def _useless(column: Column, *, first: bool) -> str:
     if different == 1:
         return "a single value"
     if isinstance(values, Words) and _is_text(name, values.words):
-        return "text, which raysim cannot use as an input yet"
+        return TEXT
     if present < rows / 10:
         return "empty in more than 90 % of the rows"
     unique = present > FEW and different > 0.9 * present
@@ -174,7 +179,9 @@ def _useless(column: Column, *, first: bool) -> str:
 
 
 def _is_text(name: str, words: Collection[str]) -> bool:
-    spaces = sum(word.count(" ") for word in words) / len(words)
+    spaces = sum(
+        word.count(" ") + (0 if word.isascii() else len(_UNSPACED.findall(word))) for word in words
+    ) / len(words)
     if names.ends(name, names.TEXTS):
         return spaces >= 2 or len(words) > _SOME
     return spaces >= 3 and len(words) > _SOME

@@ -22,9 +22,9 @@ from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress, Source
 from raysim.files.tables.text_tables import TextTable
-from raysim.proposal import roles
+from raysim.proposal import roles, texts
 from raysim.proposal.draft import Choice, Draft, Request, at_random, listed
-from raysim.proposal.survey import FEW, Column, missing_words, survey
+from raysim.proposal.survey import FEW, TEXT, Column, missing_words, survey
 from raysim.proposal.table_files import TableFiles
 
 _SEEDS = 10  # draws of test rows that are tried until every class is in the training rows
@@ -32,6 +32,9 @@ _WHY = {
     "y": "the column to predict",
     "clients": "each of its values is a client",
     "features": "the input columns",
+    "text": "what the network reads",
+    "tokenizer": "names the encoder too",
+    "length": "tokens; longer texts lose their end",
     "categories": "names, although they look like numbers",
     "target": "classes, or numbers for amounts",
     "standardize_y": "trains in standard deviations; predictions keep the column's unit",
@@ -55,6 +58,7 @@ class _Plan:
         features: the inputs.
         left_out: the cause for each other column.
         fields: how ``Table`` is to read the files.
+        texts: the inputs if they are free text; then there are no features.
     """
 
     y: Column
@@ -65,6 +69,7 @@ class _Plan:
     features: list[Column]
     left_out: dict[str, str]
     fields: dict[str, Any] = field(default_factory=dict)
+    texts: Sequence[Column] = ()
 
     def leave_out(self, column: Column, cause: str) -> None:
         """Leave an input out, unless it is the only one."""
@@ -182,15 +187,20 @@ def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]
     )
     if y and y is owner:
         raise ConfigError(f"--target and --clients both name {y.name!r}. Give two different columns.")
-    splits = [c for c in columns if c not in (y, owner) and roles.is_split(c)]
-    free = [c for c in columns if c not in (y, owner, *splits)]
+    asked = [c for name in dict.fromkeys(request.texts or ()) if (c := _named(columns, "--text", name))]
+    if y in asked:
+        raise ConfigError(f"--target and --text both name {request.target!r}. Give two different columns.")
+    splits = [c for c in columns if c not in (y, owner, *asked) and roles.is_split(c)]
+    free = [c for c in columns if c not in (y, owner, *splits, *asked)]
     y, why = (y, "as asked") if y else roles.target(free, unlabelled) or (None, "")
     free = [c for c in free if c is not y]
     if not (owner or request.number):
         owner = roles.owner(free)
-    features = [c for c in free if c is not owner and not c.flaw]
-    left_out = {c.name: c.flaw for c in free if c is not owner and c.flaw}
-    if y is None or not features:
+    free = [c for c in free if c is not owner]
+    read = texts.guessed(free) if request.texts is None else asked
+    features = [] if read else [c for c in free if not c.flaw]
+    left_out = {c.name: _cause(c, text=bool(read)) for c in free if c not in (*features, *read)}
+    if y is None or not (features or read):
         what = f"no column from which to predict {y.name!r}" if y else "no column to predict"
         reasons = "".join(f" {text}." for text in _grouped(left_out))
         other = f" {owner.name}: names the clients; with --clients 10 it is an input." if owner else ""
@@ -202,11 +212,20 @@ def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]
         else "Table.test needs just the words train and test"
     )
     left_out |= {c.name: f"it divides the rows, but {cause}" for c in splits if c is not split}
-    plan = _Plan(y, why, roles.has_classes(y), owner, split, features, left_out, fields)
+    plan = _Plan(y, why, roles.has_classes(y), owner, split, features, left_out, fields, read)
     for column in [c for c in features if roles.restates(c, y, classes=plan.classes)]:
         plan.leave_out(column, f"it is {y.name} in another form")
     _keep_rows(plan)
+    if read:
+        plan.fields |= texts.fields(read, request)
     return plan
+
+
+def _cause(column: Column, *, text: bool) -> str:
+    """Return why a column is no input, of a network that reads a text or of one that does not."""
+    if column.flaw == TEXT:
+        return f"free text; --text {'chooses the columns to read' if text else 'predicts from it instead'}"
+    return column.flaw or "the encoder reads text alone; --text none predicts from such columns instead"
 
 
 def _named(columns: Sequence[Column], option: str, name: str | None) -> Column | None:
@@ -266,6 +285,7 @@ def _loaded(plan: _Plan, train: Path, test: str | None, seed: int = 0) -> tuple[
     """Return the fields of ``Table`` and the data that they give."""
     y, owner, features = plan.y, plan.owner, plan.features
     lost = any(c.missing_n.any() for c in (y, owner) if c)
+    lost |= bool(plan.texts) and bool(np.all([c.missing_n for c in plan.texts], axis=0).any())
     either = isinstance(y.values, Numbers) and (y.whole or plan.classes)
     fields = {
         "path": str(train),
@@ -298,7 +318,9 @@ def _draft(
     else:
         clients = request.number or max(2, min(20, read // 50))
         partition, who = at_random(clients, classes=plan.classes)
-    shown = {"path": request.shown(Path(fields["path"]))}
+    shown: dict[str, Any] = {"path": request.shown(Path(fields["path"]))}
+    if plan.texts:
+        shown["tokenizer"] = texts.as_yaml(fields["tokenizer"], request)
     if plan.split:
         where = f"marked by the column {test}"
     elif test:
@@ -316,7 +338,8 @@ def _draft(
         ("task", _task(plan, notes)),
         ("clients", who),
         ("test", f"{tested:,} of {training + tested:,} rows, {where}"),
-        ("inputs", listed([c.name for c in plan.features], 20)),
+        ("inputs", listed([c.name for c in plan.texts or plan.features], 20)),
+        *(texts.report(shown["tokenizer"], notes, request) if plan.texts else []),
         *(
             [("files", listed([request.shown(Path(f)) for f in notes["files"]], 3))]
             if len(notes["files"]) > 1
@@ -337,11 +360,17 @@ def _draft(
         *(("check", text) for text in _leaks(plan)),
     ]
     choices = [Choice(name, value, _WHY.get(name, "")) for name, value in {**fields, **shown}.items()]
+    choices = [Choice("name", "Table"), *choices]
+    if plan.texts:
+        summary = f"Predicts {y.name} from text, with a pretrained encoder."
+        return Draft(
+            choices, partition, clients, texts.MODEL, texts.LR, summary, chosen, texts.effort(clients)
+        )
     model = [Choice("name", "MLP"), Choice("hidden", [64], "[] is a linear model")]
     # Squared error diverges at a step size that falls with the number of inputs, if these are alike.
     lr = 0.1 if plan.classes else float(f"{min(0.03, 0.5 / len(plan.features)):.1g}")
     summary = f"Predicts {y.name} from {len(plan.features)} column{'s' * (len(plan.features) > 1)}."
-    return Draft([Choice("name", "Table"), *choices], partition, clients, model, lr, summary, chosen)
+    return Draft(choices, partition, clients, model, lr, summary, chosen)
 
 
 def _task(plan: _Plan, notes: Mapping[str, Any]) -> str:

@@ -8,7 +8,7 @@ import numpy as np
 
 from raysim.core.plugin import ConfigError
 from raysim.data.tables.fields import Target
-from raysim.files.tables.columns import Numbers, Words, as_column, as_words
+from raysim.files.tables.columns import Numbers, Texts, Words, as_column, as_words
 from raysim.files.tables.rows import Rows
 
 _MAX_CLASSES = 100  # integers in ``Table.y`` are labels by default if no more are different, and repeat
@@ -21,9 +21,10 @@ class Columns:
     Args:
         rows: of the table, followed by those of separate test files.
         tested_n: whether a row is from a separate test file.
-        features: the columns to predict from.
+        features: the columns to predict from, unless that is a text.
         y: the column to predict.
         clients: the client of each row; None if no column names clients.
+        texts: the text to predict from; None if there is none.
     """
 
     rows: Rows
@@ -31,6 +32,7 @@ class Columns:
     features: list[Numbers | Words]
     y: Numbers | Words
     clients: Words | None
+    texts: Texts | None = None
 
 
 def as_target(rows: Rows, name: str, choice: Target | None) -> Numbers | Words:

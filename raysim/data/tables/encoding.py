@@ -1,4 +1,4 @@
-"""Columns as the arrays of a data set: features standardised or one-hot, the predicted column as labels or targets.
+"""Columns as the arrays of a data set: features standardised, one-hot or as tokens; and labels or targets.
 
 Fitting a column to the training rows gives a note: its fill value, mean and standard deviation, or its categories.
 The note alone then encodes training, test and new rows, and the run stores it in data_notes.json.
@@ -9,7 +9,7 @@ Scikit-learn's ``StandardScaler`` is not used: its last bits differ, so stored r
 from __future__ import annotations
 
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -22,6 +22,8 @@ from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Encode, Missing, Standardize
 from raysim.data.tables.prediction_rows import category_numbers, label_type
 from raysim.data.tables.splits import Split
+from raysim.data.token_rows import padded, to_classify
+from raysim.data.tokenizers import Tokenizer, Vocabulary
 from raysim.engine import memory
 from raysim.files.tables.columns import Numbers, Words
 from raysim.files.tables.csv_files import CsvFile
@@ -49,18 +51,20 @@ class _Feature(NamedTuple):
         return len(self.note.get("categories", ()))
 
 
+class Encoded(NamedTuple):
+    """What the network reads of a table. The fields are those of ``Dataset``, with only the inputs' notes."""
+
+    x_train: np.ndarray
+    x_test: np.ndarray
+    inputs: tuple[Input, ...]
+    categories: tuple[int, ...]
+    notes: dict[str, Any]
+
+
 def encode(
-    columns: Columns,
-    split: Split,
-    *,
-    encode: Encode,
-    missing: Missing,
-    standardize: Standardize,
-    standardize_y: bool,
-) -> Dataset:
-    """Make the data set. All fields but the first two are those of ``Table``."""
-    rows, clients = columns.rows, columns.clients
-    y_train, y_test, y_note = _target(rows, columns.y, split, standardize_y)
+    columns: Columns, split: Split, encode: Encode, missing: Missing, standardize: Standardize
+) -> Encoded:
+    """Encode numbers and categories. All fields but the first two are those of ``Table``."""
     one_hot = encode == "one-hot"
     features = [
         _fit_categories(column, split.train_m, one_hot)
@@ -70,24 +74,65 @@ def encode(
     ]
     x_train, inputs = _inputs(features, split.train_m, one_hot)
     x_test, _ = _inputs(features, split.test_m, one_hot)
+    notes = {"features": [feature.note for feature in features]}
+    return Encoded(x_train, x_test, inputs, _embedding_sizes(features, one_hot), notes)
+
+
+def encode_texts(
+    columns: Columns, split: Split, names: Sequence[str], tokenizer: Tokenizer, length: int
+) -> Encoded:
+    """Encode the text, which comes from the columns with these names."""
+    assert columns.texts is not None
+    text_n, row_m, n = columns.texts.text_n, np.concatenate([split.train_m, split.test_m]), len(split.train_m)
+    vocabulary = tokenizer.fit(text_n[split.train_m].tolist())
+    place = lambda i: columns.rows.place(int(row_m[i]), names[0])
+    tokens, notes = to_classify(text_n[row_m].tolist(), place, vocabulary, length)
+    advice = "Lower Table.length, or use fewer rows."
+    memory.require("The table, as tokens and their mask,", 32.0 * len(tokens) * length, advice)
+    x, inputs = text_rows(tokens, vocabulary, length)
+    return Encoded(x[:n], x[n:], inputs, (), notes | {"features": [{"column": name} for name in names]})
+
+
+def text_rows(
+    tokens: Sequence[np.ndarray], vocabulary: Vocabulary, length: int
+) -> tuple[np.ndarray, tuple[Input, ...]]:
+    """Return texts as ``Dataset.x_train`` and ``Dataset.inputs``.
+
+    A network without a mask reads the padding too, so its training rows and new rows all get the same ``length``.
+    """
+    return padded(tokens, vocabulary.padding, mask=vocabulary.mask, width=1 if vocabulary.mask else length)
+
+
+def dataset(
+    columns: Columns,
+    split: Split,
+    encoded: Callable[[], Encoded],
+    missing: Missing,
+    standardize: Standardize,
+    standardize_y: bool,
+) -> Dataset:
+    """Make the data set; the inputs are encoded once the target has passed its checks. Other fields are ``Table``'s."""
+    rows, clients = columns.rows, columns.clients
+    y_train, y_test, y_note = _target(rows, columns.y, split, standardize_y)
+    x = encoded()
     return Dataset(
-        x_train,
+        x.x_train,
         y_train,
-        x_test,
+        x.x_test,
         y_test,
         loss=_loss(y_note),
         outputs=_outputs(y_note),
         groups=None if split.client_n is None else split.client_n[split.train_m],
         owners=split.clients,
-        inputs=inputs,
-        categories=_embedding_sizes(features, one_hot),
+        inputs=x.inputs,
+        categories=x.categories,
         notes={
             "files": [source.name for source in rows.sources],
             "format": _format(rows),
             "rows": {"read": len(rows), "training": len(split.train_m), "test": len(split.test_m)},
             "y": y_note,
             "clients": clients.note | {"names": split.clients} if clients else None,
-            "features": [feature.note for feature in features],
+            **x.notes,
             "missing values": split.missing,
             "missing": missing,
             "standardize": standardize,
@@ -121,15 +166,26 @@ def encode_new(
     return _inputs(features, np.arange(len(columns[0].missing_n)), encode == "one-hot")
 
 
-def examples(notes: Mapping[str, Any], encode: Encode) -> Dataset:
+def examples(notes: Mapping[str, Any], encode: Encode, tokenizer: Tokenizer | None = None) -> Dataset:
     """Return a few made-up examples in the form of the training rows, to build and try a network with.
 
     Args:
         notes: ``Dataset.notes`` of the training rows.
         encode: as it was in ``Table``.
+        tokenizer: likewise.
     """
     y_note, one_hot = notes["y"], encode == "one-hot"
     row_n = np.arange(max(3, _outputs(y_note)))  # at least one for each class
+    y = row_n % _outputs(y_note) if "classes" in y_note else np.zeros((len(row_n), 1), np.float32)
+    if tokenizer is not None:
+        vocabulary = vocabulary_of(notes, tokenizer)
+        tokens = vocabulary.single(["a few words " * (1 + i % 3) for i in row_n], notes["texts"]["length"])
+        x, inputs = text_rows(tokens, vocabulary, notes["texts"]["length"])
+        notes = {
+            **notes,
+            "texts": notes["texts"] | {"pretrained": vocabulary.source},
+        }  # a folder may have moved
+        return Dataset(x, y, x, y, _loss(y_note), _outputs(y_note), inputs=inputs, notes=notes)
     columns = [
         Words(note["column"], row_n % len(note["categories"]), [str(word) for word in note["categories"]])
         if "categories" in note
@@ -138,11 +194,24 @@ def examples(notes: Mapping[str, Any], encode: Encode) -> Dataset:
     ]
     features = list(map(_encoded, columns, notes["features"]))
     x, inputs = _inputs(features, row_n, one_hot)
-    y = row_n % _outputs(y_note) if "classes" in y_note else np.zeros((len(row_n), 1), np.float32)
     categories = _embedding_sizes(features, one_hot)
     return Dataset(
         x, y, x, y, _loss(y_note), _outputs(y_note), inputs=inputs, categories=categories, notes=notes
     )
+
+
+def vocabulary_of(notes: Mapping[str, Any], tokenizer: Tokenizer) -> Vocabulary:
+    """Return the vocabulary of the training rows.
+
+    Raises:
+        DataError: the tokenizer has changed since.
+    """
+    vocabulary = tokenizer.restored(notes["tokens"] if isinstance(notes["tokens"], list) else ())
+    if vocabulary.notes()["tokens"] != notes["tokens"]:
+        raise DataError(
+            f"The tokenizer {vocabulary.source!r} has other tokens than during the run. Restore it, or train again."
+        )
+    return vocabulary
 
 
 # ---- the column to predict -------------------------------------------------------------------------------------------

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+import warnings
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -12,11 +13,15 @@ import pyarrow as pa
 import torch
 from torch import Tensor, nn
 
+from raysim.core.interfaces import Input
 from raysim.core.plugin import ConfigError
 from raysim.data.tables import prediction_rows
-from raysim.data.tables.encoding import encode_new
+from raysim.data.tables.encoding import encode_new, text_rows, vocabulary_of
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.rows import open_sources
+from raysim.data.token_rows import to_classify
+from raysim.data.tokenizers import Vocabulary
+from raysim.files.tables.columns import Texts, as_texts
 from raysim.files.tables.rows import without_fields
 from raysim.files.tables.sources import Progress
 from raysim.network.errors import tensors_in
@@ -24,6 +29,8 @@ from raysim.network.packed_inputs import arguments, unpack
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
+
+_AT_ONCE = 32  # texts in a call of the network
 
 
 def predict(
@@ -41,8 +48,46 @@ def predict(
     notes, given = complete(notes, table), DataFrame(rows) if isinstance(rows, pd.DataFrame) else rows
     with without_fields():
         sources = open_sources(given, prediction_rows.format_of(notes), Progress())
-        frame, columns = prediction_rows.read(sources, notes)
-    x, inputs = encode_new(columns, notes, table.encode)
+        if table.tokenizer is None:
+            frame, columns = prediction_rows.read(sources, notes)
+            x, inputs = encode_new(columns, notes, table.encode)
+            out_n = _predicted(network, x, inputs, notes)
+        else:
+            texts = as_texts(sources, [note["column"] for note in notes["features"]])
+            frame = prediction_rows.as_written(sources, notes)
+            out_n = _of_texts(network, texts, vocabulary_of(notes, table.tokenizer), notes)
+    return prediction_rows.with_predictions(frame, out_n, notes["y"])
+
+
+def _of_texts(
+    network: nn.Module, texts: Texts, vocabulary: Vocabulary, notes: Mapping[str, Any]
+) -> np.ndarray:
+    """Return what ``_predicted`` does, with NaN for rows without text."""
+    row_m, length, classes = (
+        np.flatnonzero(~texts.missing_n),
+        notes["texts"]["length"],
+        notes["y"].get("classes"),
+    )
+    place = lambda i: f"row {row_m[i] + 1}"
+    tokens, new = to_classify(texts.text_n[row_m].tolist(), place, vocabulary, length)
+    if cut := new["texts"]["cut"]:
+        warnings.warn(
+            f"Only the first {length} tokens of a text are read, as in training. That cuts {cut:,} of {len(row_m):,}.",
+            stacklevel=4,
+        )
+    out_n = np.full((len(texts.text_n), len(classes)) if classes else len(texts.text_n), np.nan, np.float32)
+    order_m = np.argsort([len(own) for own in tokens], kind="stable")
+    for at in range(0, len(order_m), _AT_ONCE):
+        some = order_m[at : at + _AT_ONCE]
+        x, inputs = text_rows([tokens[i] for i in some], vocabulary, length)
+        out_n[row_m[some]] = _predicted(network, x, inputs, notes)
+    return out_n
+
+
+def _predicted(
+    network: nn.Module, x: np.ndarray, inputs: Sequence[Input], notes: Mapping[str, Any]
+) -> np.ndarray:
+    """Return numbers [n] or probabilities [n, classes] for encoded rows; NaN for those with a missing number."""
     x_n = torch.from_numpy(x)
     args, named = arguments(unpack(x_n, inputs) if inputs else {"": x_n})
     with torch.no_grad():
@@ -55,7 +100,7 @@ def predict(
         )
     out_n = _probabilities(returned[0]) if "classes" in notes["y"] else returned[0].reshape(-1).numpy().copy()
     out_n[np.isnan(x).any(1)] = np.nan
-    return prediction_rows.with_predictions(frame, out_n, notes["y"])
+    return out_n
 
 
 def require_one_encoding(notes: Mapping[str, Any]) -> None:

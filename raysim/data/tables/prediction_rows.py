@@ -59,11 +59,17 @@ def read(sources: Sequence[Source], notes: Notes) -> tuple[pd.DataFrame, list[Nu
     for column, note in zip(columns, notes["features"], strict=True):
         if isinstance(column, Words):
             _warn_of_unknown(column, category_numbers(column, note))
+    return as_written(sources, notes), columns
+
+
+def as_written(sources: Sequence[Source], notes: Notes) -> pd.DataFrame:
+    """Return new rows as they are written; the arguments are as for ``read``."""
+    first = sources[0]
     if isinstance(first, FrameSource):
-        return first.frame, columns
-    written = Rows(verbatim, first.names, as_text=first.names, optional=first.names)
+        return first.frame
+    written = Rows([s.verbatim() for s in sources], first.names, as_text=first.names, optional=first.names)
     frame = written.table.to_pandas(integer_object_nulls=True)  # floats would round identifiers
-    return _with_labels(frame, notes["y"]), columns
+    return _with_labels(frame, notes["y"])
 
 
 def _is_empty(rows: Rows, name: str) -> bool:

@@ -99,6 +99,7 @@ def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str,
     needed = [(clients.name, clients.missing_n & ~columns.tested_n)] if clients else []
     needed.append((y.name, y.missing_n))
     used_n, counts = np.ones(len(rows), bool), {}
+    needed += [(columns.texts.name, columns.texts.missing_n)] if columns.texts else []
     for i, (name, missing_n) in enumerate([*needed, *((c.name, c.missing_n) for c in columns.features)]):
         if not missing_n.any():
             continue

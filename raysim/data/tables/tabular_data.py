@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import numpy as np
@@ -20,6 +21,7 @@ from raysim.data.tables.fields import (
     Test,
     TestFile,
 )
+from raysim.data.tokenizers import AnyTokenizer
 from raysim.files.tables.endings import EXCEL
 
 if TYPE_CHECKING:
@@ -36,6 +38,8 @@ class Table(Data):
     any other is all zeros. Numbers are standardised. Dates are refused, as only you know what matters about them. With
     ``clients``, the partition ``ByGroup`` makes each value of that column a client. ``result.data_notes``, and
     data_notes.json in the run's folder, record how each column was encoded; ``result.predict`` encodes new rows alike.
+
+    With ``text``, the network reads the tokens of a free text instead, as the model ``TextEncoder`` does.
 
     Paper: none. Your own data.
 
@@ -68,6 +72,10 @@ class Table(Data):
             Predictions and metrics stay in the column's unit; the loss is that of the standardised numbers. Weights
             saved on their own, as .safetensors, predict standardised numbers; the notes have mean and std.
         sheet: of an .xlsx file; None for the one that has the column ``y``.
+        text: a column of free text to predict from, in place of ``features``. Several are joined by line breaks, in
+            this order. A row without any text counts as missing, and cannot be filled.
+        tokenizer: for the text: Pretrained, Words, Characters, Bytes, or an object from transformers or tokenizers.
+        length: maximum tokens of a text. Longer ones lose their end; the notes count them.
     """
 
     path: Source
@@ -88,6 +96,9 @@ class Table(Data):
     missing_words: tuple[str, ...] | None = None
     standardize_y: bool = False
     sheet: str | None = None
+    text: str | tuple[str, ...] = ()
+    tokenizer: AnyTokenizer = None
+    length: Count = 128
 
     def check(self) -> None:
         """Refuse fields that contradict each other, and unknown encodings."""
@@ -96,6 +107,7 @@ class Table(Data):
             raise ConfigError(
                 f"Table.features {what}. Name the columns to predict from, or leave the field out for all others."
             )
+        self._check_text()
         if self.clients is None and (self.min_rows or self.standardize == "per client"):
             field = "min_rows" if self.min_rows else "standardize"
             raise ConfigError(
@@ -116,9 +128,33 @@ class Table(Data):
                 f"Table.encoding is {self.encoding!r}, which is not a text encoding. Use utf-8, utf-16 or cp1252."
             ) from None
 
+    def _check_text(self) -> None:
+        if not self._texts:
+            if self.tokenizer is not None or self.length != Table.length:
+                field = "length" if self.tokenizer is None else "tokenizer"
+                raise ConfigError(f"Table.{field} is for a text. Name its column in Table.text.")
+            return
+        if self.tokenizer is None:
+            raise ConfigError(
+                "Table.text needs a tokenizer. Set Table.tokenizer to Pretrained, with the name of a pretrained "
+                "network; or to Words, Characters or Bytes for a network of your own."
+            )
+        if self.y in self._texts:
+            raise ConfigError(f"Table.text contains {self.y!r}, the column to predict. Name another column.")
+        for field in ("features", "encode", "standardize"):
+            if getattr(self, field) != getattr(Table, field):
+                raise ConfigError(
+                    f"Table.{field} is for numbers and categories, but with Table.text the network reads the text "
+                    "alone. Leave one of them out. Other columns can be added to Table.text, and are then read as text."
+                )
+
+    @property
+    def _texts(self) -> tuple[str, ...]:
+        return (self.text,) if isinstance(self.text, str) else self.text
+
     def load(self) -> Dataset:
         """Read the table, choose training and test rows, and encode them."""
-        from raysim.data.tables.encoding import encode  # imports pyarrow, which takes a while
+        from raysim.data.tables import encoding  # imports pyarrow, which takes a while
         from raysim.data.tables.splits import split
 
         columns = self._columns()
@@ -130,20 +166,17 @@ class Table(Data):
             per_client=self.standardize == "per client",
             seed=self.seed,
         )
-        return encode(
-            columns,
-            rows,
-            encode=self.encode,
-            missing=self.missing,
-            standardize=self.standardize,
-            standardize_y=self.standardize_y,
-        )
+        if self.tokenizer is None:
+            inputs = partial(encoding.encode, columns, rows, self.encode, self.missing, self.standardize)
+        else:
+            inputs = partial(encoding.encode_texts, columns, rows, self._texts, self.tokenizer, self.length)
+        return encoding.dataset(columns, rows, inputs, self.missing, self.standardize, self.standardize_y)
 
     def _columns(self) -> Columns:
         """Read the columns that are needed."""
         from raysim.data.tables.columns import Columns, as_target
         from raysim.data.tables.rows import default_features, open_sources
-        from raysim.files.tables.columns import Words, as_column, as_words
+        from raysim.files.tables.columns import Words, as_column, as_texts, as_words
         from raysim.files.tables.dialect import CsvFormat
         from raysim.files.tables.rows import Rows
         from raysim.files.tables.sources import Progress
@@ -164,7 +197,7 @@ class Table(Data):
                 "other files, or hold out a share of the rows with Table.test=0.2."
             )
         others = [name for name in (self.y, self.clients, self.test) if isinstance(name, str)]
-        names = self.features or default_features(sources[0], others, self.categories)
+        names = () if self._texts else self.features or default_features(sources[0], others, self.categories)
         needed = list(dict.fromkeys([*others, *names, *self.categories]))
         clients = [self.clients] if self.clients else []
         rows = Rows([*sources, *tests], needed, as_text=[*self.categories, *clients], optional=clients)
@@ -174,6 +207,7 @@ class Table(Data):
             [as_words(rows, name) if name in self.categories else as_column(rows, name) for name in names],
             as_words(rows, self.y) if self.y in self.categories else as_target(rows, self.y, self.target),
             as_words(rows, self.clients) if self.clients else None,
+            as_texts(rows.sources, self._texts) if self._texts else None,
         )
         for column in (columns.clients, columns.y, *columns.features):
             if isinstance(column, Words):

@@ -57,6 +57,10 @@ class Words(Tokenizer):
         """Count the words."""
         return _by_frequency(re.compile(self.pattern).findall, texts, self.size, self.mask)
 
+    def restored(self, words: Sequence[str]) -> Vocabulary:
+        """Number the words as before."""
+        return _numbered(re.compile(self.pattern).findall, words[len(SPECIAL) :], self.mask)
+
 
 @dataclass(frozen=True)
 class Characters(Tokenizer):
@@ -78,6 +82,10 @@ class Characters(Tokenizer):
         """Count the characters."""
         return _by_frequency(list, texts, None, self.mask)
 
+    def restored(self, words: Sequence[str]) -> Vocabulary:
+        """Number the characters as before."""
+        return _numbered(list, words[len(SPECIAL) :], self.mask)
+
 
 def _by_frequency(
     split: Callable[[str], Iterable[str]], texts: Sequence[str], size: int | None, mask: bool
@@ -85,7 +93,10 @@ def _by_frequency(
     """Number the most frequent pieces that ``split`` returns, up to ``size`` tokens in total."""
     counts = Counter(itertools.chain.from_iterable(map(split, texts)))
     ordered = sorted(counts, key=lambda piece: (-counts[piece], piece))
-    kept = ordered if size is None else ordered[: size - len(SPECIAL)]
+    return _numbered(split, ordered if size is None else ordered[: size - len(SPECIAL)], mask)
+
+
+def _numbered(split: Callable[[str], Iterable[str]], kept: Sequence[str], mask: bool) -> Vocabulary:
     number = {piece: i for i, piece in enumerate(kept, len(SPECIAL))}
 
     def encode(text: str) -> np.ndarray:

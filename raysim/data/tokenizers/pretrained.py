@@ -18,6 +18,8 @@ from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 from raysim.files.text_files import decoded
 
+_AT_ONCE = 4096  # texts; the tokenizer's records of a text take far more memory than its tokens
+
 
 @dataclass(frozen=True)
 class Pretrained(Tokenizer):
@@ -48,7 +50,7 @@ class Pretrained(Tokenizer):
 
     def fit(self, texts: Sequence[str]) -> Vocabulary:
         """Load the tokenizer, which does not depend on the texts."""
-        tokenizer = self._loaded()
+        tokenizer = self.loaded()
         end = tokenizer.eos_token_id if tokenizer.eos_token_id is not None else tokenizer.sep_token_id
         ends = [] if end is None else [end]
         padding = next((i for i in (tokenizer.pad_token_id, end) if i is not None), 0)
@@ -58,12 +60,16 @@ class Pretrained(Tokenizer):
             return [np.array([*i, *ends], np.int64) for i in ids]
 
         def single(texts: Sequence[str], length: int) -> list[np.ndarray]:
-            ids = _ids(tokenizer, texts, truncation=True, max_length=length)
+            parts = (texts[at : at + _AT_ONCE] for at in range(0, len(texts), _AT_ONCE))
+            ids = (i for part in parts for i in _ids(tokenizer, part, truncation=True, max_length=length))
             return [np.array(i, np.int64) for i in ids]
 
-        return Vocabulary(_size(tokenizer), padding, self.mask, joined, single)
+        source = str(expanded(self.folder).absolute()) if self.folder else tokenizer.name_or_path
+        unknown = tokenizer.unk_token_id
+        return Vocabulary(_size(tokenizer), padding, self.mask, joined, single, (), source, unknown)
 
-    def _loaded(self) -> Any:
+    def loaded(self) -> Any:
+        """Return the tokenizer as an object of ``transformers``."""
         transformers = import_optional("transformers", "hf")
         if self.tokenizer is not None:
             return _as_transformers(self.tokenizer)
@@ -99,11 +105,12 @@ def _ids(tokenizer: Any, texts: Sequence[str], **options: Any) -> list[list[int]
 
 def _read(kind: Any, source: Any, wrong: str) -> Any:
     try:
-        return kind.from_pretrained(source)
+        return kind.from_pretrained(source, trust_remote_code=False)
     except (OSError, ValueError, ImportError) as error:
         raise DataError(
             f"{wrong}: {str(error).splitlines()[0]} Without internet access, save it elsewhere with "
-            "tokenizer.save_pretrained(folder), copy the folder here and set Pretrained.folder."
+            "tokenizer.save_pretrained(folder), and its network likewise, copy the folder here and set "
+            "Pretrained.folder."
         ) from error
 
 

@@ -20,6 +20,8 @@ class Vocabulary(NamedTuple):
         joined: texts -> the tokens of each, including one that ends it, ready to be concatenated.
         single: (texts, length) -> up to ``length`` tokens of each text, for classification.
         words: meaning of each token, if it depends on the training texts.
+        source: name on the Hugging Face hub, or folder, of a pretrained tokenizer; "" for others.
+        unknown: the token with which a pretrained tokenizer replaces what it cannot read.
     """
 
     size: int
@@ -28,6 +30,8 @@ class Vocabulary(NamedTuple):
     joined: Callable[[Sequence[str]], list[np.ndarray]]
     single: Callable[[Sequence[str], int], list[np.ndarray]]
     words: Sequence[str] = ()
+    source: str = ""
+    unknown: int | None = None
 
     def notes(self) -> dict[str, Any]:
         """Return the entry for ``Dataset.notes``."""
@@ -44,6 +48,10 @@ class Tokenizer(Plugin):
             DataError: files of the tokenizer are missing.
         """
         raise NotImplementedError
+
+    def restored(self, words: Sequence[str]) -> Vocabulary:
+        """Return the vocabulary of an earlier ``fit`` from its ``words``, to encode new texts."""
+        return self.fit([])
 
 
 def plain(

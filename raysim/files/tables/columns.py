@@ -1,11 +1,11 @@
-"""Columns of a table as arrays: numbers, or words by code. Columns that are neither are refused."""
+"""Columns of a table as arrays: numbers, words by code, or free texts. Other columns are refused."""
 
 from __future__ import annotations
 
 import re
 import warnings
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -17,6 +17,7 @@ from raysim.core.plugin import DataError
 from raysim.files.tables.names import tidy
 from raysim.files.tables.numerals import DIGITS, fits, integer, is_number, lost_digits, number
 from raysim.files.tables.rows import Rows
+from raysim.files.tables.sources import Source
 
 _LARGEST = float(np.finfo(np.float32).max)
 _ERROR = re.compile(r"#[A-ZÄÖÜ¡¿][A-ZÄÖÜ/0_ ]*[!?]|#N/?[AVD]|#{3,}|Err:\d{3}")  # #DIV/0!, #NAME?, #WERT!
@@ -78,6 +79,46 @@ class Words:
     def first_row(self, word: str) -> int:
         """Return the first row that has a word."""
         return int((self.code_n == self.words.index(word)).argmax())
+
+
+@dataclass(frozen=True)
+class Texts:
+    """Free text, from one column or several.
+
+    Args:
+        name: of the first column.
+        text_n: objects of the type str; "" for missing values.
+    """
+
+    name: str
+    text_n: np.ndarray
+
+    @property
+    def missing_n(self) -> np.ndarray:
+        """Mask of missing values."""
+        return self.text_n == ""
+
+
+def as_texts(sources: Sequence[Source], names: Sequence[str]) -> Texts:
+    """Read columns as they are written, so that "None" is a text too. Those of a row are joined by line breaks.
+
+    Raises:
+        DataError: a column is missing, or holds lists.
+    """
+    rows, columns = Rows([source.verbatim() for source in sources], names, as_text=names), []
+    for name in names:
+        rows.require_usable(name)
+        values = rows.table[name]
+        if pa.types.is_floating(values.type):  # as pandas reads a column without values
+            values = pa.array(values.to_numpy(), from_pandas=True)
+        try:
+            columns.append(values.cast(pa.large_string()).to_pylist())
+        except pa.ArrowException:
+            raise DataError(
+                f"{sources[0].name}, column {name!r}, holds values of type {values.type}. Write one text in each row."
+            ) from None
+    joined = ["\n".join(cell for cell in row if cell and cell.strip()) for row in zip(*columns, strict=True)]
+    return Texts(names[0], np.array(joined, object))
 
 
 def as_column(rows: Rows, name: str) -> Numbers | Words:

@@ -1,0 +1,77 @@
+"""Let a network of transformers skip most of a batch's padding, by computing texts of similar length together.
+
+The texts of a data set are padded to the longest, and most are far shorter. Cutting a batch to its own longest text
+would save little, since nearly every batch has a long one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+_CALL = 64  # tokens that take as long as one more call of the network
+_ALONE = 4  # up to this many texts are computed one by one, which takes hardly longer
+
+
+class _NoDropout(nn.Dropout):
+    """Stands for dropout with probability 0. Raysim needs a fixed number of calls of torch's own layer."""
+
+    def forward(self, input: Tensor) -> Tensor:
+        return input
+
+
+class _ByLength:
+    """Replaces the method ``forward`` of a network that returns ``logits`` for each text."""
+
+    def __init__(self, network: nn.Module) -> None:
+        self.network = network
+
+    def __call__(self, *args: Any, **named: Any) -> Any:
+        forward = type(self.network).forward
+        sizes = (
+            None if args or set(named) != {"input_ids", "attention_mask"} else _sizes(named["attention_mask"])
+        )
+        if not sizes:
+            return forward(self.network, *args, **named)
+        order = sorted(range(len(sizes)), key=lambda i: -sizes[i])
+        groups = [[i] for i in order] if len(order) <= _ALONE else _groups(order, sizes)
+        outs = [
+            forward(self.network, **{name: t[group, : sizes[group[0]]] for name, t in named.items()})
+            for group in groups
+        ]
+        return type(outs[0])(logits=torch.cat([out.logits for out in outs])[torch.tensor(order).argsort()])
+
+
+def skip_padding(network: nn.Module) -> None:
+    """Change a network without dropout so that it skips padding on a CPU. Its outputs change only by rounding."""
+    for layer in network.modules():
+        for name, child in layer._modules.items():
+            if type(child) is nn.Dropout:
+                layer._modules[name] = _NoDropout(0.0)
+    network.forward = _ByLength(network)
+
+
+def _sizes(mask_BL: Tensor | None) -> list[int] | None:
+    """Return where each text ends; None if the batch is to be computed as a whole."""
+    if mask_BL is None or mask_BL.dim() != 2 or mask_BL.device.type != "cpu":  # a GPU would have to wait
+        return None
+    if torch.compiler.is_compiling() or torch.jit.is_tracing():
+        return None
+    try:
+        return (mask_BL.shape[1] - (mask_BL != 0).flip(1).long().argmax(1)).tolist()
+    except RuntimeError:  # a stack of clients has no values of its own
+        return None
+
+
+def _groups(order: Sequence[int], sizes: Sequence[int]) -> Iterator[Sequence[int]]:
+    """Divide texts, the longest first, wherever the padding that this saves is worth another call."""
+    saved = lambda at: (sizes[order[0]] - sizes[order[at]]) * (len(order) - at)
+    at = max(range(len(order)), key=saved)
+    if saved(at) <= _CALL:
+        yield order
+    else:
+        yield from _groups(order[:at], sizes)
+        yield from _groups(order[at:], sizes)

@@ -1,0 +1,84 @@
+"""Write a network for texts as a folder of transformers, with its tokenizer, and read it back with transformers."""
+
+from __future__ import annotations
+
+import copy
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import nn
+
+from raysim.core import streams
+from raysim.core.plugin import ConfigError
+from raysim.files.staging import staged_folder
+from raysim.models.building import InUnit
+from raysim.models.lora import LoRA
+from raysim.models.pretrained import quiet
+from raysim.network import torch_generator
+from raysim.network.read_back import agree, explained, outputs
+
+_TEXTS = (
+    "A first text.",
+    'Then a "Second" one, which is longer: 12 cafés!\nIt has two lines.',
+    "so long " * 300,
+)
+
+
+def save_classifier(
+    module: nn.Module, folder: Path, tokenizer: Any, length: int, unit: InUnit | None
+) -> None:
+    """Write a folder that ``transformers.pipeline("text-classification", folder)`` loads, without peft or the hub.
+
+    Args:
+        module: a trained ``TextEncoder``, with or without adapters, which are added to the weights.
+        folder: a new or empty folder.
+        tokenizer: its tokenizer, an object of transformers.
+        length: the tokens to which texts were cut.
+        unit: converts the network's output to the unit of the targets; the saved head does that itself.
+
+    Raises:
+        ConfigError: the folder cannot be written, or transformers does not get the same outputs from it.
+    """
+    from transformers import AutoModelForSequenceClassification, AutoTokenizer
+
+    failure = f"{folder} was not written, because transformers fails on this network"
+    with (
+        staged_folder(folder) as place,
+        explained(failure),
+        quiet(),
+        torch_generator.seeded(streams.key("saving")),
+    ):
+        plain: Any = LoRA.merged(module.eval())
+        if unit is not None:
+            _include_unit(plain, unit)
+        plain.save_pretrained(place)
+        tokenizer = copy.deepcopy(tokenizer)
+        tokenizer.model_max_length, tokenizer.padding_side = length, "right"
+        tokenizer.pad_token = tokenizer.convert_ids_to_tokens(plain.config.pad_token_id)
+        tokenizer.save_pretrained(place)
+
+        ours = tokenizer(list(_TEXTS), truncation=True, max_length=length, padding=True, return_tensors="pt")
+        wanted = outputs(module, {name: ours[name] for name in ("input_ids", "attention_mask")})
+        theirs = AutoTokenizer.from_pretrained(place)(
+            list(_TEXTS), truncation=True, padding=True, return_tensors="pt"
+        )
+        got = outputs(AutoModelForSequenceClassification.from_pretrained(place), theirs)
+        if not agree(wanted, got if unit is None else [(t - unit.mean) / unit.std for t in got]):
+            raise ConfigError(
+                f"{folder} was not written: with transformers the network returns different outputs. Its weights can "
+                "still be saved as .safetensors."
+            )
+
+
+@torch.no_grad()
+def _include_unit(network: nn.Module, unit: InUnit) -> None:
+    """Scale and shift the last layer, so that it returns targets in their own unit."""
+    last = [layer for layer in network.modules() if isinstance(layer, nn.Linear)][-1]
+    if getattr(last, "bias", None) is None:
+        raise ConfigError(
+            "The head of this network has no bias, so it cannot hold the mean of the targets. Train without "
+            "standardize_y, or save the network as .safetensors."
+        )
+    last.weight.mul_(unit.std)
+    last.bias.mul_(unit.std).add_(unit.mean)
