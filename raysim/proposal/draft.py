@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,6 +14,8 @@ from raysim.files.folder_names import command
 
 WIDTH = 110
 """Maximum length of a line."""
+COHORT = 10
+"""Maximum number of clients in a round."""
 
 
 class Request(NamedTuple):
@@ -56,22 +58,35 @@ class Choice(NamedTuple):
     why: str = ""
 
 
-class Effort(NamedTuple):
+class Training(NamedTuple):
     """How a proposed experiment trains.
 
     Args:
-        optimizer: name of the clients' optimiser.
-        steps: of a client in each round.
-        cohort: maximum number of clients in a round.
-        rounds: their number.
-        slow: whether it takes minutes, so that more threads are worth a hint.
+        local: fields of ``Simulation.local``.
+        rest: the rule, and other fields of the experiment.
+        changes: worth trying on the command line, each with what it shows.
     """
 
-    optimizer: str = "SGD"
-    steps: int = 10
-    cohort: int = 10
-    rounds: int = 30
-    slow: bool = False
+    local: Sequence[Choice]
+    rest: Sequence[Choice]
+    changes: Sequence[tuple[str, str]]
+
+
+def averaging(lr: float, clients: int) -> Training:
+    """Return FedAvg with this step size of the clients."""
+    local = [
+        Choice("optimizer", {"name": "SGD", "lr": lr}, "matters most: try a third of it and three times it"),
+        Choice("steps", 10, "steps of a client in each round"),
+        Choice("batch_size", 16),
+    ]
+    rule = Choice("rule", "Averaging", "FedAvg; `raysim describe` lists the others")
+    change = (f"local.optimizer.lr={lr / 3:.2g}", "change anything by its path")
+    return Training(local, [rule, *cohort(clients), Choice("rounds", 30)], [change])
+
+
+def cohort(clients: int) -> list[Choice]:
+    """Return the field for the clients of a round, unless all take part."""
+    return [Choice("cohort", COHORT, f"of {clients} clients, in each round")] if clients > COHORT else []
 
 
 @dataclass
@@ -81,22 +96,18 @@ class Draft:
     Args:
         data: fields of ``Simulation.data``.
         partition: fields of ``Simulation.partition``.
-        clients: the number of clients.
         model: fields of ``Simulation.model``.
-        lr: step size of the clients.
+        training: the other fields.
         summary: a description of the data.
         chosen: what was chosen and left out, as topic and text.
-        effort: optimiser, steps, cohort and rounds.
     """
 
     data: Sequence[Choice]
     partition: Sequence[Choice]
-    clients: int
     model: Sequence[Choice]
-    lr: float
+    training: Training
     summary: str
     chosen: Sequence[tuple[str, str]]
-    effort: Effort = field(default_factory=Effort)
 
     def report(self) -> list[str]:
         """Return the lines that say what was chosen and left out."""
@@ -118,37 +129,20 @@ class Draft:
         Args:
             name: the file's name, for the commands in its comments.
         """
-        effort = self.effort
-        local = [
-            Choice(
-                "optimizer",
-                {"name": effort.optimizer, "lr": self.lr},
-                "matters most: try a third of it and three times it",
-            ),
-            Choice("steps", effort.steps, "steps of a client in each round"),
-            Choice("batch_size", 16),
-        ]
-        rest = [
-            Choice("rule", "Averaging", "FedAvg; `raysim describe` lists the others"),
-            *(
-                [Choice("cohort", effort.cohort, f"of {self.clients} clients, in each round")]
-                if self.clients > effort.cohort
-                else []
-            ),
-            Choice("rounds", effort.rounds),
-        ]
         blocks = [
             *(
                 _block(part, choices)
                 for part, choices in (("data", self.data), ("partition", self.partition))
             ),
-            *(_block(part, choices) for part, choices in (("model", self.model), ("local", local))),
-            "\n".join(_lines(rest)),
+            *(
+                _block(part, choices)
+                for part, choices in (("model", self.model), ("local", self.training.local))
+            ),
+            "\n".join(_lines(self.training.rest)),
         ]
         after = [
             "Next:",
-            f"  {command('run', name)} local.optimizer.lr={self.lr / 3:.2g}   change anything by its path",
-            *([f"  {command('run', name)} placement.threads=2   use two cores"] if effort.slow else []),
+            *(f"  {command('run', name)} {change}   {what}" for change, what in self.training.changes),
             f"  {command('plot', '--partition', name)}   see what each client holds",
             "  raysim describe   list the rules, partitions and other parts",
             "  Which of them fit which task: docs/where_to_begin.md in raysim's repository",

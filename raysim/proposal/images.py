@@ -9,7 +9,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.image_files import GREY
 from raysim.proposal import names
-from raysim.proposal.draft import Choice, Draft, Request, at_random, listed
+from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
 
 SIDE = 64
 """Pixels to which large images are reduced."""
@@ -66,7 +66,7 @@ def images(folder: Path, files: Sequence[Path], request: Request) -> Draft:
         *(("left out", text) for text in left_out),
     ]
     summary = f"Classifies images into {len(classes)} classes."
-    return Draft(data, partition, clients, [Choice("name", "CNN")], 0.1, summary, chosen)
+    return Draft(data, partition, [Choice("name", "CNN")], averaging(0.1, clients), summary, chosen)
 
 
 def _below(folder: Path, files: Sequence[Path]) -> list[Path]:

@@ -17,7 +17,7 @@ from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import table_files
-from raysim.proposal.draft import Choice, Draft, Request, at_random
+from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
 from raysim.proposal.images import images
 from raysim.proposal.tables import table
 
@@ -140,7 +140,9 @@ def _text(path: Path, request: Request) -> Draft:
             f"{len(loaded.x_test):,} of {len(loaded.x_train) + len(loaded.x_test):,} pieces of the text",
         ),
     ]
-    return Draft(data, partition, clients, model, 1.0, "Predicts the next character of a text.", chosen)
+    return Draft(
+        data, partition, model, averaging(1.0, clients), "Predicts the next character of a text.", chosen
+    )
 
 
 def _arrays(path: Path, request: Request) -> Draft:
@@ -164,4 +166,4 @@ def _arrays(path: Path, request: Request) -> Draft:
         ("test", f"the {len(loaded.x_test):,} examples of x_test"),
     ]
     summary = f"Learns from {len(loaded.x_train):,} examples of shape {list(loaded.x_train.shape[1:])}."
-    return Draft(data, partition, clients, model, 0.1, summary, chosen)
+    return Draft(data, partition, model, averaging(0.1, clients), summary, chosen)

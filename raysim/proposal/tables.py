@@ -23,7 +23,7 @@ from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress, Source
 from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import roles, texts
-from raysim.proposal.draft import Choice, Draft, Request, at_random, listed
+from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
 from raysim.proposal.survey import FEW, TEXT, Column, missing_words, survey
 from raysim.proposal.table_files import TableFiles
 
@@ -292,7 +292,7 @@ def _loaded(plan: _Plan, train: Path, test: str | None, seed: int = 0) -> tuple[
         "y": y.name,
         "clients": owner and owner.name,
         "features": [c.name for c in features] if plan.left_out else None,
-        "test": test,
+        "test": test or (texts.test_share(len(y.value_n)) if plan.texts else None),
         "categories": [c.name for c in (*features, y) if c.coded],
         "target": ("classes" if plan.classes else "numbers") if either else None,
         "standardize_y": not plan.classes,
@@ -323,7 +323,7 @@ def _draft(
         shown["tokenizer"] = texts.as_yaml(fields["tokenizer"], request)
     if plan.split:
         where = f"marked by the column {test}"
-    elif test:
+    elif isinstance(test, str):
         shown["test"] = request.shown(Path(test))
         where = f"in {shown['test']}"
     else:
@@ -363,14 +363,12 @@ def _draft(
     choices = [Choice("name", "Table"), *choices]
     if plan.texts:
         summary = f"Predicts {y.name} from text, with a pretrained encoder."
-        return Draft(
-            choices, partition, clients, texts.MODEL, texts.LR, summary, chosen, texts.effort(clients)
-        )
+        return Draft(choices, partition, texts.MODEL, texts.training(clients), summary, chosen)
     model = [Choice("name", "MLP"), Choice("hidden", [64], "[] is a linear model")]
     # Squared error diverges at a step size that falls with the number of inputs, if these are alike.
     lr = 0.1 if plan.classes else float(f"{min(0.03, 0.5 / len(plan.features)):.1g}")
     summary = f"Predicts {y.name} from {len(plan.features)} column{'s' * (len(plan.features) > 1)}."
-    return Draft(choices, partition, clients, model, lr, summary, chosen)
+    return Draft(choices, partition, model, averaging(lr, clients), summary, chosen)
 
 
 def _task(plan: _Plan, notes: Mapping[str, Any]) -> str:

@@ -14,12 +14,11 @@ from raysim.data.tables.columns import Words
 from raysim.data.tokenizers import Pretrained
 from raysim.files.folder_names import expanded
 from raysim.proposal import names, roles
-from raysim.proposal.draft import Choice, Effort, Request
+from raysim.proposal.draft import COHORT, Choice, Request, Training, cohort
 from raysim.proposal.survey import TEXT, Column
 
 ENGLISH = "sentence-transformers/all-MiniLM-L6-v2"
 MULTILINGUAL = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
-LR = 0.002
 MODEL = (
     Choice("name", "LoRA", "freezes the encoder, and trains small adapters"),
     Choice("model", "TextEncoder", "the network that data.tokenizer names, with a new head"),
@@ -29,6 +28,7 @@ MODEL = (
 )
 _SHORTEST, _LONGEST = 32, 256  # limits of the length
 _WHOLE = 0.99  # share of the texts that the length should leave whole
+_TESTED = 1000  # rows
 _FOREIGN = 0.01  # share of letters outside ASCII from which texts are hardly English
 
 
@@ -100,7 +100,31 @@ def report(tokenizer: Mapping[str, str], notes: Mapping[str, Any], request: Requ
     return [("encoder", f"{source} ({why})"), ("length", f"{texts['length']} tokens, {cut}")]
 
 
-def effort(clients: int) -> Effort:
-    """Return a few hundred steps in all, which take minutes on a CPU."""
-    cohort = min(clients, 6)
-    return Effort("Adam", 30 // cohort, cohort, 10, slow=True)
+def test_share(rows: int) -> float | None:
+    """Return ``Table.test`` for a table so large that a fifth of it would take longer than training; else None."""
+    return float(f"{_TESTED / rows:.1g}") if rows > 10 * _TESTED else None
+
+
+def training(clients: int) -> Training:
+    """Return training on some 4,000 texts, which takes minutes on a CPU.
+
+    People mostly write texts of a few classes. Over several local steps a new head learns just that, so clients take
+    one step, and the server runs Adam.
+    """
+    local = [
+        Choice("optimizer", {"name": "SGD", "lr": 0.1}),
+        Choice("steps", 1, "more steps need clients with similar labels"),
+        Choice("batch_size", 8 * COHORT // min(clients, COHORT)),
+    ]
+    rest = [
+        Choice(
+            "rule",
+            {"name": "Averaging", "server": {"name": "Adam", "lr": 0.002}},
+            "FedAdam; its lr matters most",
+        ),
+        *cohort(clients),
+        Choice("rounds", 50),
+        Choice("evaluate_every", 10),
+    ]
+    changes = [("rounds=200", "change anything by its path"), ("placement.threads=2", "use two cores")]
+    return Training(local, rest, changes)

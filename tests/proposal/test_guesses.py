@@ -269,7 +269,7 @@ TABLES = {
         pd.DataFrame({f"nm{i}": A + real(0.05) for i in range(150)} | {"fat": A + B / 9}), {"y": "fat"}
     ),
     "text beside numbers": Case(
-        frame(label=YES, review=REVIEWS), {"y": "label"}, ("cannot use as an input yet",), ("review",)
+        frame(label=YES, notes=REVIEWS), {"y": "label"}, ("notes: free text; --text",), ("notes",)
     ),
     "awkward names": Case(
         frame(**{"on": real(), "a: #1": real(), "1e3": real(), "id": ROW, "paid\n(yes/no)": YES}),
@@ -306,9 +306,6 @@ TABLES = {
     "Namibia": Case(frame(country=pick("NA", "ZA", "BW"), ill=YES), {"missing_words": ()}, ("clients 3,",)),
     "a minus as class and as gap": Case(
         frame(c=with_cells(real(), "-"), granted=pick("+", "-")), {"y": "granted"}, ("2 classes",), ("c",)
-    ),
-    "text alone": Case(
-        pd.DataFrame({"text": REVIEWS, "label": YES}), None, ("text: text, which raysim cannot use",)
     ),
     "a typing error in the target": Case(
         frame(dose=with_cells(real(), "1.2x")), None, ("line 9", "'1.2x'", "--target")
