@@ -232,7 +232,7 @@ class Result:
             warnings.warn(
                 "The clients of this run have layers or models of their own, but this is the server's model, which may "
                 "predict much worse for each of them. In Python, pass client=NUMBER or client='NAME' for a client's "
-                "model (the run needs a folder), or client='server'.",
+                "model (the run needs a folder), or client='server'. The command predict has --client.",
                 stacklevel=4,
             )
         last = int(self.totals.get("round", 0))

@@ -1,6 +1,8 @@
 """From a table with free text to predictions outside raysim, with a tiny encoder in a folder."""
 
+import copy
 import json
+import pickle
 import shlex
 import shutil
 import subprocess
@@ -168,6 +170,26 @@ def test_texts_of_a_hugging_face_data_set(encoder):
     ]
 
 
+def test_predictions_with_a_clients_own_head(encoder):
+    reviews(user=[7 + i % 4 for i in range(N)]).to_csv("reviews.csv", index=False)
+    result = experiment(table(encoder, "reviews.csv", length=60), keep=("classifier.*",)).run("run")
+    for given, client in (("8", "8"), ("2", 2), ("server", "server")):
+        assert command(f"predict run reviews.csv --client {given} --out {given}.csv")[0] == 0
+        wanted = result.predict("reviews.csv", client).iloc[:, -1]
+        np.testing.assert_allclose(pd.read_csv(f"{given}.csv").iloc[:, -1], wanted, atol=1e-6)
+    assert Path("8.csv").read_text() != Path("2.csv").read_text()
+    assert "no client 'ann'" in command("predict run reviews.csv --client ann")[1]
+
+
+@pytest.mark.filterwarnings("ignore:.*has adapters")
+@pytest.mark.parametrize(
+    "file", ["net.safetensors", "net.pt2", pytest.param("net.onnx", marks=pytest.mark.slow)]
+)
+def test_files_hold_the_network_too(encoder, file):
+    experiment(table(encoder), rounds=1).run(None).save(file)  # which reads it back
+    assert Path(file).exists()
+
+
 # ---- training --------------------------------------------------------------------------------------------------------
 
 
@@ -200,6 +222,15 @@ def test_most_padding_is_skipped(encoder):
     inputs = unpack(torch.from_numpy(data.x_train), data.inputs)
     network(**inputs)
     assert sum(computed) < 1.3 * inputs["attention_mask"].sum() < 0.6 * inputs["attention_mask"].numel()
+
+
+def test_copies_use_their_own_weights(encoder):
+    data = table(encoder).load()
+    network, inputs = TextEncoder().build(data), unpack(torch.from_numpy(data.x_test), data.inputs)
+    copies, wanted = [copy.deepcopy(network), pickle.loads(pickle.dumps(network))], network(**inputs).logits
+    nn.init.zeros_(network.classifier.weight)
+    for other in copies:
+        torch.testing.assert_close(other(**inputs).logits, wanted)
 
 
 def test_dropout_is_off_unless_it_is_asked_for(encoder):

@@ -20,6 +20,13 @@ def predict(
     out: Annotated[
         Path | None, typer.Option(help="CSV file to write; default: print the predictions.")
     ] = None,
+    client: Annotated[
+        str | None,
+        typer.Option(
+            help="Whose model, after a run with personal layers or models: a client's name, else its number from 0, or "
+            "server."
+        ),
+    ] = None,
 ) -> None:
     """Predict new rows with a model that was trained on a table."""
     from raysim.data.tables import new_rows, prediction_rows
@@ -30,6 +37,8 @@ def predict(
     if out is not None and out.name.lower().endswith((*EXCEL, *JSON_LINES, *PARQUET)):
         raise config_error(f"--out writes CSV, but {out} is named like another format. Let it end in .csv.")
     result = Result.read(folder)
-    predictions = result.predict(rows)
+    names = (result.data_notes.get("clients") or {}) if "features" in result.data_notes else {}
+    by_number = client is not None and client.isdecimal() and client not in names.get("names", ())
+    predictions = result.predict(rows, int(client) if client and by_number else client)
     table: Any = result.simulation.data  # a Table, or predict() would have raised
     prediction_rows.write(predictions, new_rows.complete(result.data_notes, table), out and expanded(out))

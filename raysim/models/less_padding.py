@@ -7,13 +7,16 @@ would save little, since nearly every batch has a long one.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from types import MethodType
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 _CALL = 64  # tokens that take as long as one more call of the network
-_ALONE = 4  # up to this many texts are computed one by one, which takes hardly longer
+_ALONE = (
+    4  # so few texts are computed one by one: the checks of a network allow them no rounding by other texts
+)
 
 
 class _NoDropout(nn.Dropout):
@@ -23,26 +26,19 @@ class _NoDropout(nn.Dropout):
         return input
 
 
-class _ByLength:
-    """Replaces the method ``forward`` of a network that returns ``logits`` for each text."""
-
-    def __init__(self, network: nn.Module) -> None:
-        self.network = network
-
-    def __call__(self, *args: Any, **named: Any) -> Any:
-        forward = type(self.network).forward
-        sizes = (
-            None if args or set(named) != {"input_ids", "attention_mask"} else _sizes(named["attention_mask"])
-        )
-        if not sizes:
-            return forward(self.network, *args, **named)
-        order = sorted(range(len(sizes)), key=lambda i: -sizes[i])
-        groups = [[i] for i in order] if len(order) <= _ALONE else _groups(order, sizes)
-        outs = [
-            forward(self.network, **{name: t[group, : sizes[group[0]]] for name, t in named.items()})
-            for group in groups
-        ]
-        return type(outs[0])(logits=torch.cat([out.logits for out in outs])[torch.tensor(order).argsort()])
+def forward(
+    network: nn.Module, input_ids: Any = None, *args: Any, attention_mask: Any = None, **others: Any
+) -> Any:
+    """Replace the method of a network that returns ``logits`` for each text. Pickle needs it to have the same name."""
+    whole, sizes = type(network).forward, None if args or others else _sizes(attention_mask)
+    if not sizes:
+        mask = {} if attention_mask is None else {"attention_mask": attention_mask}
+        return whole(network, input_ids, *args, **mask, **others)
+    order = sorted(range(len(sizes)), key=lambda i: -sizes[i])
+    groups = [[i] for i in order] if len(order) <= _ALONE else _groups(order, sizes)
+    places = [(group, slice(sizes[group[0]])) for group in groups]
+    outs = [whole(network, input_ids[at], attention_mask=attention_mask[at]) for at in places]
+    return type(outs[0])(logits=torch.cat([out.logits for out in outs])[torch.tensor(order).argsort()])
 
 
 def skip_padding(network: nn.Module) -> None:
@@ -51,7 +47,7 @@ def skip_padding(network: nn.Module) -> None:
         for name, child in layer._modules.items():
             if type(child) is nn.Dropout:
                 layer._modules[name] = _NoDropout(0.0)
-    network.forward = _ByLength(network)
+    network.forward = MethodType(forward, network)
 
 
 def _sizes(mask_BL: Tensor | None) -> list[int] | None:

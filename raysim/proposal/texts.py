@@ -125,6 +125,7 @@ def training(clients: int) -> Training:
         *cohort(clients),
         Choice("rounds", 50),
         Choice("evaluate_every", 10),
+        Choice("execution", {"block": 1}, "so that actors can share the clients of a round"),
     ]
-    changes = [("rounds=200", "change anything by its path"), ("placement.threads=2", "use two cores")]
+    changes = [("rounds=200", "change anything by its path"), ("placement.actors=2", "use two cores")]
     return Training(local, rest, changes)
