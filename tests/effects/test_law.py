@@ -26,6 +26,7 @@ TRIED_ELSEWHERE = {
     "Custom.* Explicit*.* OwnLoss.* OwnMetric.* ModelLoss.*": "hold the user's own object",
     "CIFAR*.* *MNIST.* TFF.* Leaf.* HuggingFace.* Pretrained.*": "need their makers' files; tests/data has these",
     "MLflow.* TensorBoard.* Trackio.* WandB.* Simulation.loggers": "tests/loggers reads back what they write",
+    "Table.text Table.tokenizer Table.length TextEncoder.*": "need texts; tests/test_text_classification.py has these",
     "DenseNet121.*": "is built as DenseNet is, and takes seconds",
     "Simulation.data Simulation.model Simulation.local Simulation.rule": "their own fields are changed instead",
 }
