@@ -14,6 +14,8 @@ from raysim.files.folder_names import command
 
 WIDTH = 110
 """Maximum length of a line."""
+COHORT = 10
+"""Maximum number of clients in a round."""
 
 
 class Request(NamedTuple):
@@ -24,12 +26,16 @@ class Request(NamedTuple):
         target: the column to predict, or one of the classes of images; None to guess.
         owner: the column that names clients, or the folder of one client; None to guess.
         number: of clients among which the examples are split at random; None to guess.
+        texts: the columns of text to predict from, () for none; None to guess.
+        encoder: name or folder of the pretrained network for a text; None to choose one.
     """
 
     beside: Path
     target: str | None = None
     owner: str | None = None
     number: int | None = None
+    texts: tuple[str, ...] | None = None
+    encoder: str | None = None
 
     def shown(self, path: Path) -> str:
         """Return a path as the experiment's file has it."""
@@ -52,6 +58,37 @@ class Choice(NamedTuple):
     why: str = ""
 
 
+class Training(NamedTuple):
+    """How a proposed experiment trains.
+
+    Args:
+        local: fields of ``Simulation.local``.
+        rest: the rule, and other fields of the experiment.
+        changes: worth trying on the command line, each with what it shows.
+    """
+
+    local: Sequence[Choice]
+    rest: Sequence[Choice]
+    changes: Sequence[tuple[str, str]]
+
+
+def averaging(lr: float, clients: int) -> Training:
+    """Return FedAvg with this step size of the clients."""
+    local = [
+        Choice("optimizer", {"name": "SGD", "lr": lr}, "matters most: try a third of it and three times it"),
+        Choice("steps", 10, "steps of a client in each round"),
+        Choice("batch_size", 16),
+    ]
+    rule = Choice("rule", "Averaging", "FedAvg; `raysim describe` lists the others")
+    change = (f"local.optimizer.lr={lr / 3:.2g}", "change anything by its path")
+    return Training(local, [rule, *cohort(clients), Choice("rounds", 30)], [change])
+
+
+def cohort(clients: int) -> list[Choice]:
+    """Return the field for the clients of a round, unless all take part."""
+    return [Choice("cohort", COHORT, f"of {clients} clients, in each round")] if clients > COHORT else []
+
+
 @dataclass
 class Draft:
     """A proposed experiment.
@@ -59,18 +96,16 @@ class Draft:
     Args:
         data: fields of ``Simulation.data``.
         partition: fields of ``Simulation.partition``.
-        clients: the number of clients.
         model: fields of ``Simulation.model``.
-        lr: step size of the clients.
+        training: the other fields.
         summary: a description of the data.
         chosen: what was chosen and left out, as topic and text.
     """
 
     data: Sequence[Choice]
     partition: Sequence[Choice]
-    clients: int
     model: Sequence[Choice]
-    lr: float
+    training: Training
     summary: str
     chosen: Sequence[tuple[str, str]]
 
@@ -94,35 +129,20 @@ class Draft:
         Args:
             name: the file's name, for the commands in its comments.
         """
-        local = [
-            Choice(
-                "optimizer",
-                {"name": "SGD", "lr": self.lr},
-                "matters most: try a third of it and three times it",
-            ),
-            Choice("steps", 10, "steps of a client in each round"),
-            Choice("batch_size", 16),
-        ]
-        rest = [
-            Choice("rule", "Averaging", "FedAvg; `raysim describe` lists the others"),
-            *(
-                [Choice("cohort", 10, f"of {self.clients} clients, in each round")]
-                if self.clients > 10
-                else []
-            ),
-            Choice("rounds", 30),
-        ]
         blocks = [
             *(
                 _block(part, choices)
                 for part, choices in (("data", self.data), ("partition", self.partition))
             ),
-            *(_block(part, choices) for part, choices in (("model", self.model), ("local", local))),
-            "\n".join(_lines(rest)),
+            *(
+                _block(part, choices)
+                for part, choices in (("model", self.model), ("local", self.training.local))
+            ),
+            "\n".join(_lines(self.training.rest)),
         ]
         after = [
             "Next:",
-            f"  {command('run', name)} local.optimizer.lr={self.lr / 3:.2g}   change anything by its path",
+            *(f"  {command('run', name)} {change}   {what}" for change, what in self.training.changes),
             f"  {command('plot', '--partition', name)}   see what each client holds",
             "  raysim describe   list the rules, partitions and other parts",
             "  Which of them fit which task: docs/where_to_begin.md in raysim's repository",
