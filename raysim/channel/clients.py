@@ -13,6 +13,7 @@ Data only passes between clients and server in its exchanges, so these count the
 from __future__ import annotations
 
 import functools
+import math
 import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -35,6 +36,8 @@ from raysim.channel.transforms import Compressor
 from raysim.channel.uplink import Uplink
 from raysim.clock.round_clock import RoundClock
 from raysim.core import streams
+from raysim.core.own_code import UNKNOWN_STEP_SIZE
+from raysim.core.plugin import ConfigError
 from raysim.core.server import Server, ServerState
 from raysim.engine.cohort import Cohort
 from raysim.engine.mixing import Mixing
@@ -192,6 +195,8 @@ class Clients(Ledger):
     @property
     def lr(self) -> float:
         """Step size of the clients' local training in this round."""
+        if math.isnan(self.plan.lr):
+            raise ConfigError(UNKNOWN_STEP_SIZE)
         return self.plan.lr
 
     def mean(

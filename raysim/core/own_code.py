@@ -120,6 +120,12 @@ NOT_ON_ROWS = (
     "raysim's optimisers, such as SGD, or a rule that only needs the clients' updates, such as Averaging."
 )
 
+UNKNOWN_STEP_SIZE = (
+    "This rule computes with the clients' step size, which only your own code or its scheduler knows. Give "
+    "Local.optimizer a parameter lr and no scheduler, or use a rule that only needs the clients' updates, such as "
+    "Averaging."
+)
+
 FIELDS: dict[type[OwnCode], str] = {
     OwnOptimizer: "optimizer",
     OwnScheduler: "scheduler",

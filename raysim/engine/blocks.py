@@ -16,6 +16,7 @@ CPU_BLOCK = 256  # rows at most: more run no faster
 GPU_BLOCK = 256
 # A cohort worth splitting has a multiple of 4 blocks, so that 1, 2 or 4 actors share the work evenly.
 BLOCKS = 4
+OWN_BLOCKS = 64  # the user's own code is no faster in large blocks, and many spread well over actors
 
 
 def choose_block(
@@ -31,6 +32,8 @@ def choose_block(
         form: execution form.
         most: maximum number of clients whose outputs fit into memory at once. A GPU trains a larger block in parts.
     """
+    if form == "own":
+        return max(1, min(cohort // OWN_BLOCKS, cpu_block(row, 2, "loop")))
     blocks = -(-cohort // largest_block(row, device, steps, form, most))
     if device != "cuda" and cohort >= 4 * BLOCKS:
         blocks = -(-max(blocks, BLOCKS) // BLOCKS) * BLOCKS

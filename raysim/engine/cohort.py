@@ -7,6 +7,7 @@ client, [C, P]. It must not write to shared tensors.
 from __future__ import annotations
 
 import functools
+import math
 import warnings
 from collections.abc import Callable
 from dataclasses import replace
@@ -21,6 +22,7 @@ from raysim import old_names
 from raysim.core import vectors
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
+from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError, Schedule, counts_steps
 from raysim.engine.batches import Batches, whole
 from raysim.engine.by_layer import by_layer_in, with_layers
@@ -185,13 +187,16 @@ class Cohort:
         Under a schedule by step it is the mean of each client's step sizes.
 
         Raises:
-            ConfigError: layers have step sizes of their own.
+            ConfigError: layers have step sizes of their own, or only the user's code knows them.
         """
         self.require_one_step_size()
         return self.step.lr
 
     def require_one_step_size(self) -> None:
-        """Raise ConfigError if layers have step sizes of their own."""
+        """Raise ConfigError if layers have step sizes of their own, or only the user's code knows them."""
+        local = self.host.local
+        if local.is_own and (local.scheduler or math.isnan(self.plan.lr)):
+            raise ConfigError(UNKNOWN_STEP_SIZE)
         if self._by_layer and not self._by_layer.one_step_size:
             raise ConfigError(ONE_STEP_SIZE.format("This rule"))
 

@@ -23,7 +23,7 @@ from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, Plugin
 from raysim.engine.agreement import can_stack
 from raysim.engine.batches import Examples
-from raysim.engine.blocks import choose_block, cpu_block
+from raysim.engine.blocks import choose_block
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
 from raysim.engine.forms.fused import lacks
@@ -117,7 +117,7 @@ def choose_execution(
 
     if local.is_own:
         _fit_own(execution, local)
-        return "own", execution.block or min(max(1, cohort // OWN_BLOCKS), cpu_block(network.P, 2))
+        return "own", execution.block or choose_block(cohort, network.P, device, form="own")
 
     def block_of(form: str) -> int:
         if execution.block:
@@ -132,10 +132,6 @@ def choose_execution(
         stack = min(cohort, block_of("stacked"))
         form = choose_form(execution, network, examples_of(dataset, shards), device, local, passes, stack)
     return form, block_of(form)
-
-
-OWN_BLOCKS = 64
-"""Blocks in a round of the form "own". Their size does not change its speed, and many of them spread well on actors."""
 
 
 def _fit_own(execution: Execution, local: Local) -> None:

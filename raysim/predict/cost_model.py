@@ -277,11 +277,11 @@ def _shortened(ready: Prepared, flops: int) -> Simulation:
     if not short.rule.waits and not short.rule.everyone and ready.cohort > COHORT:
         short = short.replaced(cohort=COHORT)
     factor = 3 * flops * short.cohort_size(len(sizes_N)) * float(short.local.work_of(sizes_N).mean()) / most
-    if factor > 2:
+    if factor > 2 and not short.local.train:  # a function decides on its own work
         short = with_less_work(short, sizes_N, factor)
     if flops * len(ready.setup.dataset.y_test) > 2 * most:
         short = short.replaced(data=FewerTests(short.data, max(BATCH, int(most / flops))))
-    if short is ready.simulation:
+    if short is ready.simulation or short.local.is_own:
         return short
     return short.replaced(execution=replace(short.execution, form=ready.form))  # "auto" depends on the work
 

@@ -5,6 +5,7 @@ import functools
 import warnings
 
 import numpy as np
+import torch
 
 import raysim as rs
 from raysim import describe, spec
@@ -29,6 +30,8 @@ VALUES = {
     "Layers.names": [("*.bias",)],
     "Local.clip_norm": [0.01],
     "Local.layers": [(Layers("*.bias", lr_factor=0.5),), (Layers(min_axes=2, weight_decay=0.1),)],
+    "Local.scheduler": [functools.partial(torch.optim.lr_scheduler.StepLR, step_size=1)],
+    "Local.train": [lambda model, loader: None],
     "Local.optimizer": [],  # its fields are changed instead
     "Simulation.cohort": [4],
     "Simulation.keep": [("*.bias",)],

@@ -179,3 +179,11 @@ def test_mistakes_are_explained(fields, words):
 def test_mistakes_in_a_file_are_explained(change, words):
     with pytest.raises(rs.ConfigError, match=words):
         rs.Simulation.from_yaml(YAML, [change]).run(None)
+
+
+def test_the_usual_recipe_applies_to_a_torch_optimiser():
+    lr = rs.schedules.WarmUp(steps=4, then=rs.schedules.Cosine(0.01, steps=30))
+    fields = {"epochs": 1, "batch_size": 16, "accumulate": 3, "clip_norm": 0.3, "keep_state": True}
+    own = experiment(rs.Local(functools.partial(optim.AdamW, lr=lr, weight_decay=0.1), **fields))
+    usual = experiment(rs.Local(rs.optimizers.AdamW(lr, weight_decay=0.1), **fields))
+    torch.testing.assert_close(own.run(None).x_P, usual.run(None).x_P, rtol=0, atol=1e-5)

@@ -13,9 +13,11 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, Subset
 
 import raysim as rs
+from raysim.engine.blocks import choose_block
 from raysim.engine.client_state import ClientState
 from raysim.engine.own import client as states
 from raysim.engine.row_store import RowStore
+from raysim.predict import cost_model
 from tests.experiments import same
 from tests.own_code.usual import assert_close, by_hand, experiment, net, recipe, remembering, sgd
 
@@ -347,3 +349,27 @@ def test_a_term_enters_each_step_once(parts, closes):
     sim = own(train, rule=rs.rules.FedProx(mu=0.5))
     usual = sim.replaced(local=rs.Local(rs.optimizers.SGD(0.1), epochs=1, batch_size=32)).run(None)
     torch.testing.assert_close(sim.run(None).x_P, usual.x_P, rtol=0, atol=1e-5)
+
+
+def test_a_run_can_be_planned():
+    sim = own(recipe).replaced({"local.train": "tests.own_code.usual:recipe"})
+    facts = cost_model.calibrate(sim, ray=False, seconds=0.1)
+    assert facts.form == "own"
+    assert cost_model.in_one_process(sim, facts) > 0
+    assert choose_block(1000, facts.row_floats, "cpu", form=facts.form) == 15
+
+
+@pytest.mark.parametrize("when_needed", [False, True])
+def test_the_loader_has_the_items_of_the_clients_own_data_sets(when_needed):
+    def of_client(client):
+        x = torch.randn(20, 8, 8, generator=torch.Generator().manual_seed(client))
+        return [{"img": image, "label": i % 10} for i, image in enumerate(x)]
+
+    def train(model, loader, client):
+        assert torch.equal(loader.dataset[3]["img"], of_client(client.id)[3]["img"])
+        return sgd(model, [(batch["img"], batch["label"]) for batch in loader])
+
+    sets = {"train": of_client, "clients": 4} if when_needed else {"train": [*map(of_client, range(4))]}
+    sim = own(train, data=rs.data.TorchDataset(**sets, test=of_client(9)), partition=rs.partitions.ByGroup())
+    usual = sim.replaced(local=rs.Local(rs.optimizers.SGD(0.1), epochs=1, batch_size=32))
+    torch.testing.assert_close(sim.run(None).x_P, usual.run(None).x_P, rtol=0, atol=1e-5)

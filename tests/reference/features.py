@@ -8,6 +8,7 @@ from torch import nn
 
 import raysim as rs
 from raysim.core.interfaces import Rule
+from tests.reference import own_code
 
 R, O, C, A, P = rs.rules, rs.optimizers, rs.compressors, rs.attacks, rs.privacy
 D, L, S = rs.devices, rs.losses, rs.schedules
@@ -185,7 +186,14 @@ FEATURES = {
         "test, validation": {"test": 0.25, "validation": 0.25},
         "unseen": {"unseen": 0.25},
     },
-    "form": {"looped": "loop", "stacked": "stacked", "in place": "inplace", "fused": "fused"},
+    "form": {
+        "looped": "loop",
+        "stacked": "stacked",
+        "in place": "inplace",
+        "fused": "fused",
+        "torch.optim": "auto",
+        "function": "auto",
+    },
     "record": {"unrecorded": None, "recorded": "clients"},
 }
 
@@ -214,7 +222,27 @@ OWN_SIZES = ("faster head", "head by AdamW")
 BY_LAYER = ("matrices decay", *OWN_SIZES)
 ONE_SIZE = (*OWN_STEPS, "FedNova", "SlowMo")
 
+OWN_CODE = ("torch.optim", "function")
+
 REFUSED = (
+    (
+        "they take the steps themselves",
+        "rule",
+        (*ONE_GRADIENT, "APFL", "pFedMe", "GradAlign", "step by step", "a user's rule"),
+        "form",
+        OWN_CODE,
+    ),
+    (
+        "only the function knows its step size",
+        "rule",
+        ("SCAFFOLD", "Scaffnew", "MIME", "FedNova", "SlowMo", "FedGA"),
+        "form",
+        ("function",),
+    ),
+    ("torch has groups of parameters", "form", OWN_CODE, "layers", BY_LAYER),
+    ("the function does all of the training", "form", ("function",), "clipping", ("short gradients",)),
+    ("the function does all of the training", "form", ("function",), "batches", ("two batches",)),
+    ("the function does all of the training", "form", ("function",), "work", ("equal time",)),
     ("all of a client's data are one batch", "work", ("whole data",), "batches", ("two batches",)),
     ("the mean gradient is not clipped", "rule", ("step by step",), "clipping", ("short gradients",)),
     ("its steps are of the whole network", "optimizer", ("SAM",), "layers", BY_LAYER),
@@ -271,6 +299,8 @@ REFUSED = (
 """Pairs that raysim refuses: why, and of which features which values."""
 
 LEFT_OUT = (
+    ("torch has no SAM", "form", OWN_CODE, "optimizer", ("SAM",)),
+    ("a function has its own schedule", "form", ("function",), "schedule", ("cosine", "warm, stable, decay")),
     ("one displacement inside the other", "rule", ("step by step",), "optimizer", ("SAM",)),
     ("the sign of a change that rounds to zero", "rule", ("SCAFFOLD", "SCAFFOLD I"), "uplink", SIGNS),
     (
@@ -319,7 +349,7 @@ def experiment(choice):
         torch.manual_seed(2)
         return at["model"](3)
 
-    return rs.Simulation(
+    sim = rs.Simulation(
         data=data(numbers),
         partition=rs.partitions.Explicit([list(range(e - n, e)) for e, n in zip(ends, SIZES, strict=True)]),
         model=rs.models.Custom(model),
@@ -338,3 +368,4 @@ def experiment(choice):
         record=at["record"],
         rounds=3,
     )
+    return own_code.of(sim, choice["form"] == "function") if choice["form"] in OWN_CODE else sim

@@ -52,8 +52,8 @@ def described(choice):
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("choice", CHOICES, ids=described)
 def test_as_the_plain_simulator(choice):
-    sim = experiment(choice)
-    found = list(itertools.islice(differences(sim.run(None), Simulator(sim).run()), 5))
+    sim, plain = experiment(choice), experiment({**choice, "form": "looped"})
+    found = list(itertools.islice(differences(sim.run(None), Simulator(plain).run()), 5))
     assert not found, f"{choice}\n" + "\n".join(found)
 
 

@@ -157,6 +157,7 @@ def _unfit(simulation: Simulation) -> str | None:
     if not _stacks(simulation.rule):
         return f"rule.{type(simulation.rule).__name__} is not known to work on a stack of trials"
     apart = {
+        "your own code trains one client after the other": simulation.local.is_own,
         "its clients' devices take simulated time, separately for each experiment": simulation.devices,
         "evaluation measures more than loss and accuracy, or each client by itself": evaluation.test
         or evaluation.unseen

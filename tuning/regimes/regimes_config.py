@@ -121,6 +121,11 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
 def require(block: RegimesConfig, simulation: Simulation) -> None:
     """Refuse an experiment that does not fit the block."""
     local, clients = simulation.local, getattr(simulation.partition, "clients", None)
+    if local.is_own and "lr" not in vars(local.optimizer):
+        raise ConfigError(
+            "The step size is searched for, but only your own code knows it. Use an optimiser with a parameter lr as "
+            "local.optimizer, or sweep over your function's parameters."
+        )
     if not isinstance(local.optimizer.lr, (int, float)):
         raise ConfigError(
             "The step size is searched for, so it cannot be a schedule. Write local.optimizer.lr as a number."

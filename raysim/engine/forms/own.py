@@ -99,7 +99,7 @@ class Own(Loop):
         if not client.steps:
             return {STEPS: 0}
         own = ((x_B, y_B) for x_B, y_B, _ in itertools.islice(steps, client.steps))
-        total = self._stepper.train(model, client, own, float(step.lr), additions, kept)
+        total = self._stepper.train(model, client, own, step, additions, kept)
         return {"train_loss": float(total) / client.steps, STEPS: client.steps}
 
     def _call(

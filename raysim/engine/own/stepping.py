@@ -13,6 +13,7 @@ from torch import Tensor, nn
 from raysim.core.local import Local
 from raysim.core.own_code import OwnOptimizer
 from raysim.core.plugin import ConfigError, shown
+from raysim.engine.local_training import LocalStep
 from raysim.engine.own.additions import Additions
 from raysim.engine.own.client import Client
 from raysim.network.function import NetworkFunction
@@ -37,7 +38,7 @@ class Stepper:
         model: nn.Module,
         client: Client,
         batches: Iterable[tuple[Tensor, Tensor]],
-        lr: float,
+        step: LocalStep,
         additions: Additions,
         kept: dict[str, Any],
     ) -> Tensor:
@@ -47,14 +48,18 @@ class Stepper:
             model: the module.
             client: whose it is.
             batches: inputs and targets of each step.
-            lr: step size in this round; NaN if only the user's code knows it.
+            step: has the client's step sizes; NaN if only the user's code knows them.
             additions: the rule's term and pull.
             kept: the states of optimiser and scheduler under ``keep_state``, which are replaced by the new ones.
         """
-        optimizer, scheduler = self._created(model, client, lr, kept)
+        optimizer, scheduler = self._created(model, client, float(step.lr), kept)
+        rates = [group.get("lr") for group in optimizer.param_groups]
         wants_closure, total = _wants_closure(type(optimizer)), torch.zeros((), device=client.device)
         _switch(optimizer, "train")
-        for x_B, y_B in batches:
+        for k, (x_B, y_B) in enumerate(batches):
+            if step.factor_CKG is not None:
+                for group, rate in zip(optimizer.param_groups, rates, strict=True):
+                    group["lr"] = rate * float(step.factor_CKG[0, k, 0])
             losses: list[Tensor] = []
             closure = functools.partial(self._gradient, model, x_B, y_B, additions, losses)
             if wants_closure:
@@ -78,11 +83,18 @@ class Stepper:
     ) -> Tensor:
         """Compute a step's gradient, append its loss to ``losses``, and return the loss with the term."""
         model.zero_grad()
-        with torch.enable_grad():
-            loss = self._network.loss_of(model, x_B, y_B)
-            loss.backward()
-        losses.append(loss.detach())
-        return losses[-1] + additions.add_gradient()
+        parts, size = [], self._local.batch_size or len(y_B)
+        for x, y in zip(x_B.split(size), y_B.split(size), strict=True):  # several under ``accumulate``
+            with torch.enable_grad():
+                loss = self._network.loss_of(model, x, y)
+                loss = loss if len(y) == len(y_B) else loss * (len(y) / len(y_B))
+                loss.backward()
+            parts.append(loss.detach())
+        losses.append(functools.reduce(torch.add, parts))
+        whole = losses[-1] + additions.add_gradient()
+        if self._local.clip_norm is not None:
+            nn.utils.clip_grad_norm_(model.parameters(), self._local.clip_norm)
+        return whole
 
     def _created(self, model: nn.Module, client: Client, lr: float, kept: dict[str, Any]) -> tuple[Any, Any]:
         """Return the optimiser and the scheduler or None, with the state that the client has kept."""
