@@ -367,7 +367,7 @@ class Result:
         texts = sim is not None and isinstance(getattr(sim.model, "model", sim.model), TextEncoder)
         folders = texts or has_adapters(module) or "features" in self.data_notes
         place, is_folder = saving.destination(path, folders)
-        if is_folder and texts:
+        if is_folder and texts and sim is not None:
             saving.save_for_texts(module, place, sim.data.tokenizer, self.data_notes)
             return
         given = None if inputs is None else given_inputs(inputs)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
+import functools
+from typing import Any, TypeVar
+
+T = TypeVar("T", bound=type)
 
 _ROBUST = "Robust(aggregator={})"
 _PRIVATE = "uplink=[GaussianMechanism(noise_multiplier=..., clip={})] beside any rule"
@@ -66,3 +69,18 @@ def instead(word: Any, known: Any = ()) -> str:
         return f"Flower's {word} is {ELSEWHERE[word]}. "
     strategy = {name.lower(): text for name, text in STRATEGIES.items()}.get(word.lower())
     return f"For Flower's {word} write {strategy}. " if strategy and "Robust" in known else ""
+
+
+def hinted(cls: T) -> T:
+    """Let a dataclass that has the name of a strategy say what to write for Flower's arguments."""
+    init, known = cls.__init__, vars(cls)["__dataclass_fields__"]
+
+    @functools.wraps(init)
+    def checked(self: Any, *given: Any, **named: Any) -> None:
+        for name in named:
+            if name not in known and (hint := instead(name, known)):
+                raise TypeError(f"{cls.__name__} has no field {name!r}. {hint.strip()}")
+        init(self, *given, **named)
+
+    cls.__init__ = checked  # type: ignore[assignment]
+    return cls

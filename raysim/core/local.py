@@ -11,6 +11,7 @@ from raysim.core.layers import Layers, as_layers
 from raysim.core.optimizer import Objective, Optimizer
 from raysim.core.own_code import (
     NoOptimizer,
+    OwnCode,
     OwnOptimizer,
     OwnScheduler,
     OwnTraining,
@@ -114,6 +115,12 @@ class Local(Plugin):
     def is_own(self) -> bool:
         """True if PyTorch code of the user's trains the clients: a torch optimiser, or a function."""
         return self.train is not None or isinstance(self.optimizer, OwnOptimizer)
+
+    @property
+    def remembers(self) -> bool:
+        """True if clients may keep something of their training: the optimiser's state, or ``client.state``."""
+        codes = (self.optimizer, self.scheduler, self.train)
+        return self.keep_state or any(isinstance(code, OwnCode) and code.takes_client for code in codes)
 
     @property
     def undeclared(self) -> bool:

@@ -204,6 +204,7 @@ def require_one_way(local: Any) -> None:
         ConfigError: there is such a field, or neither an optimiser nor a function.
     """
     optimizer = local.optimizer
+    cures: dict[str, str]
     if local.train is None and isinstance(optimizer, NoOptimizer):
         raise ConfigError(
             "Local needs an optimizer, such as SGD(lr=0.1) or torch.optim.AdamW, or a function train(model, loader)."

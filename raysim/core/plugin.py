@@ -328,8 +328,8 @@ def schedules_in(part: Plugin, where: str = "") -> Iterator[tuple[str, Schedule]
     """Yield the schedules in a part and in all parts inside it, with their dotted paths."""
     for field in fields_of(type(part)):
         value, path = getattr(part, field.name, None), f"{where}.{field.name}" if where else field.name
-        listed = isinstance(value, tuple) and value and isinstance(value[0], Plugin)
-        for place, inner in [(f"{path}.{i}", v) for i, v in enumerate(value)] if listed else [(path, value)]:
+        entries = value if isinstance(value, tuple) and value and isinstance(value[0], Plugin) else ()
+        for place, inner in [(f"{path}.{i}", v) for i, v in enumerate(entries)] or [(path, value)]:
             if isinstance(inner, Schedule):
                 yield place, inner
             elif isinstance(inner, Plugin):

@@ -66,7 +66,7 @@ class LocalStep:
         if self.factor_CKG is None:
             return self
         sizes = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
-        lr = sizes if len(sizes) > 1 else sizes[0]
+        lr = sizes[0] if len(sizes) == 1 else sizes
         return LocalStep(self.optimizer, lr, self.term, self.pull, self.clip_norm, None, self.device)
 
     def of_client(self, c: int, k: int) -> LocalStep:

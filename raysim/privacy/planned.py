@@ -56,7 +56,7 @@ class Releases:
         sim, cohort, rule = simulation, simulation.cohort_size(clients), rule or simulation.rule
         # Late and unavailable clients make the cohort a non-uniform sample, and a client may be in every one.
         uniform = not (sim.waiting or (sim.devices and sim.devices.availability))
-        keeps = bool(sim.local.keep_state or sim.keep or rule.kept_rows)
+        keeps = bool(sim.local.remembers or sim.keep or rule.kept_rows)
         equal = getattr(rule, "weighting", "uniform") != "examples"
         hidden = at == "server" and uniform and equal and not keeps and cohort < clients
         most = _most_rounds(sim, cohort, clients) if uniform else sim.rounds

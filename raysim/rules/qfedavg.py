@@ -9,6 +9,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
+from raysim.core import flower_names
 from raysim.core.local import Local
 from raysim.core.norms import rescaled
 from raysim.core.plugin import ConfigError, NonNegative, Positive
@@ -20,6 +21,7 @@ from raysim.rule import Rule
 TINY = 1e-10  # added to losses, as in the authors' code, since 0^(q-1) is undefined for q < 1
 
 
+@flower_names.hinted
 @dataclass(frozen=True)
 class QFedAvg(Rule):
     """q-FedAvg: fair federated learning, which minimises Σ_k F_k^(q+1) / (q+1) for more equal losses.

@@ -57,7 +57,7 @@ class AsynchronousRounds(Rounds):
         # Training ahead of time would expose client state too early: the clients' models, and the optimiser state
         # that evaluations continue from.
         sim = self.ready.simulation
-        tunes = sim.local.keep_state and sim.evaluation.test and "tuned" in sim.evaluation.models
+        tunes = sim.local.remembers and sim.evaluation.test and "tuned" in sim.evaluation.models
         keeps = tunes or self.ready.layout.personal or self.rule.personal or self.rule.own_models
         ahead = self.rule.arrivals == 1 and not self.rule.grace_time and not keeps
         arrivals = Arrivals(

@@ -373,3 +373,13 @@ def test_the_loader_has_the_items_of_the_clients_own_data_sets(when_needed):
     sim = own(train, data=rs.data.TorchDataset(**sets, test=of_client(9)), partition=rs.partitions.ByGroup())
     usual = sim.replaced(local=rs.Local(rs.optimizers.SGD(0.1), epochs=1, batch_size=32))
     torch.testing.assert_close(sim.run(None).x_P, usual.run(None).x_P, rtol=0, atol=1e-5)
+
+
+def test_a_budget_of_privacy_allows_for_what_clients_remember():
+    private = {
+        "uplink": rs.privacy.GaussianMechanism(epsilon=4.0),
+        "rule": rs.rules.Averaging(weighting="uniform"),
+    }
+    result = own(remembering, cohort=2, **private).run(None)
+    assert result.metrics["round"].iloc[-1] == 3
+    assert result.metrics["epsilon"].iloc[-1] <= 4

@@ -235,7 +235,7 @@ REFUSED = (
     (
         "only the function knows its step size",
         "rule",
-        ("SCAFFOLD", "Scaffnew", "MIME", "FedNova", "SlowMo", "FedGA"),
+        ("SCAFFOLD", "Scaffnew", "MIME", "FedNova", "SlowMo"),
         "form",
         ("function",),
     ),

@@ -118,9 +118,8 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
     return built
 
 
-def require(block: RegimesConfig, simulation: Simulation) -> None:
-    """Refuse an experiment that does not fit the block."""
-    local, clients = simulation.local, getattr(simulation.partition, "clients", None)
+def _require_step_size(simulation: Simulation) -> None:
+    local = simulation.local
     if local.is_own and "lr" not in vars(local.optimizer):
         raise ConfigError(
             "The step size is searched for, but only your own code knows it. Use an optimiser with a parameter lr as "
@@ -130,6 +129,12 @@ def require(block: RegimesConfig, simulation: Simulation) -> None:
         raise ConfigError(
             "The step size is searched for, so it cannot be a schedule. Write local.optimizer.lr as a number."
         )
+
+
+def require(block: RegimesConfig, simulation: Simulation) -> None:
+    """Refuse an experiment that does not fit the block."""
+    local, clients = simulation.local, getattr(simulation.partition, "clients", None)
+    _require_step_size(simulation)
     if local.steps is None:
         raise ConfigError(
             "Iterations are counted in local steps: write local.steps in place of local.epochs."

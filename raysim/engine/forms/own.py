@@ -50,8 +50,7 @@ class Own(Loop):
         self._local, self._items, self._modules = local, items, Modules(module, network)
         self._function = local.train and local.train.bound()
         self._stepper = None if local.train else Stepper(local, network)
-        codes = (local.optimizer, local.scheduler, local.train)
-        self._keeps = local.keep_state or any(getattr(code, "takes_client", False) for code in codes)
+        self._keeps = local.remembers
 
     @torch.no_grad()
     def train(self, training: LocalTraining) -> Trained:

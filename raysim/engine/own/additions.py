@@ -102,7 +102,8 @@ class _Hooks:
             return None
 
         def with_term() -> Any:
-            loss, value = closure(), add()
+            loss: Any = closure()
+            value = add()
             return None if loss is None else loss + value
 
         if len(args) > 1:

@@ -134,7 +134,9 @@ class Gathered(Sequence):
 
 def collate(items: Any) -> Any:
     """Return what ``default_collate`` does, without stacking items again that were gathered as a batch."""
-    return [items.x, items.y] if isinstance(items, Gathered) and items else default_collate(items)
+    if isinstance(items, Gathered) and items:
+        return [items.x, items.y]
+    return default_collate(list(items))
 
 
 class Shuffled(Sampler):
