@@ -46,6 +46,7 @@ def test_every_part_is_described():
         assert names == set(fields) - ({"name"} - names), cls
         if any(card.default == "required" for card in cards) or cls in (
             Stop,
+            rs.Local,
             Pretrained,
             rs.privacy.GaussianMechanism,
             rs.optimizers.Layers,

@@ -16,6 +16,7 @@ from raysim.clock.devices import Devices
 from raysim.core.callable_parts import called
 from raysim.core.layers import Layers
 from raysim.core.local import Local
+from raysim.core.own_code import NoOptimizer
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_docs, field_types, fields_of
 from raysim.engine.execution import Execution
@@ -162,6 +163,8 @@ def _default(f: dataclasses.Field[Any]) -> Any:
 
 def _yaml(value: Any) -> str:
     """Return a value as one line of YAML, omitting fields that have their defaults."""
+    if isinstance(value, NoOptimizer):
+        return "null"
     if isinstance(value, Plugin):
         given = ((f.name, getattr(value, f.name), _default(f)) for f in dataclasses.fields(value))  # type: ignore[arg-type]
         changed = [f"{name}: {_yaml(part)}" for name, part, default in given if part != default]

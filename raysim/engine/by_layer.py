@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
@@ -29,9 +28,9 @@ def with_layers(part: T, shapes: Mapping[str, torch.Size]) -> T:
     inner = {name: with_layers(v, shapes) for name, v in vars(part).items() if isinstance(v, Optimizer)}
     if not inner and not isinstance(part, Optimizer):
         return part
-    part = copy.copy(part)
-    vars(part).update(inner | ({SHAPES: dict(shapes)} if isinstance(part, Optimizer) else {}))
-    return part
+    copied = object.__new__(type(part))  # copy.copy would call a user's own __reduce__
+    vars(copied).update(vars(part) | inner | ({SHAPES: dict(shapes)} if isinstance(part, Optimizer) else {}))
+    return copied
 
 
 class Part(NamedTuple):

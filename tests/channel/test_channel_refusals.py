@@ -92,8 +92,7 @@ def test_one_transform_needs_no_list():
     assert rs.Simulation.from_yaml(text, ["uplink.0.fraction=0.2"]).uplink == (c.TopK(fraction=0.2),)
     with pytest.raises(rs.ConfigError, match="a list of 1"):
         rs.Simulation.from_yaml(text, ["uplink.1.fraction=0.2"])
-    with pytest.raises(rs.ConfigError, match=r"Simulation.uplink .*list"):
-        digits(uplink=TOPK)
+    assert digits(uplink=TOPK).uplink == (TOPK,)
 
 
 def test_a_run_is_resumed_with_the_channel_it_had(tmp_path):

@@ -65,6 +65,7 @@ def experiments():
     yield timed | {"devices": FAILING, "rule": rs.rules.FedBuff(buffer=2)}
     yield timed | {"devices": rs.Devices(), "rule": rs.rules.Gossip(rs.topologies.Ring())}
 
+    yield {"local": rs.Local(train=lambda model, loader: None)}
     metrics = [cls() for cls in spec.classes(Metric).values() if cls is not rs.metrics.OwnMetric]
     of_numbers = tuple(m for m in metrics if isinstance(m, (rs.metrics.R2, rs.metrics.MeanAbsoluteError)))
     held = {"test": 0.2, "validation": 0.2, "unseen": 0.2}
