@@ -13,10 +13,10 @@ def test_a_host_that_cannot_compile_trains_as_stacked(monkeypatch):
     from torch._inductor import config
 
     monkeypatch.setattr(execution, "has_compiler", lambda: True)  # the coordinator has one
-    monkeypatch.setattr(config.cpp, "cxx", ("no-such-compiler",))
-    monkeypatch.setattr(config, "force_disable_caches", True)
     run = lambda form: digits(rounds=2, execution=rs.Execution(form=form, block=3)).run(None)
-    with pytest.warns(UserWarning, match="no-such-compiler"):
+    # monkeypatch would delete these settings afterwards, and later tests would find no compiler.
+    broken = config.patch({"cpp.cxx": ("no-such-compiler",), "force_disable_caches": True})
+    with broken, pytest.warns(UserWarning, match="no-such-compiler"):
         result = run("compiled")
     assert same(result, run("stacked"))
 

@@ -114,7 +114,7 @@ def test_with_a_term_and_large_layers(case, form):
     assert_same(result, by_hand(network("wide"), *CASES[case], mu=0.7))
 
 
-@pytest.mark.slow
+@pytest.mark.usefixtures("traced")
 def test_compiled():
     local = dataclasses.replace(RECIPE, accumulate=1, steps=2)
     result = experiment(network("perceptron"), local, "compiled").replaced({"execution.block": 4}).run(None)
