@@ -161,13 +161,20 @@ BUILT_IN = {
 
 @pytest.mark.parametrize("name", spec.classes(Model))
 def test_built_in_networks(name, tmp_path):
+    path = tmp_path / "rows.csv"
     if name == "Tabular":
         rows = "".join(f"{i / 7},{'abc'[i % 3]},{'ny'[i % 2]}\n" for i in range(40))
-        (tmp_path / "rows.csv").write_text(f"size,kind,bought\n{rows}")
-    model, arrays = BUILT_IN.get(name) or (
-        M.Tabular(),
-        rs.data.Table(str(tmp_path / "rows.csv"), y="bought", encode="integers"),
-    )
+        path.write_text(f"size,kind,bought\n{rows}")
+        model, arrays = M.Tabular(), rs.data.Table(str(path), y="bought", encode="integers")
+    elif name == "TextEncoder":
+        from tests.test_text_classification import reviews, write_encoder
+
+        reviews(user=None).to_csv(path, index=False)
+        tokenizer = rs.data.tokenizers.Pretrained(folder=write_encoder(tmp_path / "encoder"))
+        model = M.TextEncoder()
+        arrays = rs.data.Table(str(path), y="label", text="text", tokenizer=tokenizer, length=16)
+    else:
+        model, arrays = BUILT_IN[name]
     local = rs.Local(rs.optimizers.SGD(lr=0.01), steps=1, batch_size=4)
     fields = {"partition": rs.partitions.IID(2), "cohort": None, "rounds": 1, "execution": rs.Execution()}
     agree(digits(model=model, data=arrays, local=local, **fields), "stacked", 1e-3)
