@@ -37,6 +37,7 @@ from raysim.evaluation.client_names import client_names
 from raysim.evaluation.held_out import who_trains
 from raysim.network.copying import copy_network
 from raysim.network.function import NetworkFunction
+from raysim.network.hub_kernels import use_torch_kernels
 from raysim.network.proof import prove_network
 from raysim.privacy import planned
 from raysim.rule import Rule
@@ -167,6 +168,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     dataset, shards = sim.load()
     given = sim.given_model(dataset)
     module = copy_network(given)
+    use_torch_kernels(module)
     network = prove_network(module, dataset, known.get("network"), sim.model.output, not sim.local.is_own)
     share_initial(network, module)
     layout = layout_of(network, sim.keep)
