@@ -21,6 +21,7 @@ class Channel:
         downlink: compressor of the server's messages to all clients; None to send them in full.
         shapes: shapes of the model's parameters.
         statistics: number of running statistics, the last of these parameters. They are never compressed.
+        names: names of the parameters.
     """
 
     seed: int = 0
@@ -28,6 +29,7 @@ class Channel:
     downlink: Compressor | None = None
     shapes: tuple[torch.Size, ...] = ()
     statistics: int = 0
+    names: tuple[str, ...] = ()
 
     @property
     def P(self) -> int:

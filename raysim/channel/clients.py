@@ -8,11 +8,15 @@ Data only passes between clients and server in its exchanges, so these count the
 - Python's and numpy's numbers and tensors without dimensions are not, since all clients know a rule's settings and
   schedules. Send a number that the server computes as a tensor [1].
 - ``Message(value, bits)`` gives its own length: 0 for an array that all clients know.
+
+With ``Devices.collectives`` there is no server. Each client computes the server's step itself, so shared values are
+free, and the bits are those that pass the ring (see ``clock/collectives.py``).
 """
 
 from __future__ import annotations
 
 import functools
+import itertools
 import math
 import warnings
 from collections.abc import Callable, Sequence
@@ -26,6 +30,7 @@ from torch import Tensor
 from raysim import old_names
 from raysim.channel.channel import Channel
 from raysim.channel.downlink import Downlink
+from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import ROWS_LIMIT, Exchange, Fleet, Partial, ask, require_gatherable, sums_itself
 from raysim.channel.ledger import Ledger, sent_bits
 from raysim.channel.message_names import MessageNames
@@ -34,6 +39,7 @@ from raysim.channel.sending import honest_rows
 from raysim.channel.server_statistics import ServerStatistics
 from raysim.channel.transforms import Compressor
 from raysim.channel.uplink import Uplink
+from raysim.clock.collectives import Collective, all_gather, all_reduce
 from raysim.clock.round_clock import RoundClock
 from raysim.core import streams
 from raysim.core.own_code import UNKNOWN_STEP_SIZE
@@ -42,7 +48,7 @@ from raysim.core.server import Server, ServerState
 from raysim.engine.cohort import Cohort
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.work import EXAMPLES, STEPS
+from raysim.engine.work import EXAMPLES, STEPS, Work
 
 NO_COSINES = (
     "The record of each round has no cosines: all updates of a round would have to stay in memory until it "
@@ -91,12 +97,13 @@ class Clients(Ledger):
         self._names = MessageNames()
         self._downlink = Downlink(channel, plan, self.total, state)
         self._uplink = Uplink(channel, plan, self.total, state, self)
-        self._bits_mixed = self._exchanges = 0
+        self._bits_mixed = self._exchanges = self._steps_trained = 0
+        self._on_ring = clock is not None and clock.times.devices.collectives
 
     # ---- an exchange: the server's half ----------------------------------------------------------------------
 
     def exchange(
-        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
+        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True, wait: bool = True
     ) -> list[Partial]:
         """Send a request to the cohort, and count what it costs. ``answer.run_block`` is the clients' half.
 
@@ -104,6 +111,7 @@ class Clients(Ledger):
             exchange: the rule's client function and its values, as the server has them.
             compressor: the rule's own compressor, if any.
             sends: whether clients send the rows; if not, the simulator only looks at them.
+            wait: see ``mean``.
 
         Returns:
             A list of one answer, which covers all clients.
@@ -115,13 +123,43 @@ class Clients(Ledger):
             self.statistics.take_out(answer)
         if not exchange.measure:
             self._exchanges += 1
+            self._continue_reports(answer)
+            up, up_C = self.bits_up, self.bits_C.copy() if self._on_ring else self.bits_C
             self.count([answer], sends)  # bits, reports and work
+            sent: float | np.ndarray | Collective | None = sent_bits(answer) if sends else None
             if sends:
                 self._uplink.count(answer)
+            if sends and self._on_ring:
+                self.bits_up, self.bits_C = up, up_C  # nothing goes to a server
+                sent = self._passed(self._collective(answer, exchange))
             if self.clock:
-                sent = sent_bits(answer) if sends else None
-                self.clock.exchange(self.received - before, answer.work, sent, self._drawn(answer))
+                self.clock.exchange(self.received - before, answer.work, sent, self._drawn(answer), wait)
         return [answer]
+
+    def _continue_reports(self, answer: Partial) -> None:
+        """Make the reports of some of a round's steps cover the earlier ones too."""
+        now, before, reports = answer.work.trained, self._steps_trained, answer.reports
+        self._steps_trained += now
+        if now and before:
+            reports["train_loss"] = (before * self.reports["train_loss"] + now * reports["train_loss"]) / (
+                before + now
+            )
+            if STEPS in reports:
+                reports[STEPS] = reports[STEPS] + self.reports[STEPS]
+
+    def _collective(self, answer: Partial, exchange: Exchange) -> Collective:
+        """Return how rows travel without a server. Only rows of plain numbers can be added on their way."""
+        bits_C, dense = np.broadcast_to(sent_bits(answer), self.number), FLOAT * answer.width
+        if exchange.reduce != "rows" and (bits_C == dense).all():
+            return all_reduce(dense, self.number)
+        return all_gather(bits_C, self.ids)
+
+    def _passed(self, collective: Collective) -> Collective:
+        """Count the bits that pass the ring."""
+        bits = round(float(collective.sent_C.sum()))
+        self.bits_C += collective.sent_C
+        self.bits_up, self._bits_mixed = self.bits_up + bits, self._bits_mixed + bits
+        return collective
 
     def _drawn(self, answer: Partial) -> tuple[np.ndarray, np.ndarray] | None:
         """Return the steps and examples that a training function drew, unless the round was planned by others."""
@@ -186,6 +224,12 @@ class Clients(Ledger):
         return len(self.plan.ids_C)
 
     @property
+    def columns(self) -> dict[str, slice]:
+        """Where each shared parameter is in a row, by name."""
+        ends = itertools.accumulate((shape.numel() for shape in self._channel.shapes), initial=0)
+        return dict(zip(self._channel.names, itertools.starmap(slice, itertools.pairwise(ends)), strict=True))
+
+    @property
     def all_informed(self) -> bool:
         """True if every client receives every message of the server, and in full."""
         lost = self.clock is not None and self.clock.times.devices.loses
@@ -206,6 +250,7 @@ class Clients(Ledger):
         uniform: bool = False,
         measure: bool = False,
         compressor: Compressor | None = None,
+        wait: bool = True,
     ) -> Any:
         """Mean over the cohort of the rows that ``function(cohort, *shared)`` returns.
 
@@ -216,6 +261,8 @@ class Clients(Ledger):
             uniform: give all clients the same weight instead of their number of examples.
             measure: only measure: no bits are counted, and rows that clients keep do not change.
             compressor: the rule's own compressor, after the experiment's uplink.
+            wait: if False, clients go on computing in simulated time while their rows travel, until the rule sends
+                them a tensor.
 
         Returns:
             The mean row [P], or a tuple of means.
@@ -223,7 +270,13 @@ class Clients(Ledger):
         weight_C = np.ones(self.number) if uniform else self.weights
         weight_C = weight_C / weight_C.sum()
         return self.weighted(
-            function, *shared, weight_C=weight_C, uniform=uniform, measure=measure, compressor=compressor
+            function,
+            *shared,
+            weight_C=weight_C,
+            uniform=uniform,
+            measure=measure,
+            compressor=compressor,
+            wait=wait,
         )
 
     def weighted(
@@ -234,10 +287,13 @@ class Clients(Ledger):
         uniform: bool = False,
         measure: bool = False,
         compressor: Compressor | None = None,
+        wait: bool = True,
     ) -> Any:
         """Weighted sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
         plan = replace(self.plan, weight_C=weight_C)
-        total = self.exchange(Exchange(function, shared, plan, "mean", measure), compressor)[0].parts
+        total = self.exchange(Exchange(function, shared, plan, "mean", measure), compressor, wait=wait)[
+            0
+        ].parts
         return _unwrap(total if measure else self._uplink.received(total, weight_C, uniform))
 
     def sum(
@@ -335,6 +391,10 @@ class Clients(Ledger):
         """Rows ``name`` that these clients keep, [len(ids), P]. They are sent to the server."""
         self._warn_of_uplink("fetch")
         rows_KP = self.fleet.fetch(name, ids)
+        if self._on_ring and self.clock:
+            bits_C = np.isin(self.ids, ids) * float(FLOAT * rows_KP.shape[1])
+            self.clock.exchange(0, Work(), self._passed(all_gather(bits_C, self.ids)))
+            return rows_KP
         self.bits_up += 32 * rows_KP.numel()
         self.bits_C[np.isin(self.ids, ids)] += 32 * rows_KP.shape[1]
         if self.clock:
@@ -357,7 +417,7 @@ class Clients(Ledger):
     @property
     def bits_down(self) -> int:
         """Bits that all clients received so far."""
-        return self._downlink.bits + self._bits_mixed + self.bits_unused
+        return (0 if self._on_ring else self._downlink.bits) + self._bits_mixed + self.bits_unused
 
     @property
     def received(self) -> int:

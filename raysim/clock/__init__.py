@@ -5,6 +5,7 @@ kinds.py         base classes of the plug-ins in raysim/devices
 fitting.py       checks that the devices suit the rule, local training and clients
 client_times.py  the durations of each client's tasks and messages
 server_link.py   delays at the server's link; shared_link.py shares a link among messages
+collectives.py   all-reduce and all-gather on a ring
 equal_time.py    numbers of local steps by speed
 round_clock.py   the clock of a round of a synchronous rule
 flight.py        the queue of working clients of an asynchronous rule; task_draws.py draws their random numbers

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import warnings
 from typing import Any
@@ -93,6 +94,15 @@ class ClientTimes:
                 stacklevel=2,
             )
 
+    @functools.cached_property
+    def others(self) -> list[ClientTimes]:
+        """The same devices with each of ``Devices.bandwidths`` on all links."""
+        others = [copy.copy(self) for _ in self.devices.bandwidths]
+        for other, bandwidth in zip(others, self.devices.bandwidths, strict=True):
+            other.up_N = other.down_N = self._numbers("up", bandwidth)
+            other.others = []
+        return others
+
     def key(self, ids_C: np.ndarray, purpose: str) -> Tensor:
         """A random key for each client, the same throughout the run."""
         return streams.key(self.seed, "devices", purpose, torch.from_numpy(ids_C))
@@ -144,7 +154,8 @@ class ClientTimes:
 
         amount_C = work.rounds * (first(steps_C) if drawn is None else drawn[not by_steps].astype(float))
         for k, gradients in enumerate(work.steps):
-            amount_C = amount_C + gradients * (first(k + 1) - first(k))
+            if gradients:
+                amount_C = amount_C + gradients * (first(k + 1) - first(k))
         amount_C = amount_C + work.passes * (per_epoch_C if by_steps else sizes_C)
         jitter = 1.0 if round_C is None else self.jitter(ids_C, round_C)
         return seconds * amount_C / self.speed_N[ids_C] * jitter

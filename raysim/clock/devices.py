@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import re
 import warnings
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Annotated
 
 import numpy as np
+from pydantic import Field
 
 from raysim.clock.kinds import Availability, Distribution, Drawn, Seconds, SecondsDrawn
 from raysim.core.plugin import ConfigError, Plugin, Positive, Probability
+
+AT, UNITS = "sim_seconds_at_", ((1e12, "Tbit"), (1e9, "Gbit"), (1e6, "Mbit"), (1e3, "kbit"), (1.0, "bit"))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -23,11 +28,18 @@ class Devices(Plugin):
     up. The rows of its neighbours share its link down, each from the time at which both clients are ready. It continues
     when its own row is sent, and each neighbour's has passed both links, which work at the same time.
 
+    With ``collectives`` there is no server. M clients form a ring in the order of their ids, and each computes the
+    server's step itself. A sum of rows of S bits is an all-reduce: 2 (M - 1) (latency + S / (M B)) seconds over links
+    of B bits per second. Compressed messages cannot be added on their way, so they are an all-gather, as are rows that
+    a rule needs one by one: (M - 1) (latency + S / B), with the longest message as S. Both begin when the last client
+    is ready, and go at the pace of the slowest link. ``bits_up`` and ``bits_down`` then count what passes the ring.
+
     Numbers are the same for all clients, or drawn for each (``LogNormal``, ``Pareto``, ``Tiers``, ...), or read from a
     table (``Column``). If ``Evaluation.unseen`` holds clients out, a table has one row for each client that trains, or
     one for each client of the partition, of which those held out are ignored.
 
-    Paper: none.
+    Paper: for the collectives, Thakur, Rabenseifner, Gropp, Optimization of Collective Communication Operations in
+    MPICH, 2005, https://doi.org/10.1177/1094342005051521.
 
     Args:
         step_seconds: duration of a local step on a device of speed 1; it is never measured. A step that takes several
@@ -47,6 +59,13 @@ class Devices(Plugin):
             clients and of tasks that fail take their share too, until the round ends or the client leaves.
         server_down: bits per second that the server sends to all clients together, shared in the same way; None for no
             limit. Messages between clients, as in gossip, use neither link.
+        flops: instead of step_seconds, the floating-point operations per second that a device of speed 1 sustains. An
+            example takes three times the operations of the network's matrix products, convolutions and attention.
+        collectives: clients exchange on a ring, without a server. All of them take part in every round.
+        overlap: share of its last step during which a client already sends in a collective, as data-parallel training
+            does during the backward pass, which is about 2/3.
+        bandwidths: also time the same run with each of these as ``up`` and ``down``, in columns such as
+            ``sim_seconds_at_10Mbit``. Nothing is trained again.
     """
 
     step_seconds: Seconds = 1.0
@@ -60,6 +79,10 @@ class Devices(Plugin):
     dropout: Probability = 0.0
     server_up: Positive | None = None
     server_down: Positive | None = None
+    flops: Positive | None = None
+    collectives: bool = False
+    overlap: Probability = 0.0
+    bandwidths: Annotated[tuple[Positive, ...], Field(max_length=32)] = ()
 
     def check(self) -> None:
         """Refuse two units of work, fixed jitter, and tasks that always fail."""
@@ -68,6 +91,21 @@ class Devices(Plugin):
                 f"Devices needs either step_seconds or example_seconds, got {self.step_seconds} and "
                 f"{self.example_seconds}. Leave out one of them."
             )
+        if self.flops is not None and (self.example_seconds is not None or self.step_seconds != 1):
+            other = "step_seconds" if self.example_seconds is None else "example_seconds"
+            raise ConfigError(f"Devices needs either flops or {other}. Leave out one of them.")
+        if self.overlap and not self.collectives:
+            raise ConfigError(
+                "Devices.overlap is for collectives. Set collectives=True, or leave overlap out."
+            )
+        if self.collectives and self.queues:
+            raise ConfigError(
+                "With Devices.collectives there is no server. Leave out server_up and server_down."
+            )
+        if len(set(map(column_at, self.bandwidths))) < len(self.bandwidths):
+            raise ConfigError(
+                f"Devices.bandwidths has a value twice: {list(self.bandwidths)}. Give each once."
+            )
         if self.jitter is not None and self.jitter.known:
             raise ConfigError(
                 f"Devices.jitter is drawn for every task, but {type(self.jitter).__name__} has one number for "
@@ -75,6 +113,16 @@ class Devices(Plugin):
             )
         if self.dropout == 1:
             raise ConfigError("Devices.dropout is 1, so every task would fail. Use a share below 1.")
+
+    def computing(self, flops: int) -> Devices:
+        """Return these devices with the duration of an example that takes so many floating-point operations."""
+        assert self.flops is not None
+        if not flops:
+            raise ConfigError(
+                "Devices.flops counts matrix products, convolutions and attention, but the network has none. Use "
+                "step_seconds or example_seconds."
+            )
+        return replace(self, flops=None, example_seconds=flops / self.flops)
 
     @property
     def loses(self) -> bool:
@@ -118,6 +166,18 @@ class Devices(Plugin):
                 raise ConfigError(
                     f"{part} has no row for client {names_N[row_N.argmax()]!r}. Add a row for every client."
                 )
+
+
+def column_at(bandwidth: float) -> str:
+    """Return the name of the column with the simulated time at a bandwidth, such as ``sim_seconds_at_10Mbit``."""
+    size, unit = next((u for u in UNITS if bandwidth >= u[0]), UNITS[-1])
+    return f"{AT}{np.format_float_positional(bandwidth / size, 6, fractional=False, trim='-')}{unit}"
+
+
+def bandwidth_of(column: str) -> float | None:
+    """Return the bits per second in the name of such a column; None for any other column."""
+    found = re.fullmatch(rf"{AT}(\d+(?:\.\d+)?)([kMGT]?bit)", column)
+    return float(found[1]) * next(size for size, unit in UNITS if unit == found[2]) if found else None
 
 
 def rows_by_name(part: Distribution | Availability, names_N: np.ndarray | None) -> np.ndarray | None:

@@ -74,6 +74,7 @@ def fit_devices(
         devices.fit(clients)
     if devices.queues and not rule.waits and hasattr(rule, "topology"):
         raise ConfigError(f"{name} has no server. Leave out Devices.server_up and Devices.server_down.")
+    _fit_whole_rounds(devices, waiting, rule, clients, cohort)
     if waiting:
         _fit_waiting(waiting, rule, local, clients, cohort)
     if rule.everyone and (devices.loses or waiting):
@@ -87,6 +88,29 @@ def fit_devices(
         raise ConfigError(
             f"The rule {name} needs every client in every round, but with {what} some may be missing. Leave it out, or "
             "use a rule that samples clients."
+        )
+
+
+def _fit_whole_rounds(
+    devices: Devices, waiting: Waiting | None, rule: RuleTraits, clients: int, cohort: int
+) -> None:
+    """Refuse collectives and further bandwidths if time decides whose updates count."""
+    causes = {
+        f"{type(rule).__name__} is asynchronous": not rule.waits,
+        "Simulation.waiting leaves some out": waiting is not None,
+        "some devices fail or leave": devices.loses,
+    }
+    cause = next((text for text, holds in causes.items() if holds), "")
+    if devices.bandwidths and cause:
+        raise ConfigError(
+            f"Devices.bandwidths times one run several times, so the same clients must count at any speed, but "
+            f"{cause}. Leave bandwidths out, and run the experiment for each."
+        )
+    if cohort < clients and not cause:
+        cause = f"Simulation.cohort is {cohort} of {clients}"
+    if devices.collectives and cause:
+        raise ConfigError(
+            f"Devices.collectives needs all clients in every exchange, but {cause}. Leave out one of the two."
         )
 
 

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
+from dataclasses import replace
+
 import numpy as np
 import torch
 
 from raysim.clock.client_times import ClientTimes, whole
+from raysim.clock.collectives import Collective
+from raysim.clock.devices import column_at
 from raysim.clock.kinds import SECOND
 from raysim.clock.server_link import delays
 from raysim.core.server import ClockState, ServerState
@@ -19,9 +25,18 @@ Span = tuple[str, np.ndarray, np.ndarray, np.ndarray]
 
 def seconds_of(state: ServerState) -> float:
     """Simulated time at which the server and all clients are done, in seconds."""
-    ready_N = state.clock.ready_N if state.clock else None
-    latest = 0 if ready_N is None else int(ready_N.max())
-    return max(state.now, latest) / SECOND
+    return _seconds(state.clock) if state.clock else 0.0
+
+
+def _seconds(clock: ClockState) -> float:
+    return max(clock.now, 0 if clock.ready_N is None else int(clock.ready_N.max())) / SECOND
+
+
+def times_of(state: ServerState, times: ClientTimes) -> dict[str, float]:
+    """Return the columns of simulated time: ``sim_seconds``, and one for each of ``Devices.bandwidths``."""
+    columns = list(map(column_at, times.devices.bandwidths))
+    others = map(_seconds, state.clock.others) if state.clock else [0.0] * len(columns)
+    return {"sim_seconds": seconds_of(state), **dict(zip(columns, others, strict=True))}
 
 
 class RoundClock:
@@ -29,7 +44,8 @@ class RoundClock:
 
     The server continues when the last requested message has arrived. A client begins when it has received the server's
     message and finished its earlier work. If clients exchange rows without a server, as in gossip, each continues when
-    its neighbours' rows have arrived, so a slow client first delays those around it.
+    its neighbours' rows have arrived, so a slow client first delays those around it. A message for which a client
+    does not wait, and the server's answer to it, travel while the client computes.
 
     Args:
         times: the timings of all devices.
@@ -67,6 +83,14 @@ class RoundClock:
             np.ndarray
         ] = []  # delays at the server's link in seconds, [C] for each message so far
         self._known: list[np.ndarray] = []  # the same, for the next messages
+        self._before = state.clock or ClockState(0)
+        self._computed_C = np.zeros(len(self.ids_C))  # seconds
+        self._link_C: np.ndarray | None = None  # when a message for which clients do not wait has been sent
+        before = self._before.others or [None] * len(times.others)
+        self._others = [
+            RoundClock(other, plan, ServerState(clock=clock), stay=stay)
+            for other, clock in zip(times.others, before, strict=True)
+        ]
 
     def follow(self, whole_cohort: RoundClock) -> None:
         """Delay the first messages at the server's link as much as when late clients shared it."""
@@ -79,29 +103,78 @@ class RoundClock:
         self,
         received: int,
         work: Work,
-        sent: float | np.ndarray | None,
+        sent: float | np.ndarray | Collective | None,
         drawn: tuple[np.ndarray, np.ndarray] | None = None,
+        wait: bool = True,
     ) -> None:
         """Advance the clock by an exchange in which clients receive a message, compute and answer.
 
         Args:
             received: bits that each client receives; 0 if it need not hear from the server.
             work: what each client computes.
-            sent: bits that each client sends, or one number for all; None if the server waits for nothing.
+            sent: bits that each client sends, one number for all, or a collective; None if nothing is sent.
             drawn: see ``ClientTimes.computing``.
+            wait: whether clients wait until they have sent it.
         """
         if received:
+            self._receive(received)
+        computing_C = self.times.computing(self.ids_C, work, self.steps_C, self.round, drawn)
+        self._computed_C = self._computed_C + computing_C
+        self._take("computes", computing_C)
+        if sent is not None:
+            self._answer(sent, computing_C, wait)
+        for other in self._others:
+            other.exchange(received, work, sent, drawn, wait)
+
+    def _receive(self, bits: int) -> None:
+        """Clients wait for the server's message; without a server, for the collective that it comes from."""
+        with self._on_link():
             self._rest_C[self.ready_C <= self.now] = 0
             self.ready_C = np.maximum(self.ready_C, self.now)
-            wait_C = self._wait(received, self.times.down_N, self.times.devices.server_down)
-            self._take("receives", wait_C + self.times.receiving(self.ids_C, received))
-        self._take("computes", self.times.computing(self.ids_C, work, self.steps_C, self.round, drawn))
-        if sent is not None:
-            self._send(self.times.sending(self.ids_C, sent), sent)
-            self.now = max(self.now, int(self.ready_C.max(initial=0)))
+            if not self.times.devices.collectives:
+                wait_C = self._wait(bits, self.times.down_N, self.times.devices.server_down)
+                self._take("receives", wait_C + self.times.receiving(self.ids_C, bits))
+
+    def _answer(self, sent: float | np.ndarray | Collective, computing_C: np.ndarray, wait: bool) -> None:
+        """Clients send what they have just computed, in so many seconds."""
+        done_C, busy_C, overlap = self.ready_C, self._busy_C, self.times.devices.overlap
+        if overlap or self._link_C is not None:
+            early_C = overlap * np.minimum(computing_C, self.times.step(self.ids_C, self.round))
+            self._link_C = np.maximum(done_C - whole(early_C), 0 if self._link_C is None else self._link_C)
+        with self._on_link():
+            if isinstance(sent, Collective):
+                self.ready_C = np.full_like(done_C, self.ready_C.max())
+                self._take("sends", np.full(len(done_C), sent.seconds(self.times, self.ids_C)))
+                self.ready_C = np.maximum(self.ready_C, done_C.max())  # all need the last client's result
+            else:
+                self._send(self.times.sending(self.ids_C, sent), sent)
+        self.now = max(self.now, int(self.ready_C.max(initial=0)))
+        if not wait:
+            self._link_C, self.ready_C, self._busy_C = self.ready_C, done_C, busy_C
+
+    @contextlib.contextmanager
+    def _on_link(self) -> Iterator[None]:
+        """Time a message from when the link is free, if that differs from when clients are done; then wait for both."""
+        if self._link_C is None:
+            yield
+            return
+        done_C, busy_C = self.ready_C, self._busy_C
+        self.ready_C, self._link_C = self._link_C, None
+        self._busy_C = busy_C + np.maximum(self.ready_C - done_C, 0)  # they are still sending
+        yield
+        self.ready_C = np.maximum(self.ready_C, done_C)
+        self._busy_C = np.minimum(self._busy_C, busy_C + self.ready_C - done_C)  # no moment counts twice
+
+    def _finish_sending(self) -> None:
+        """Clients wait for a message that is still on its way."""
+        if self._link_C is not None:
+            self.ready_C, self._link_C = np.maximum(self.ready_C, self._link_C), None
 
     def fetched(self, ids: np.ndarray, bits: int) -> None:
         """Advance the clock while some clients send one row each."""
+        for other in self._others:
+            other.fetched(ids, bits)
+        self._finish_sending()
         chosen_C = np.isin(self.ids_C, ids)
         self.ready_C = np.where(chosen_C, np.maximum(self.ready_C, self.now), self.ready_C)
         self._send(np.where(chosen_C, self.times.sending(self.ids_C, bits), 0.0), bits * chosen_C)
@@ -132,6 +205,9 @@ class RoundClock:
             mixing: the links, by increasing id.
             bits_C: length of each client's row, by increasing id.
         """
+        for other in self._others:
+            other.mixed(mixing, bits_C)
+        self._finish_sending()
         order = np.argsort(self.ids_C)
         ids_C, ready_C = self.ids_C[order], self.ready_C[order]
         number_C = mixing.messages()
@@ -176,6 +252,9 @@ class RoundClock:
 
     def end(self) -> None:
         """End the round."""
+        for other in self._others:
+            other.end()
+        self._finish_sending()
         self.now = max(self.now, self._end)
         if not self.stay:
             self.now = max(self.now, int(self.ready_C.max(initial=0)))
@@ -184,13 +263,23 @@ class RoundClock:
     def state(self) -> ClockState:
         """The time after the round, for the server's state."""
         ready_N = torch.from_numpy(self.ready_C[np.argsort(self.ids_C)]) if self.stay else None
-        return ClockState(self.now, ready_N, self.skipped_bits)
+        others = tuple(replace(other.state, computing=None) for other in self._others)
+        return ClockState(self.now, ready_N, self.skipped_bits, torch.from_numpy(self._computing()), others)
+
+    def _computing(self) -> np.ndarray:
+        """Return the seconds that a client has computed so far on average, and the seconds that have passed."""
+        before = self._before
+        passed = max(self.now, int(self.ready_C.max(initial=0))) / SECOND - _seconds(before)
+        round = np.array([self._computed_C.sum() / max(1, len(self.ids_C)), passed])
+        return round if before.computing is None else before.computing.numpy() + round
 
     def notes(self) -> dict[str, float]:
-        """Metrics: share of the round that clients waited, spread of their clocks in seconds, bits sent in vain."""
+        """Metrics: shares of time spent waiting and computing, spread of clocks in seconds, bits sent in vain."""
         end_C = self.ready_C if self.stay else np.full(len(self.ids_C), self.now)
         whole = float((end_C - self._began_C).sum())
         metrics = {"idle": 1 - float(self._busy_C.sum()) / whole if whole else 0.0}
+        computed, passed = self._computing().tolist()
+        metrics["computing"] = min(1.0, computed / passed) if passed else 0.0
         if self.stay:
             metrics["clock_spread"] = float(np.ptp(self.ready_C)) / SECOND
         if self.skipped_bits:

@@ -28,11 +28,39 @@ class ClockState:
         now: start of the next round, in nanoseconds.
         ready_N: time at which each client is ready, int64; None if all begin a round together.
         skipped_bits: bits that the server has received in rounds that were skipped.
+        computing: seconds that a client has computed on average, and seconds of the rounds in which that was counted,
+            float64 [2]; None before the first, and for asynchronous rules.
+        others: the clocks at ``Devices.bandwidths``.
     """
 
     now: int
     ready_N: Tensor | None = None
     skipped_bits: int = 0
+    computing: Tensor | None = None
+    others: tuple[ClockState, ...] = ()
+
+    def stored(self, prefix: str = "clock") -> dict[str, Tensor]:
+        """Return its entries in a checkpoint."""
+        skipped = torch.tensor(self.skipped_bits) if self.skipped_bits else None
+        own = {"now": torch.tensor(self.now), "clients": self.ready_N, "skipped_bits": skipped}
+        entries = {
+            f"{prefix}.{n}": v for n, v in (own | {"computing": self.computing}).items() if v is not None
+        }
+        for i, other in enumerate(self.others):
+            entries |= other.stored(f"{prefix}.{i}")
+        return entries
+
+    @classmethod
+    def taken(cls, stored: dict[str, Tensor], prefix: str = "clock") -> ClockState | None:
+        """Remove a clock's entries from those of a checkpoint, and return it; None if there is none."""
+        if f"{prefix}.now" not in stored:
+            return None
+        others: list[ClockState] = []
+        while other := cls.taken(stored, f"{prefix}.{len(others)}"):
+            others.append(other)
+        now, skipped = int(stored.pop(f"{prefix}.now")), int(stored.pop(f"{prefix}.skipped_bits", 0))
+        ready_N, computing = stored.pop(f"{prefix}.clients", None), stored.pop(f"{prefix}.computing", None)
+        return cls(now, ready_N, skipped, computing, tuple(others))
 
 
 @dataclass(frozen=True, eq=False)
@@ -110,11 +138,7 @@ class ServerState(MutableMapping[str, Tensor]):
         for place, entries in self.uplink.items():
             stored |= {f"uplink.{place}.{name}": value for name, value in entries.items()}
         if self.clock:
-            stored["clock.now"] = torch.tensor(self.clock.now)
-            if self.clock.ready_N is not None:
-                stored["clock.clients"] = self.clock.ready_N
-            if self.clock.skipped_bits:
-                stored["clock.skipped_bits"] = torch.tensor(self.clock.skipped_bits)
+            stored |= self.clock.stored()
         if self.flight:
             stored["flight.message"] = self.flight.message
             if self.flight.tasks is not None:
@@ -143,10 +167,7 @@ class ServerState(MutableMapping[str, Tensor]):
         for name, value in take(r"uplink\.(\d+\..+)").items():
             place, _, inner = name.partition(".")
             uplink.setdefault(int(place), {})[inner] = value
-        clock = flight = personal = None
-        if "clock.now" in rule:
-            skipped_bits = int(rule.pop("clock.skipped_bits", 0))
-            clock = ClockState(int(rule.pop("clock.now")), rule.pop("clock.clients", None), skipped_bits)
+        clock, flight, personal = ClockState.taken(rule), None, None
         if "flight.message" in rule:
             queues = rule.pop("flight.queues", None)
             flight = FlightState(

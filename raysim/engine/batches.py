@@ -142,6 +142,18 @@ class Batches:
             part.weight_CKB = self.weight_CKB[a:b, steps, : part.width] if part._padded() else None
         return part
 
+    def during(self, steps: range) -> Batches:
+        """The batches of some consecutive steps, which all clients take, numbered from 0."""
+        part, taken = copy.copy(self), slice(steps.start, steps.stop)
+        part.steps, part.steps_C, part._fixed = len(steps), np.full_like(self.steps_C, len(steps)), None
+        if steps.start:  # or its steps would draw the same numbers as the round's first
+            part.key_C = streams.key(self.key_C, "from step", steps.start)
+        if not self.full:
+            part.index_KCB = self.index_KCB[taken]
+            part.weight_CKB = None if self.weight_CKB is None else self.weight_CKB[:, taken].contiguous()
+        part.next = lambda: (after := self.next()) and after.during(steps)
+        return part
+
     def repeated(self, times: int) -> Batches:
         """The same batches with every client repeated, its copies one after the other."""
         if times == 1:

@@ -94,6 +94,7 @@ class Cohort:
         self._step_losses: Tensor  # sum and count, over steps of which a rule takes gradients
         self._steps_seen: set[int] = set()
         self._trains = False
+        self._first_step = 0  # of the training in progress
         self._deliveries: list[Callable[[tuple[Tensor, ...]], Any]] = []
 
     def __len__(self) -> int:
@@ -243,6 +244,7 @@ class Cohort:
 
     def key(self, purpose: str) -> Tensor:
         """A random key for each client, [C], for one purpose in this round. ``streams`` draws numbers from keys."""
+        purpose = f"{purpose} from step {self._first_step}" if self._first_step else purpose
         return self.host.keys(self.round, self.ids_C, self.tasks, purpose)
 
     # ---- what clients compute --------------------------------------------------------------------------------
@@ -256,6 +258,7 @@ class Cohort:
         inplace: bool = False,
         lr: float | None = None,
         optimizer: Optimizer | None = None,
+        steps: range | None = None,
     ) -> Tensor:
         """Train locally and return the trained rows, [C, P], which may be changed.
 
@@ -267,9 +270,12 @@ class Cohort:
                 reuses.
             lr: step size, or its mean under a schedule by step; None for ``self.lr``.
             optimizer: replaces the local optimiser, and must have state of the same names.
+            steps: take only these of the round's steps, with their batches and step sizes. The optimiser continues
+                from the steps before only with ``Local.keep_state``.
         """
         step, begin = self._step(optimizer, lr, term, pull), self.layout.whole(start, self.state)
-        x_CP = self.layout.store(self._train(begin, step, into=begin if inplace else None), self.state)
+        x_CP = self._train(begin, step, into=begin if inplace else None, steps=steps)
+        x_CP = self.layout.store(x_CP, self.state)
         if inplace:
             return start if x_CP is start else start.copy_(x_CP)
         self.running.trained(start, x_CP)
@@ -316,10 +322,11 @@ class Cohort:
         into: Tensor | None = None,
         change: bool = False,
         weight_C: Tensor | None = None,
+        steps: range | None = None,
     ) -> Tensor:
         """Train whole models, in the host's buffer or in ``into``, and report; see ``LocalTraining``."""
         host, local, optimizer = self.host, self.host.local, step.optimizer
-        kept = self._kept_state() if local.keep_state else None
+        kept = self.optimizer_state() if local.keep_state else None
         if weight_C is not None and len(self) == 1:  # the row becomes the sum, which outlives this block
             into = vectors.empty(torch.empty(0, device=self.device), (1, host.network.P))
         x_CP = host.buffer(len(self)) if into is None else into
@@ -327,6 +334,9 @@ class Cohort:
         if needs_loss(optimizer) and has_own_code(optimizer):  # it may call ``StepLoss.key``
             batches.key_C = host.keys(self.round, self.ids_C, self.tasks)
             batches.keys = batches.draws = True
+        if steps is not None:
+            self._require_steps(steps)
+            batches, step = batches.during(steps), step.during(steps)
         training = LocalTraining(
             x_CP=x_CP,
             start=start,
@@ -338,15 +348,32 @@ class Cohort:
             clients=self,
         )
         form = host.form if optimizer is self.step.optimizer else host.form.uncompiled()
+        self._first_step = steps.start if steps else 0
         reports, total_P = form.train(training)
-        self._trains = True
-        self.work.rounds += optimizer.gradients + self._objective_gradients
+        self._trains, self._first_step, gradients = True, 0, optimizer.gradients + self._objective_gradients
+        if steps is None:
+            self.work.rounds += gradients
+        else:
+            self.work.train(steps, gradients)
         if local.steps != 0:
             moved = self.round > 0 or all(reports[name].any() for name in optimizer.reported)
             if not moved and (text := self._no_progress_reason(training)):
                 warnings.warn(text, stacklevel=2)
             self.reports |= reports
         return x_CP if total_P is None else total_P
+
+    def _require_steps(self, steps: range) -> None:
+        """Refuse a part of the round's steps that cannot be taken alone."""
+        if self.local.train or self.local.head_steps:
+            field = "train" if self.local.train else "head_steps"
+            raise ConfigError(
+                f"This rule takes a round's steps in parts, but Local.{field} needs them all at once."
+            )
+        if steps.step != 1 or not 0 <= steps.start < steps.stop <= self.steps_C.min():
+            raise ConfigError(
+                f"Cohort.train needs consecutive steps that all clients take, got {steps}; some clients take "
+                f"{self.steps_C.min()} in a round."
+            )
 
     def _no_progress_reason(self, training: LocalTraining) -> str:
         """Return the reason why the optimiser moved no client, for a warning; "" if all gradients are zero."""
@@ -379,8 +406,8 @@ class Cohort:
         """This round's batches of the block's clients a..b-1."""
         return self.host.batches(self.plan, self.begin + a, self.begin + b)
 
-    def _kept_state(self) -> dict[str, Tensor]:
-        """The optimiser's state that these clients keep; new clients get that before the first step."""
+    def optimizer_state(self) -> dict[str, Tensor]:
+        """The rows that the local optimiser keeps with ``Local.keep_state``, by name. They may be written."""
         probe = vectors.zeros(torch.empty(0, device=self.device), (1, self.host.network.P))
         fills = cut(self.step.optimizer, 0, 1).init(probe)
         return {name: self.state.rows(f"optimizer.{name}", rows[0]) for name, rows in fills.items()}

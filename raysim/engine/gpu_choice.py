@@ -7,6 +7,7 @@ from typing import Any
 
 import numpy as np
 import torch
+from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils.flop_counter import flop_registry
 
@@ -52,6 +53,17 @@ def operations(network: NetworkFunction, dataset: Dataset) -> tuple[int, int]:
         with torch.backends.mkldnn.flags(enabled=False), _Operations() as counter:
             network.predicted(x_P, inputs)
     return counter.number, counter.flops
+
+
+def training_flops(network: NetworkFunction, dataset: Dataset) -> int:
+    """Return the floating-point operations of training on one example: three times those of the forward pass."""
+    fast = torch.backends.mha.get_fastpath_enabled()
+    torch.backends.mha.set_fastpath_enabled(False)
+    try:
+        with sdpa_kernel(SDPBackend.MATH):  # torch has no formulas for the fused kernels of CPUs
+            return 3 * operations(network, dataset)[1]
+    finally:
+        torch.backends.mha.set_fastpath_enabled(fast)
 
 
 def worth_gpu(

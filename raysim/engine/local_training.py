@@ -61,6 +61,12 @@ class LocalStep:
             self.device,
         )
 
+    def during(self, steps: range) -> LocalStep:
+        """Some consecutive steps, numbered from 0."""
+        if self.factor_CKG is None:
+            return self
+        return replace(self, factor_CKG=np.ascontiguousarray(self.factor_CKG[:, steps.start : steps.stop]))
+
     def at(self, k: int) -> LocalStep:
         """Step ``k`` of these clients, with its own step size as ``lr``."""
         if self.factor_CKG is None:

@@ -19,14 +19,22 @@ class Work:
         rounds: times that a client takes all of its local steps.
         steps: gradients on the batch of each local step, for clients that take that step.
         passes: forward and backward passes over all of the client's examples.
+        trained: how many of ``steps`` are local training, if a rule takes only part of a round's.
     """
 
     rounds: int = 0
     steps: tuple[int, ...] = ()
     passes: float = 0.0
+    trained: int = 0
 
     def take(self, step: int, gradients: int) -> None:
         """Count gradients on the batch of a local step."""
         steps = [*self.steps, *[0] * (step + 1 - len(self.steps))]
         steps[step] += gradients
         self.steps = tuple(steps)
+
+    def train(self, steps: range, gradients: int) -> None:
+        """Count local training in some of the round's steps."""
+        before = [*self.steps, *[0] * (steps.stop - len(self.steps))]
+        self.steps = tuple(n + gradients * (k in steps) for k, n in enumerate(before))
+        self.trained += len(steps)

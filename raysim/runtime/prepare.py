@@ -19,6 +19,7 @@ from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
+from raysim.engine.gpu_choice import training_flops
 from raysim.engine.host import Setup, share_initial
 from raysim.engine.kernels import require_portable
 from raysim.engine.layout import Layout
@@ -180,6 +181,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
         sim.downlink,
         tuple(layout.shapes),
         layout.statistics,
+        tuple(layout.names),
     )
     for caution in (
         *channel.cautions(),
@@ -225,6 +227,8 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
         sim.execution.arithmetic,
     )
     devices = sim.devices or (None if sim.rule.waits else Devices(step_seconds=1.0))
+    if devices and devices.flops:
+        devices = devices.computing(training_flops(network, dataset))
     trains_N = who_trains(sim.evaluation, shards, sim.seed)
     names_N = client_names(dataset, shards, invent=True) if devices and devices.named else None
     times = devices and ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, trains_N, names_N)
