@@ -33,7 +33,7 @@ from raysim.engine.personal_layers import fit_layers
 from raysim.experiment import Experiment
 from raysim.models import DenseNet, DenseNet121, ResNet
 from raysim.optimizers import Armijo, PolyakStep
-from raysim.rules import AsyncDiLoCo, FedAsync, Leader, MajorityVote
+from raysim.rules import DESLOC, AsyncDiLoCo, FedAsync, Leader, MajorityVote
 from raysim.rules.recipe_checks import fit_recipe
 
 MOST_CLIENTS = 100_000_000
@@ -67,6 +67,11 @@ def check_rule(simulation: Experiment, clients: int) -> None:
                 f"{type(rule).__name__}.{name} is {type(value).__name__}, which needs the loss on a batch, and a "
                 "server has none. Use it as Local.optimizer, and SGD or Adam here."
             )
+    if simulation.keep and isinstance(rule, DESLOC):
+        raise ConfigError(
+            "DESLOC averages the moments of all layers, but those in Simulation.keep stay with the clients. Use "
+            "Averaging with Local.keep_state, or leave keep out."
+        )
     fit_recipe(simulation, clients, size)
     fit_layers(simulation.keep, rule, simulation.local)
     _fit_channel(simulation, clients)
@@ -121,6 +126,17 @@ def _fit_channel(simulation: Experiment, clients: int) -> None:
             "Simulation.probes replay a round from the server's model, but with Simulation.downlink clients start from "
             "their own copy of it, so the measurements would be wrong. Leave out one of them."
         )
+    if simulation.devices and simulation.devices.collectives:
+        noise = next((t for t in sent if t.last), None)
+        if downlink or noise:
+            what = (
+                "Simulation.downlink has no messages"
+                if downlink
+                else f"{type(noise).__name__} has no place for its noise"
+            )
+            raise ConfigError(
+                f"With Devices.collectives there is no server, so {what}. Leave out one of the two."
+            )
     check_order(simulation.uplink)
     for transform in simulation.uplink:
         transform.fit(rule, clients)
@@ -187,11 +203,11 @@ def _unread(part: Plugin, simulation: Experiment) -> Iterator[tuple[str, str]]:
     rule = simulation.rule
     if isinstance(part, Devices) and not rule.exchanges:
         yield (
-            "up down latency server_up server_down",
+            "up down latency server_up server_down collectives overlap",
             f"clients of {type(rule).__name__} send and receive nothing",
         )
     elif isinstance(part, Devices) and _only_gossips(rule):
-        yield "server_up", f"clients of {type(rule).__name__} send to each other, and nothing to the server"
+        yield "server_up overlap", f"clients of {type(rule).__name__} send to their neighbours alone"
     elif isinstance(part, FedAsync) and part.weighting != "hinge":
         yield "a b" if part.weighting == "constant" else "b", f"weighting is {part.weighting!r}"
     elif isinstance(part, AsyncDiLoCo) and not part.dynamic:

@@ -32,6 +32,7 @@ from raysim.rules.async_elastic import AsyncEASGD
 from raysim.rules.async_sgd import AsyncDownpour, AsyncSGD
 from raysim.rules.averaging import Averaging
 from raysim.rules.choco import ChocoSGD
+from raysim.rules.desloc import DESLOC
 from raysim.rules.diffusion import ExactDiffusion
 from raysim.rules.diloco import DiLoCo
 from raysim.rules.ditto import Ditto
@@ -47,6 +48,7 @@ from raysim.rules.leader import Leader
 from raysim.rules.local_only import LocalOnly
 from raysim.rules.majority import MajorityVote
 from raysim.rules.mime import MimeLite
+from raysim.rules.noloco import NoLoCo
 from raysim.rules.pfedme import PFedMe
 from raysim.rules.push_sum import StochasticGradientPush
 from raysim.rules.qfedavg import QFedAvg
@@ -55,12 +57,14 @@ from raysim.rules.scaffnew import Scaffnew
 from raysim.rules.scaffold import Scaffold
 from raysim.rules.shared_step import SharedStep
 from raysim.rules.slowmo import SlowMo
+from raysim.rules.streaming import StreamingDiLoCo
 from raysim.rules.tracking import GradientTracking
 
 __all__ = [
     "ADPSGD",
     "APFL",
     "D2",
+    "DESLOC",
     "DPSGD",
     "DSGT",
     "EAMSGD",
@@ -103,6 +107,7 @@ __all__ = [
     "LocalSGD",
     "MajorityVote",
     "MimeLite",
+    "NoLoCo",
     "PFedMe",
     "ProxSkip",
     "QFedAvg",
@@ -115,6 +120,7 @@ __all__ = [
     "SignSGD",
     "SlowMo",
     "StochasticGradientPush",
+    "StreamingDiLoCo",
 ]
 
 if not TYPE_CHECKING:  # which would take any name for granted

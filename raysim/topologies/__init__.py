@@ -9,6 +9,7 @@ from raysim.topologies.explicit import ExplicitMixing
 from raysim.topologies.exponential import OnePeerExponential, StaticExponential
 from raysim.topologies.grid import Grid, Torus
 from raysim.topologies.random_graphs import ErdosRenyi, RandomRegular
+from raysim.topologies.random_pairs import RandomPairs
 from raysim.topologies.random_push import RandomPush
 from raysim.topologies.ring import OneSidedRing, Ring
 from raysim.topologies.spectrum import beta, spectral_gap
@@ -21,6 +22,7 @@ __all__ = [
     "Grid",
     "OnePeerExponential",
     "OneSidedRing",
+    "RandomPairs",
     "RandomPush",
     "RandomRegular",
     "Ring",

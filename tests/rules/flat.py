@@ -93,8 +93,8 @@ class ByHand:
 
 def average(vectors, weights=None):
     """Weighted mean of vectors, in double precision."""
-    weights = torch.ones(len(vectors)) if weights is None else torch.as_tensor(weights)
     stacked = torch.stack(list(vectors)).double()
+    weights = torch.ones(len(stacked)) if weights is None else torch.as_tensor(weights)
     return ((weights.double() / weights.double().sum()) @ stacked).float()
 
 

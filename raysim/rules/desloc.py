@@ -1,0 +1,102 @@
+"""DES-LOC: local Adam whose moments are averaged at periods of their own."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+import torch
+from torch import Tensor
+
+from raysim.channel.clients import Clients
+from raysim.core import vectors
+from raysim.core.local import Local
+from raysim.core.plugin import ConfigError, Count
+from raysim.core.server import Server
+from raysim.engine.cohort import Cohort
+from raysim.rule import Rule
+from raysim.rules.averaging import local_update
+
+FIRST, SECOND = ("mean", "velocity"), ("square",)
+"""Names of the moments in the state of optimisers."""
+
+
+@dataclass(frozen=True)
+class DESLOC(Rule):
+    """DES-LOC: workers average their models in every round, and their optimiser's moments less often.
+
+    y_i = local training from x;  x ← mean of the y_i. After every ``first`` rounds each worker's first moment becomes
+    the mean of all, and after every ``second`` rounds its second moment does.
+
+    The paper's periods in steps are K_x = ``Local.steps``, K_u = first K_x and K_v = second K_x; the defaults are the
+    ratios that it recommends. With both at 1 this is Local Adam. No code of the authors was found, so this follows the
+    paper, with all averages taken after a step. The paper clips gradients; use ``Local.clip_norm`` for that.
+
+    The first moment is the state that an optimiser calls ``mean`` or ``velocity``, and the second is ``square``.
+
+    Paper: Iacob, Sani, Safaryan, Giampouras, Horváth, Jovanovic, Kurmanji, Aleksandrov, Shen, Qiu, Lane, DES-LOC:
+    Desynced Low Communication Adaptive Optimizers for Training Foundation Models, 2025,
+    https://arxiv.org/abs/2505.22549.
+
+    Args:
+        first: rounds between averages of the first moment; None for never.
+        second: rounds between averages of the second moment; None for never, as an optimiser without one needs.
+    """
+
+    kept_rows: ClassVar[int] = 0
+    everyone: ClassVar[bool] = True
+    whole_models: ClassVar[bool] = True
+    local_needs: ClassVar[Mapping[str, Any]] = {
+        "optimizer": {"name": "Adam", "lr": 0.01, "eps": 1e-3},
+        "steps": 3,
+        "keep_state": True,
+    }
+    example_fields = ({"first": 1, "second": 2},)
+
+    first: Count | None = 3
+    second: Count | None = 6
+
+    def fit(self, clients: int, cohort: int, local: Local) -> None:
+        """Require that workers keep the moments that are to be averaged."""
+        if local.is_own:
+            raise ConfigError(
+                "DESLOC averages the moments of raysim's optimisers, and cannot find those of your own training code. "
+                "Use an optimiser such as rs.optimizers.AdamW."
+            )
+        if not local.keep_state:
+            raise ConfigError("DESLOC averages the moments that workers keep. Set Local.keep_state=True.")
+        state = local.optimizer.init(torch.zeros(1, 4))
+        for field, names in (("first", FIRST), ("second", SECOND)):
+            if getattr(self, field) and not _moments(state, names):
+                raise ConfigError(
+                    f"DESLOC.{field} is {getattr(self, field)}, but {local.optimizer!r} has no {field} moment. Use "
+                    f"Adam or AdamW, or {field}=None."
+                )
+
+    def round(self, clients: Clients, server: Server) -> Server:
+        """One exchange: workers receive x, and send their update with the moments that are due."""
+        due = lambda period: period is not None and (server.round + 1) % period == 0
+        names = FIRST * due(self.first) + SECOND * due(self.second)
+        if names:
+            change_P, *moments = clients.mean(update_and_moments, server.x_P, names, uniform=True)
+            clients.run(adopt_moments, names, *moments)
+        else:
+            change_P = clients.mean(local_update, server.x_P, uniform=True)
+        return server.step(None, vectors.negative(change_P))
+
+
+def _moments(state: Mapping[str, Tensor], names: tuple[str, ...]) -> list[Tensor]:
+    """Return the rows with these names; with settings by layer, each group has its own."""
+    return [rows for name, rows in state.items() if name.rpartition(".")[2] in names]
+
+
+def update_and_moments(cohort: Cohort, x_P: Tensor, names: tuple[str, ...]) -> tuple[Tensor, ...]:
+    """Return each worker's update, [C, P], and its moments after the training."""
+    return cohort.update(x_P), *_moments(cohort.optimizer_state(), names)
+
+
+def adopt_moments(cohort: Cohort, names: tuple[str, ...], *means: Tensor) -> None:
+    """Replace the workers' moments with their means."""
+    for rows, mean in zip(_moments(cohort.optimizer_state(), names), means, strict=True):
+        rows.copy_(mean)

@@ -1,0 +1,75 @@
+"""DES-LOC against workers with torch's optimisers, whose states are averaged by hand."""
+
+import pytest
+import torch
+from torch import nn
+
+import raysim as rs
+from tests.experiments import arrays
+from tests.rules.flat import ByHand, average
+
+O = rs.optimizers
+ADAM = O.Adam(lr=0.02, eps=1e-3)
+CASES = {
+    "Adam": ({"optimizer": ADAM}, 2, 3),
+    "Adam, second kept": ({"optimizer": ADAM}, 1, None),
+    "Adam, by layer": (
+        {"optimizer": ADAM, "layers": [O.Layers("*bias", optimizer=O.AdamW(0.02, eps=1e-3, weight_decay=0))]},
+        2,
+        3,
+    ),
+    "momentum": ({"optimizer": O.SGD(lr=0.02, momentum=0.9)}, 2, None),
+}
+
+
+def experiment(rule, **local):
+    return rs.Simulation(
+        data=arrays(n=90, features=6),
+        partition=rs.partitions.IID(3),
+        model=rs.models.Linear(),
+        local=rs.Local(**{"steps": 2, "keep_state": True} | local),
+        rule=rule,
+        rounds=7,
+    )
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_as_workers_with_torch_optimisers(case):
+    local, first, second = CASES[case]
+    sim = experiment(rs.rules.DESLOC(first, second), **local)
+    hand, rows = ByHand(sim), 7
+    workers = [nn.Parameter(hand.start.clone()) for _ in range(3)]
+    if case == "momentum":
+        inner, periods = (
+            [torch.optim.SGD([y], 0.02, momentum=0.9) for y in workers],
+            {"momentum_buffer": first},
+        )
+    else:
+        inner = [torch.optim.Adam([y], 0.02, eps=1e-3) for y in workers]
+        periods = {"exp_avg": first, "exp_avg_sq": second}
+    for round in range(1, 8):
+        for i, y in enumerate(workers):
+            hand.train(i, y, inner[i])
+        due = [name for name, period in periods.items() if period and round % period == 0]
+        states = [o.state[y] for o, y in zip(inner, workers, strict=True)]
+        for tensors in ([y.data for y in workers], *([state[name] for state in states] for name in due)):
+            mean = average(tensors)
+            for tensor in tensors:
+                tensor.copy_(mean)
+        rows += len(due)
+    result = sim.run(None)
+    torch.testing.assert_close(result.x_P, workers[0].detach(), rtol=1e-5, atol=1e-5)
+    assert result.metrics.bits_up.iloc[-1] == result.metrics.bits_down.iloc[-1] == rows * 3 * 21 * 32
+
+
+@pytest.mark.parametrize(
+    ("local", "words"),
+    [
+        ({"optimizer": ADAM, "keep_state": False}, "keep_state=True"),
+        ({"optimizer": O.SGD(lr=0.1, momentum=0.9)}, "no second moment"),
+        ({"optimizer": torch.optim.AdamW}, "your own training code"),
+    ],
+)
+def test_refusals(local, words):
+    with pytest.raises(rs.ConfigError, match=words):
+        experiment(rs.rules.DESLOC(), **local).run(None)
