@@ -3,6 +3,7 @@
 from raysim.models.charlm import CharGRU, CharLSTM
 from raysim.models.cnn import CNN, FedCNN
 from raysim.models.custom import Custom
+from raysim.models.decoder import Decoder
 from raysim.models.densenet import DenseNet, DenseNet121
 from raysim.models.linear import Linear
 from raysim.models.lora import LoRA
@@ -19,6 +20,7 @@ __all__ = [
     "CharGRU",
     "CharLSTM",
     "Custom",
+    "Decoder",
     "DeepReLU",
     "DenseNet",
     "DenseNet121",
