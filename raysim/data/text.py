@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gzip
 import re
+import zlib
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -35,7 +37,7 @@ class Text(Data):
     in white space or in the encoding of accents are one speaker; speeches stay as they are written.
 
     Args:
-        path: the text, in UTF-8 or UTF-16.
+        path: the text, in UTF-8 or UTF-16; it may be compressed with gzip.
         length: characters in a window, or tokens.
         test_fraction: share of each speaker's windows for the test, between 0 and 1; rounded, at least one.
         tokenizer: tokenizer for tokens other than characters: Words, Pretrained, or an object of transformers or
@@ -55,8 +57,9 @@ class Text(Data):
         """Load the windows, speaker by speaker."""
         file = existing(self.path, "Use any plain text, such as Tiny Shakespeare, which has speakers.")
         try:
-            text = decoded(file.read_bytes())
-        except ValueError as error:
+            content = file.read_bytes()
+            text = decoded(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
+        except (ValueError, EOFError, gzip.BadGzipFile, zlib.error) as error:
             raise DataError(f"{file.absolute()} cannot be read: {error}") from None
         # Files that were joined have their byte order marks at the beginning of lines.
         text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")
