@@ -23,6 +23,7 @@ class Clock:
     def __init__(self, sim, draws):
         self.devices, self.draws, self.waiting = sim.devices, draws, sim.waiting
         self.local, self.now, self.ready, self.stays = sim.local, Fraction(0), {}, sim.rule.everyone
+        self.computed, self.travelling = Fraction(0), False
 
     def of(self, name, client):
         """A number of a client's device."""
@@ -90,17 +91,57 @@ class Clock:
         there = [c for c in cohort if c in there]
         return there, there if len(there) >= getattr(waiting, "at_least", 1) else []
 
-    def exchange(self, cohort, received, sent):
-        """Clients get a message, compute and answer; or are not waited for, where ``sent`` is None."""
+    def exchange(self, cohort, received, sent, wait=True, gathers=False):
+        """Clients get a message, compute and answer; or are not waited for, where ``sent`` is None.
+
+        Args:
+            cohort: the clients.
+            received: bits that each gets.
+            sent: bits of each client's message.
+            wait: if False, they compute on while it travels, and the server's answer to it.
+            gathers: on a ring, all need each message as it is.
+        """
+        work = {c: c.work * self.step(c) for c in cohort}
+        self.computed += sum(work.values()) / len(cohort)
         begin = {c: max(self.ready[c], self.now) if received else self.ready[c] for c in cohort}
-        tasks = {c: (c, begin[c], received, c.work * self.step(c), sent and sent[c], None) for c in cohort}
+        if self.devices.collectives:
+            return self.on_ring(begin, work, sent, wait, gathers)
+        if received and self.travelling:
+            there, self.travelling = (
+                self.tasks({c: (c, self.now, received, 0, None, None) for c in cohort}),
+                False,
+            )
+            begin, received = {c: max(self.ready[c], there[c]) for c in cohort}, 0
+        tasks = {c: (c, begin[c], received, work[c], sent and sent[c], None) for c in cohort}
         self.ready, self.first = self.ready | (self.first or self.tasks(tasks)), None
         if sent is not None:
             self.now = max(self.now, *(self.ready[c] for c in cohort))
+        if not wait:
+            self.ready |= self.tasks({c: (c, begin[c], received, work[c], None, None) for c in cohort})
+            self.travelling = True
+        return None
+
+    def on_ring(self, begin, work, sent, wait, gathers):
+        """Hop by hop, each client passes a piece of the sum, or somebody's message, to the next."""
+        self.ready |= {c: begin[c] + work[c] for c in work}
+        if sent is None:
+            return
+        ring, overlap = sorted(work, key=lambda c: c.number), exact(self.devices.overlap)
+        piece = Fraction(max(sent.values())) / (1 if gathers else len(ring))
+        at = max(self.ready[c] - overlap * min(work[c], self.step(c)) for c in ring)
+        for _ in range((len(ring) - 1) * (1 if gathers else 2)):
+            links = zip(ring, ring[1:] + ring[:1], strict=True)
+            at += max(
+                self.of("latency", a) + piece / min(self.of("up", a), self.of("down", b)) for a, b in links
+            )
+        self.now = max(at, *(self.ready[c] for c in ring))
+        if wait:
+            self.ready |= dict.fromkeys(ring, self.now)
 
     def talk(self, neighbours, bits):
         """Clients send to their neighbours, side by side, and go on when their neighbours' messages are there."""
         begin = dict(self.ready)
+        neighbours = {c: others for c, others in neighbours.items() if others}
         sent = {c: begin[c] + self.message("up", c, bits * len(to)) for c, to in neighbours.items()}
         for c, others in neighbours.items():
             free = begin[c]  # its link takes one row after the other, when both clients are ready
@@ -110,6 +151,9 @@ class Clock:
 
     def fetch(self, client, bits):
         """One client sends something."""
+        if self.devices.collectives:
+            self.on_ring(self.ready, dict.fromkeys(self.ready, 0), {client: bits}, True, True)
+            return
         task = client, max(self.ready[client], self.now), None, 0, bits, None
         self.now = self.ready[client] = self.tasks({client: task})[client]
 

@@ -1,0 +1,43 @@
+data: {name: Text, path: tinyshakespeare.txt, length: 64, test_fraction: 0.03}
+partition: {name: IID, clients: 4}
+model: {name: Decoder, width: 64, depth: 2}
+local:
+  optimizer:
+    name: AdamW
+    lr: {name: WarmUp, steps: 60, then: {name: Cosine, lr: 0.01, steps: 660}}
+    beta2: 0.95
+    weight_decay: 0.1
+  steps: 30
+  batch_size: 8
+  clip_norm: 1.0
+  keep_state: true
+rule: DiLoCo
+rounds: 24
+devices:
+  collectives: true
+  flops: 3.1e+12
+  up: 1.0e+9
+  down: 1.0e+9
+  latency: 1.0e-6
+  bandwidths: [1.0e+7, 3.0e+7, 1.0e+8, 3.0e+8, 1.0e+9, 3.0e+9, 1.0e+10, 3.0e+10, 1.0e+11]
+
+study:
+  seeds: 3
+  variants:
+    data-parallel AdamW:
+      rule:
+        name: Averaging
+        weighting: uniform
+        server:
+          name: AdamW
+          lr: {name: WarmUp, steps: 60, then: {name: Cosine, lr: 0.01, steps: 660}}
+          beta2: 0.95
+          weight_decay: 0.1
+      local: {optimizer: {name: SGD, lr: 1}, steps: 1}
+      rounds: 720
+      evaluate_every: 30
+      devices.overlap: 0.67
+    DiLoCo: {}
+    Streaming DiLoCo: {rule: {name: StreamingDiLoCo, fragments: 3, delay: 5, mix: 0.5}}
+    NoLoCo: {rule: NoLoCo}
+    DES-LOC: {rule: DESLOC}

@@ -1,0 +1,63 @@
+"""Rounds of Streaming DiLoCo, NoLoCo and DES-LOC from their formulas; ``w`` is the simulator."""
+
+import torch
+
+
+def _begin(w):
+    if w.round == 0:
+        first = w.down(w.x)
+        for c in w.clients:
+            c.kept["model"] = first
+
+
+def _fragments(w, number):
+    """Masks of a row: the layers in turn, or equal parts if there are too few layers."""
+    names = [n for n, size in zip(w.network.names, w.network.sizes, strict=True) for _ in range(size)]
+    layers = [name.partition(".")[0] for name, own in zip(names, w.own, strict=True) if not own]
+    order, place = list(dict.fromkeys(layers)), torch.arange(len(layers))
+    if len(order) < number:
+        ends = [f * len(layers) // number for f in range(number + 1)]
+        return [(ends[f] <= place) & (place < ends[f + 1]) for f in range(number)]
+    return [torch.tensor([order.index(layer) % number == f for layer in layers]) for f in range(number)]
+
+
+def StreamingDiLoCo(w, rule):
+    _begin(w)
+    steps, losses = w.sim.local.steps, {c: [] for c in w.cohort}
+    velocity = w.state.setdefault("velocity", torch.zeros_like(w.x))
+
+    def train(c, first, end):
+        c.kept["model"] = w.train(c, c.kept["model"], only=range(first, end))
+        losses[c] += [c.train_loss] * (end - first)
+        return c.kept["model"]
+
+    def turn(mask, first, end):
+        leaves = end - rule.delay
+        answers = w.exchange(lambda c: [(w.x - train(c, first, leaves))[mask]], wait=not rule.delay)
+        if rule.delay:
+            w.alone(lambda c: train(c, leaves, end))
+        change, w.x = w.mean(answers, "uniform"), w.x.clone()
+        velocity[mask] = rule.momentum * velocity[mask] + change
+        w.x[mask] -= rule.lr * (change + rule.momentum * velocity[mask])
+        w.hand_out(int(mask.sum()))
+        merged = lambda y: torch.where(mask, (1 - rule.mix) * w.x + rule.mix * y, y)
+        w.alone(lambda c: c.kept.update(model=merged(c.kept["model"])))
+
+    for f, mask in enumerate(_fragments(w, rule.fragments)):
+        turn(mask, f * steps // rule.fragments, (f + 1) * steps // rule.fragments)
+    for c in w.cohort:
+        c.train_loss = sum(losses[c]) / steps
+
+
+def NoLoCo(w, rule):
+    _begin(w)
+    slow = {c: c.kept["model"] for c in w.clients}
+    fast = w.alone(lambda c: w.train(c, slow[c]))
+    weights = rule.topology.mixing(len(w.clients), w.round).toarray()  # a random draw
+    pairs = {c: [other for other in w.clients if weights[c.number, other.number]] for c in w.clients}
+    w.talk({c: [o for o in pair if o is not c] for c, pair in pairs.items()}, 2 * 32 * len(w.x))
+    for c, pair in pairs.items():
+        step = sum(rule.lr * (fast[o] - slow[o]) + rule.pull * (slow[o] - slow[c]) for o in pair) / len(pair)
+        c.kept["velocity"] = rule.momentum * c.kept.get("velocity", 0) + step
+        c.kept["model"] = slow[c] + c.kept["velocity"]
+    w.x = sum(c.kept["model"] for c in w.clients) / len(w.clients)
