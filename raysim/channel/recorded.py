@@ -10,6 +10,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.exchange import Exchange, parts_of
+from raysim.channel.sending import over_senders
 from raysim.engine import global_generators
 from raysim.engine.cohort import Cohort
 from raysim.engine.local_training import weighted_sum
@@ -23,9 +24,10 @@ def record(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> Non
     """Keep the norms of the first part that is as long as the model, and its rows if ``exchange.record`` says so."""
     for part in parts:
         if isinstance(part, Tensor) and part.shape[1:] == (cohort.P,):
-            cohort.host.sent.add(
-                cohort.round, tasks_of(cohort), cohort.trained(part), exchange.record == "rows"
-            )
+            rows_CP = cohort.trained(part)
+            if last := over_senders(exchange):
+                rows_CP = last.in_parameters(rows_CP.clone(), cohort.trained_shapes)
+            cohort.host.sent.add(cohort.round, tasks_of(cohort), rows_CP, exchange.record == "rows")
             return
 
 

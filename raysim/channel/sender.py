@@ -69,11 +69,12 @@ class Sender:
         """Rows [C, len(fill_P)] that are kept until the next message of this kind; ``fill_P`` at first."""
         return self._memory(name, fill_P)
 
-    def within(self, name: str) -> Sender:
-        """The same senders with separate keys and memory for a part of the work."""
+    def within(self, name: str, shapes: list[torch.Size] | None = None) -> Sender:
+        """The same senders with separate keys and memory for a part of the work, whose rows may have other shapes."""
         memory = lambda inner, fill_P: self._memory(f"{name}.{inner}", fill_P)
         key = lambda: self.key(name)
-        return Sender(self.ids_C, key, memory, self.shapes, self.population, self.known, self.report)
+        shapes = self.shapes if shapes is None else shapes
+        return Sender(self.ids_C, key, memory, shapes, self.population, self.known, self.report)
 
     def hostile(self, hostile: float | tuple[int, ...]) -> Tensor:
         """Hostile senders, [C] bool."""

@@ -11,6 +11,7 @@ from torch import Tensor
 
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Exchange, name_of, parts_of
+from raysim.channel.over_senders import OverSenders
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Transform
 from raysim.core.plugin import ConfigError
@@ -44,7 +45,15 @@ def send(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> tuple
     if matters(untouched, cohort.P):
         what = f"{untouched} numbers that {name_of(exchange.function)} returns"
         warn_of_untouched(tuple(stage.transform for stage in exchange.uplink), what)
+    if over_senders(exchange):
+        sent.append(OverSenders.marks(sent, cohort.P))
     return tuple(sent), bits_C
+
+
+def over_senders(exchange: Exchange) -> OverSenders | None:
+    """Return the rule's own compressor if it asks for a mean over senders."""
+    last = exchange.uplink[-1].transform if exchange.uplink else None
+    return last if isinstance(last, OverSenders) else None
 
 
 def _several_sent(

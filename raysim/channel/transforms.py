@@ -124,6 +124,16 @@ class Compressor(Transform):
         return None
 
 
+class InBasis(Compressor):
+    """Applies the compressor in its field ``compressor`` to a row's coefficients in an orthonormal basis."""
+
+    compressor: Compressor
+
+    def turn(self, rows_CP: Tensor, shapes: list[torch.Size], back: bool = False) -> Tensor:
+        """Replace rows by their coefficients, or with ``back`` coefficients by their rows, and return them."""
+        raise NotImplementedError
+
+
 class Attack(Transform):
     """Changes what hostile clients send, or the data that they train on.
 

@@ -16,6 +16,7 @@ from raysim.channel.downlink import Downlink
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Partial, Stage
 from raysim.channel.ledger import Ledger
+from raysim.channel.over_senders import OverSenders
 from raysim.channel.sender import hostile_ids
 from raysim.channel.sending import warn_of_untouched
 from raysim.channel.server_context import ServerContext
@@ -49,6 +50,7 @@ class Uplink:
         self.used = False
         """True once clients have been asked to send something."""
         self._rows, self._numbers, self._equal, self._keeps = 0, 0, True, False
+        self._over_senders: OverSenders | None = None  # of the exchange that was announced last
         self._contexts = [
             ServerContext(
                 round=plan.round,
@@ -78,6 +80,7 @@ class Uplink:
             watched: for attacks that observe the honest clients, which costs no bits.
         """
         stages, self.used = [], True
+        self._over_senders = last if isinstance(last, OverSenders) else None
         if last is not None:
             check_order((*self.channel.uplink, last))
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
@@ -119,13 +122,16 @@ class Uplink:
     def count(self, answer: Partial) -> None:
         """Note how much each client sent through the transforms, and whether clients keep rows."""
         if answer.bits_C is not None:
-            self._rows += answer.width // self.channel.P if self.channel.P else 0
-            self._numbers += answer.width
+            width = answer.width // 2 if self._over_senders else answer.width  # marks are not sent
+            self._rows += width // self.channel.P if self.channel.P else 0
+            self._numbers += width
             self._keeps |= answer.keeps
 
     def received(self, parts: tuple[Tensor, ...], weight_C: np.ndarray, equal: bool) -> tuple[Tensor, ...]:
         """Weighted sums as the server uses them; ``equal``: all clients have the same weight in any cohort."""
         self._equal &= equal
+        if self._over_senders:
+            parts = (self._over_senders.mean(parts[0], parts[1], self.channel.trained_shapes),)
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
             covered, share = lambda p: p.shape == (self.channel.P,), float(weight_C.max())
             parts = tuple(transform.received(p, share, context) if covered(p) else p for p in parts)

@@ -4,6 +4,8 @@ To add one, write a file here and add its name below.
 """
 
 from raysim.channel.transforms import Compressor
+from raysim.compressors.bins import Bins
+from raysim.compressors.dct import DCT
 from raysim.compressors.dp_sign import DPSign
 from raysim.compressors.feedback import Feedback
 from raysim.compressors.momentum import MomentumCorrection
@@ -14,10 +16,13 @@ from raysim.compressors.randomk import RandomK
 from raysim.compressors.sign import Sign
 from raysim.compressors.stochastic_sign import StochasticSign
 from raysim.compressors.ternary import Ternary
+from raysim.compressors.tile_topk import TileTopK
 from raysim.compressors.topk import TopK
 
 __all__ = [
+    "DCT",
     "QSGD",
+    "Bins",
     "Compressor",
     "DPSign",
     "Feedback",
@@ -28,5 +33,6 @@ __all__ = [
     "Sign",
     "StochasticSign",
     "Ternary",
+    "TileTopK",
     "TopK",
 ]

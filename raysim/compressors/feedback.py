@@ -11,6 +11,8 @@ from torch import Tensor
 from raysim.channel.encoding import Code
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor, contraction
+from raysim.core import vectors
+from raysim.core.plugin import Probability
 
 
 @dataclass(frozen=True)
@@ -22,6 +24,8 @@ class Feedback(Compressor):
     holds changes of the model (the order of Stich et al. and of EF-SGD). Clients outside the cohort keep their
     memory.
 
+    With ``decay`` β below 1, v_i = β m_i + x_i, so that old errors fade, as in SparseLoCo, DeMo and MuLoCo.
+
     C should be a contraction, E||C(v) - v||² ≤ c ||v||² with c < 1, which ``error`` reports; then the memory stays
     bounded. With an unbiased compressor and c ≥ 1 (coarse QSGD, Ternary, scaled RandomK) it may grow without bound.
     Such a compressor needs no feedback, or must be scaled down (``RandomK(scaled=False)``).
@@ -32,6 +36,7 @@ class Feedback(Compressor):
 
     Args:
         compressor: C, which should be a contraction.
+        decay: β, the share of the memory that is left for the next message, in [0, 1].
     """
 
     remembers: ClassVar[bool] = True
@@ -41,9 +46,11 @@ class Feedback(Compressor):
         {"compressor": {"name": "RandomK", "fraction": 0.3, "scaled": False}},
         {"compressor": {"name": "QSGD", "levels": 8, "bucket": 16}},
         {"compressor": {"name": "Feedback", "compressor": "Sign"}},
+        {"compressor": "Bins", "decay": 0.9},
     )
 
     compressor: Compressor
+    decay: Probability = 1.0
 
     def cautions(self, shapes: list[torch.Size]) -> list[str]:
         """Warn if C is not a contraction."""
@@ -52,7 +59,7 @@ class Feedback(Compressor):
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Compress the sum of memory and row."""
         inner = sender.within("inner")
-        memory_CP = self._memory(rows_CP, sender).add_(rows_CP)
+        memory_CP = self._gathered(rows_CP, sender)
         code = self.compressor.encode(memory_CP, inner)
         memory_CP.sub_(self.compressor.decode(code, inner))
         return code
@@ -63,8 +70,10 @@ class Feedback(Compressor):
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
         """Encode and decode at once: the memory keeps what is left out, the rows become what is sent."""
-        memory_CP = self._memory(rows_CP, sender).add_(rows_CP)
+        memory_CP = self._gathered(rows_CP, sender)
         return self.compressor.split(memory_CP, rows_CP, sender.within("inner"))
 
-    def _memory(self, rows_CP: Tensor, sender: Sender) -> Tensor:
-        return sender.memory("memory", torch.zeros_like(rows_CP[0]))
+    def _gathered(self, rows_CP: Tensor, sender: Sender) -> Tensor:
+        """Add the rows to the memory, and return it."""
+        memory_CP = sender.memory("memory", vectors.zeros(rows_CP[0]))
+        return (memory_CP if self.decay == 1 else memory_CP.mul_(self.decay)).add_(rows_CP)

@@ -14,6 +14,8 @@ PIECE = {"cpu": 1 << 18, "cuda": 1 << 26}
 """Numbers to rank at once: they fit into a CPU's cache, and need few launches on a GPU."""
 
 STRIDE = 16
+SHORT = 4096
+"""Longest rows that are selected from all at once, without a sample first."""
 
 
 def chosen(source: Tensor, rank: Callable[[Tensor], Tensor], width: int, k: int) -> Tensor:
@@ -43,21 +45,24 @@ def largest(rank_CP: Tensor, k: int) -> Tensor:
 def _by_partition(rank_CP: np.ndarray, k: int) -> Tensor:
     """Select with numpy, whose vectorised quickselect is about twenty times as fast as topk on a CPU."""
     C, P = rank_CP.shape
-    at = _candidates(rank_CP, k)
-    bounds = np.searchsorted(at, np.arange(C + 1) * P)
-    rank, number = rank_CP.reshape(-1)[at], np.diff(bounds)
-    pieces = [rank[a:b] for a, b in itertools.pairwise(bounds)]
-    least_C = np.array([np.partition(piece, len(piece) - k)[len(piece) - k] for piece in pieces])
-    keep = rank >= np.repeat(least_C, number)
-    at, row, rank = at[keep], np.repeat(np.arange(C), number)[keep], rank[keep]
+    if P <= SHORT:
+        least_C = np.partition(rank_CP, P - k, axis=1)[:, P - k]
+        at = np.flatnonzero(rank_CP >= least_C[:, None])
+    else:
+        at = _candidates(rank_CP, k)
+        bounds = np.searchsorted(at, np.arange(C + 1) * P)
+        rank = rank_CP.reshape(-1)[at]
+        pieces = [rank[a:b] for a, b in itertools.pairwise(bounds)]
+        least_C = np.array([np.partition(piece, len(piece) - k)[len(piece) - k] for piece in pieces])
+        at = at[rank >= np.repeat(least_C, np.diff(bounds))]
     if len(at) > C * k:
-        tied = rank == least_C[row]
+        row = at // P
+        tied = rank_CP.reshape(-1)[at] == least_C[row]
         room_C = k - np.bincount(row[~tied], minlength=C)
         before = np.cumsum(tied) - tied  # earlier ties, in this row and the rows above
         turn = before - before[np.searchsorted(row, np.arange(C))][row]
-        keep = ~tied | (turn < room_C[row])
-        at, row = at[keep], row[keep]
-    return torch.from_numpy((at - row * P).reshape(C, k))
+        at = at[~tied | (turn < room_C[row])]
+    return torch.from_numpy(at.reshape(C, k) - P * np.arange(C)[:, None])
 
 
 def _candidates(rank_CP: np.ndarray, k: int) -> np.ndarray:

@@ -5,7 +5,7 @@ Shape letters: C clients here, P parameters, B batch.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from typing import ClassVar, Literal, NamedTuple, Protocol
 
 from torch import Size, Tensor
@@ -16,7 +16,24 @@ Coefficient = float | Tensor
 """A number, or a column [C, 1] with one number per row."""
 Rows = dict[str, Tensor]
 """Named tensors whose first axis is the clients: optimiser state, memories."""
-SHAPES = "_shapes"  # attribute of an optimiser in a run: the shapes of its layers, by name
+SHAPES = "_shapes"  # attribute of an optimiser in a run: the ``Shapes`` of its layers
+
+
+class Shapes(dict[str, Size]):
+    """The shapes of trained parameters by name, in the order of a row.
+
+    Args:
+        shapes: the same as a mapping.
+        hidden: names of the network's hidden matrices: not embeddings, output layer, gains or biases.
+    """
+
+    def __init__(self, shapes: Mapping[str, Size], hidden: frozenset[str] = frozenset()) -> None:
+        super().__init__(shapes)
+        self.hidden = hidden
+
+    def only(self, names: Iterable[str]) -> Shapes:
+        """Return the shapes of some parameters."""
+        return Shapes({name: self[name] for name in names}, self.hidden)
 
 
 class Accumulation(NamedTuple):
@@ -126,6 +143,9 @@ class Optimizer(Plugin):
             views[name] = rows[:, first : first + shape.numel()].view(len(rows), *shape)
             first += shape.numel()
         return views
+
+    def fit_layers(self, shapes: Shapes) -> None:
+        """Raise ConfigError if it cannot train the parameters with these names and shapes."""
 
     def init(self, x_CP: Tensor) -> Rows:
         """Return the state before the first step: tensors with a row for each row of ``x_CP``, of any width."""

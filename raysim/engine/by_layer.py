@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeVar
 
 import torch
@@ -11,7 +11,7 @@ from torch import Tensor
 
 from raysim.core.layers import Group, groups_of
 from raysim.core.local import Local
-from raysim.core.optimizer import SHAPES, Coefficient, Optimizer, Rows
+from raysim.core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
 from raysim.core.plugin import Plugin
 from raysim.engine.formulas import by_coordinate
 
@@ -21,15 +21,21 @@ LARGE = 1 << 16
 """Size from which a parameter is a part of its own, and is not copied. The names of kept state depend on it."""
 
 
-def with_layers(part: T, shapes: Mapping[str, torch.Size]) -> T:
-    """Return an optimiser, or a part that holds some, as a copy in which ``Optimizer.layers_of`` knows these layers."""
+def with_layers(part: T, shapes: Shapes, fit: bool = True) -> T:
+    """Return an optimiser, or a part that holds some, as a copy in which ``Optimizer.layers_of`` knows these layers.
+
+    Raises:
+        ConfigError: with ``fit``, an optimiser refuses the layers.
+    """
     if isinstance(part, ByLayer) or vars(part).get(SHAPES) == shapes:
         return part
-    inner = {name: with_layers(v, shapes) for name, v in vars(part).items() if isinstance(v, Optimizer)}
+    if fit and isinstance(part, Optimizer):
+        part.fit_layers(shapes)
+    inner = {name: with_layers(v, shapes, fit) for name, v in vars(part).items() if isinstance(v, Optimizer)}
     if not inner and not isinstance(part, Optimizer):
         return part
     copied = object.__new__(type(part))  # copy.copy would call a user's own __reduce__
-    vars(copied).update(vars(part) | inner | ({SHAPES: dict(shapes)} if isinstance(part, Optimizer) else {}))
+    vars(copied).update(vars(part) | inner | ({SHAPES: shapes} if isinstance(part, Optimizer) else {}))
     return copied
 
 
@@ -62,23 +68,28 @@ class ByLayer(Optimizer):
         ConfigError: the settings do not fit the network.
     """
 
-    def __init__(self, local: Local, shapes: Mapping[str, torch.Size]) -> None:
+    def __init__(self, local: Local, shapes: Shapes) -> None:
         self.main, self.lr = local.optimizer, local.optimizer.lr
         each = groups_of(self.main, local.layers, {name: len(shape) for name, shape in shapes.items()})
         self.groups: list[Group] = [group for i, group in enumerate(each) if group not in each[:i]]
         self.one_step_size = all(g.lr_factor == 1 and g.optimizer.lr == self.lr for g in self.groups)
         """True if all layers have the step size of ``Local.optimizer``."""
         self.weight_decay = max(getattr(group.optimizer, "weight_decay", 0.0) for group in self.groups)
-        named, sizes = list(shapes.items()), [shape.numel() for shape in shapes.values()]
+        names, sizes = list(shapes), [shape.numel() for shape in shapes.values()]
         ends = itertools.pairwise(itertools.accumulate(sizes, initial=0))
         self.columns = list(itertools.starmap(slice, ends))
         self.parts: list[Part] = []
         for g, group in enumerate(self.groups):
+            # Settings may split one optimiser's layers into groups, so it judges them together.
+            alike = (
+                n for n, of in zip(names, each, strict=True) if type(of.optimizer) is type(group.optimizer)
+            )
+            group.optimizer.fit_layers(shapes.only(alike))
             mine = [i for i, of in enumerate(each) if of == group]
             apart = group.optimizer.layerwise or by_coordinate(group.optimizer)
             large = [i for i in mine if apart and sizes[i] >= LARGE]
             for layers in filter(None, [*([i] for i in large), [i for i in mine if i not in large]]):
-                optimizer = with_layers(group.optimizer, dict(named[i] for i in layers))
+                optimizer = with_layers(group.optimizer, shapes.only(names[i] for i in layers), fit=False)
                 self.parts.append(Part(optimizer, g, layers, [sizes[i] for i in layers]))
 
     def __eq__(self, other: object) -> bool:

@@ -13,11 +13,12 @@ import torch
 from torch import Tensor
 
 from raysim.core.local import Local
-from raysim.core.optimizer import Optimizer
+from raysim.core.optimizer import Optimizer, Shapes
 from raysim.engine.by_layer import ByLayer, with_layers
 from raysim.engine.client_state import ClientState
 from raysim.engine.terms import Pull, Term
 from raysim.network.function import NetworkFunction
+from raysim.network.hidden_matrices import hidden_matrices
 from raysim.network.running_statistics import without_last
 
 
@@ -49,7 +50,8 @@ class Layout:
         self.statistics = network.statistics
         """Number of running statistics at the end of a row."""
         self._all_statistics = network.statistics
-        self.parameters = dict(zip(network.columns, network.shapes, strict=False))
+        trained = dict(zip(network.columns, network.shapes, strict=False))
+        self.parameters = Shapes(trained, hidden_matrices(network.module))
         """Shapes of the trained parameters of a whole model, by name."""
 
     @property
@@ -63,9 +65,9 @@ class Layout:
         return without_last(self.shapes, self.statistics)
 
     @property
-    def shared_parameters(self) -> dict[str, torch.Size]:
+    def shared_parameters(self) -> Shapes:
         """The same by name."""
-        return dict(zip(self.names, self.trained_shapes, strict=False))
+        return self.parameters.only(self.names[: len(self.trained_shapes)])
 
     def trained(self, rows: Tensor) -> Tensor:
         """Return rows without their running statistics."""

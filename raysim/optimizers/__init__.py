@@ -6,6 +6,7 @@ from raysim.optimizers.adam import Adam, AdamW
 from raysim.optimizers.armijo import Armijo
 from raysim.optimizers.constants import Constants, estimate_constants, tangent_features
 from raysim.optimizers.mass import MaSS
+from raysim.optimizers.muon import Muon
 from raysim.optimizers.polyak import PolyakStep
 from raysim.optimizers.sam import ASAM, SAM
 from raysim.optimizers.schedules import Constant, Cosine, InverseSqrt, StableDecay, Step, WarmUp
@@ -26,6 +27,7 @@ __all__ = [
     "InverseSqrt",
     "Layers",
     "MaSS",
+    "Muon",
     "PolyakStep",
     "StableDecay",
     "Step",

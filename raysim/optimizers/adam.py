@@ -48,13 +48,13 @@ class Adam(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """Zero means, squares at ``initial`` and, for bias correction, a step counter for each row."""
-        return _start(x_CP, self.initial, self.bias_correction)
+        return adam_start(x_CP, self.initial, self.bias_correction)
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: float | Tensor) -> None:
         """Take one step; overwrites the gradient."""
         if not is_zero(self.weight_decay):
             add(grad_CP, x_CP, self.weight_decay)
-        _step(x_CP, grad_CP, state, lr, self.beta1, self.beta2, self.eps)
+        adam_step(x_CP, grad_CP, state, lr, self.beta1, self.beta2, self.eps)
 
     def formula(self, state: Rows, lr: Coefficient) -> Scaled:
         """Return Adam's formula, with weight decay in the gradient."""
@@ -88,27 +88,28 @@ class AdamW(Optimizer):
 
     def init(self, x_CP: Tensor) -> Rows:
         """Zero means and squares, and a step counter for each row."""
-        return _start(x_CP, 0.0, counter=True)
+        return adam_start(x_CP, 0.0, counter=True)
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: float | Tensor) -> None:
         """Take one step; overwrites the gradient."""
         if not is_zero(self.weight_decay):
             x_CP.mul_(1 - lr * self.weight_decay)
-        _step(x_CP, grad_CP, state, lr, self.beta1, self.beta2, self.eps)
+        adam_step(x_CP, grad_CP, state, lr, self.beta1, self.beta2, self.eps)
 
     def formula(self, state: Rows, lr: Coefficient) -> Scaled:
         """Return Adam's formula, with weight decay outside the gradient."""
         return Scaled("mean", self.beta1, self.beta2, self.eps, shrink=self.weight_decay)
 
 
-def _start(x_CP: Tensor, initial: Coefficient, counter: bool) -> Rows:
+def adam_start(x_CP: Tensor, initial: Coefficient, counter: bool) -> Rows:
+    """Return the state before the first step."""
     rows = {"mean": vectors.zeros(x_CP), "square": vectors.zeros(x_CP)}
     if not is_zero(initial):
         rows["square"].add_(initial)
     return rows | {"step": x_CP.new_zeros(len(x_CP), 1)} if counter else rows
 
 
-def _step(
+def adam_step(
     x_CP: Tensor,
     grad_CP: Tensor,
     state: Rows,

@@ -75,6 +75,10 @@ FEATURES = {
         "FedGA": lambda w: R.FedGA(beta=0.1, weighting=w),
         "GradAlign": lambda w: R.GradAlign(beta=0.1, weighting=w),
         "majority": lambda w: R.MajorityVote(vote=rs.compressors.Sign(scale="none"), lr=0.02),
+        "SparseLoCo": lambda w: R.SparseLoCo(
+            0.8, 0.9, C.TileTopK(0.4, tile=4, values=C.Bins()), "senders" if w == "examples" else "all"
+        ),
+        "DeMo": lambda w: R.DeMo(0.9, 0.1, C.DCT(C.TileTopK(k=2, tile=5), tile=5)),
         "Ditto": lambda w: R.Ditto(lam=0.5, weighting=w),
         "APFL": lambda w: R.APFL(alpha=0.4, weighting=w),
         "pFedMe": lambda w: R.PFedMe(lam=2.0, inner_steps=2, lr=0.1, beta=0.9, weighting=w),
@@ -108,6 +112,7 @@ FEATURES = {
         "momentum": {"optimizer": O.SGD(lr=0.03, momentum=0.9, weight_decay=0.01)},
         "Adam, kept": {"optimizer": O.Adam(lr=0.03, eps=0.03), "keep_state": True},
         "SAM": {"optimizer": O.SAM(lr=0.1, rho=0.2)},
+        "Muon, kept": {"optimizer": O.Muon(0.05, 0.8, 0.1, ["0.*"], eps=0.03), "keep_state": True},
     },
     "work": {
         "steps": {"steps": 3, "batch_size": 4},
@@ -144,6 +149,8 @@ FEATURES = {
         "clipped": (P.Clip(0.3),),
         "top-k": (C.TopK(0.3),),
         "top-k, feedback": (C.Feedback(C.TopK(0.3)),),
+        "bins, fading feedback": (C.Feedback(C.Bins(), decay=0.8),),
+        "cosines in tiles": (C.DCT(C.TileTopK(k=2, tile=5), tile=5),),
         "signs": (C.Sign(),),
         "signs, feedback": (C.Feedback(C.Sign()),),
         "flipped": (A.SignFlip(HOSTILE, 2.0), P.Clip(1.0)),
@@ -197,14 +204,15 @@ FEATURES = {
     "record": {"unrecorded": None, "recorded": "clients"},
 }
 
-STATEFUL = ("momentum", "Adam, kept")
+REMEMBERED = ("Adam, kept", "Muon, kept")
+STATEFUL = ("momentum", *REMEMBERED)
 OWN_STEPS = ("SCAFFOLD", "Scaffnew", "MIME", "GradAlign")
 TRACKING = ("gradient tracking", "exact diffusion")
 EVERYONE = ("gossip", "gossip, mixing first", "leader", "asynchronous EASGD", "CHOCO-SGD", *TRACKING)
 OWN_MODELS = ("alone", "EASGD", *EVERYONE)
 PERSONAL = ("Ditto", "APFL", "pFedMe")
 DO_NOT_WAIT = tuple(name for name in FEATURES["rule"] if name.startswith(("FedAsync", "FedBuff", "asynch")))
-ONE_GRADIENT = ("majority", "asynchronous SGD", *TRACKING)
+ONE_GRADIENT = ("majority", "DeMo", "asynchronous SGD", *TRACKING)
 TWICE = ("AgnosticFL", "FedGA", "GradAlign", "step by step")
 NOT_AVERAGED = (
     "APFL",
@@ -250,7 +258,7 @@ REFUSED = (
     (
         "no optimiser takes their steps",
         "rule",
-        ("majority", "gradient tracking", "GradAlign", "a user's rule"),
+        ("majority", "DeMo", "gradient tracking", "GradAlign", "a user's rule"),
         "layers",
         BY_LAYER,
     ),
@@ -258,7 +266,13 @@ REFUSED = (
     ("one gradient a round is no local training", "rule", ONE_GRADIENT, "work", SEVERAL),
     ("their own steps take the optimiser's place", "rule", OWN_STEPS, "optimizer", (*STATEFUL, "SAM")),
     ("clients take one gradient at a time", "rule", ("APFL", "pFedMe"), "optimizer", ("SAM",)),
-    ("the gradient at x is what they use", "rule", ("majority", "gradient tracking"), "optimizer", ("SAM",)),
+    (
+        "the gradient at x is what they use",
+        "rule",
+        ("majority", "DeMo", "gradient tracking"),
+        "optimizer",
+        ("SAM",),
+    ),
     ("all take the same number of steps", "rule", ("Scaffnew",), "work", ("epochs", "equal time")),
     ("the vote takes the optimiser's place", "rule", ONE_GRADIENT, "optimizer", STATEFUL),
     (
@@ -266,9 +280,9 @@ REFUSED = (
         "rule",
         ("FedNova",),
         "optimizer",
-        ("Adam, kept", "SAM"),
+        (*REMEMBERED, "SAM"),
     ),
-    ("two models would share one optimiser's state", "rule", PERSONAL, "optimizer", ("Adam, kept",)),
+    ("two models would share one optimiser's state", "rule", PERSONAL, "optimizer", REMEMBERED),
     ("they mix the models of all clients", "rule", EVERYONE, "cohort", ("five",)),
     (
         "they mix the models of all clients",
@@ -293,12 +307,14 @@ REFUSED = (
     ("clients' running statistics are not averaged", "rule", NOT_AVERAGED, "model", ("normalised",)),
     ("there are no running statistics", "model", ("linear",), "statistics", ("reestimated",)),
     ("this form takes perceptrons", "form", ("in place",), "model", ("normalised",)),
+    ("the loops have no matrix steps", "form", ("fused",), "optimizer", ("Muon, kept",)),
     ("the loops know two losses", "form", ("fused",), "loss", ("balanced", "smoothed", "focal", "Huber")),
     ("numbers have no labels", "loss", ("squared", "Huber"), "uplink", ("wrong labels",)),
 )
 """Pairs that raysim refuses: why, and of which features which values."""
 
 LEFT_OUT = (
+    ("torch's Muon takes matrices alone", "form", OWN_CODE, "optimizer", ("Muon, kept",)),
     ("torch has no SAM", "form", OWN_CODE, "optimizer", ("SAM",)),
     ("a function has its own schedule", "form", ("function",), "schedule", ("cosine", "warm, stable, decay")),
     ("one displacement inside the other", "rule", ("step by step",), "optimizer", ("SAM",)),

@@ -66,7 +66,11 @@ class LayerSteps:
                     optimizer, factor = entry.optimizer or optimizer, entry.lr_factor or factor
                     given = {"lr": entry.lr, "weight_decay": entry.weight_decay}
                     changes |= {field: v for field, v in given.items() if v is not None}
-            self.each.append((Steps(dataclasses.replace(optimizer, **changes)), factor, parameter.numel()))
+            matrix = (
+                any(fnmatchcase(name, p) for p in getattr(optimizer, "matrices", ())) and parameter.dim() > 1
+            )
+            steps = Steps(dataclasses.replace(optimizer, **changes), parameter.shape if matrix else None)
+            self.each.append((steps, factor, parameter.numel()))
 
     def step(self, w, x, grad, k, steps):
         """x after step k of so many."""

@@ -7,6 +7,7 @@ import torch
 
 import raysim as rs
 from tests.reference.recipe import step_size
+from tests.reference.tiles import cosines
 from tests.reference.transforms import compressed
 
 OWN_MODELS = (
@@ -258,6 +259,34 @@ def MajorityVote(w, rule):
     w.x = x - rule.lr * torch.sign(sum(sent[0] for sent in answers.values()))
 
 
+def _over_senders(rows):
+    rows = torch.stack(list(rows))
+    return rows.sum(0) / (rows != 0).sum(0).clamp(min=1)
+
+
+def SparseLoCo(w, rule):
+    answers = w.exchange(_update(w, w.down(w.x)), last=rs.compressors.Feedback(rule.compressor, rule.decay))
+    mean = w.mean(answers, "uniform")
+    step = _over_senders(sent[0] for sent in answers.values()) if rule.mean == "senders" else mean
+    w.x = w.x + torch.where(w.moved, rule.lr * step, mean)
+
+
+def DeMo(w, rule):
+    """Momentum is kept as parameters, as in the paper; the coefficients that were sent are found again from them."""
+    x, shapes, side = w.down(w.x), w.trained_shapes, rule.compressor.tile
+
+    def work(c):
+        c.train_loss, grad, seen = w.gradient(c, x, 0)
+        return [torch.cat([-w.lr * grad[w.moved], seen - x[~w.moved]])]
+
+    answers = w.exchange(work, last=rs.compressors.Feedback(rule.compressor, rule.decay))
+    found = [cosines(sent[0][w.moved], shapes, side) for sent in answers.values()]
+    mean = _over_senders(row * (row.abs() > 1e-12 * row.norm()) for row in found)
+    step = cosines(mean, shapes, side, back=True).sign()
+    weights = (1 - w.lr * rule.weight_decay) * w.x[w.moved] + w.lr * step
+    w.x = torch.cat([weights, (w.x + w.mean(answers, "uniform"))[~w.moved]])
+
+
 def Sharpness(w, rule):
     x = w.down(w.x)
 
@@ -451,7 +480,7 @@ def ChocoSGD(w, rule):
         known, near = (c.kept.get(name, torch.zeros_like(w.x)) for name in ("known", "near"))
         x = w.train(c, c.kept["model"])
         x = x + rule.consensus * (near - known)
-        sent, number = compressed(rule.compressor, (x - known)[w.moved], w.trained_sizes, {})
+        sent, number = compressed(rule.compressor, (x - known)[w.moved], w.trained_shapes, {})
         sent = torch.cat([sent, (x - known)[~w.moved]])
         bits.add(number + 32 * int((~w.moved).sum()))
         c.kept |= {"model": x, "known": known + sent, "near": near, "sent": sent}

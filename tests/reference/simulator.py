@@ -60,8 +60,8 @@ class Simulator:
         self.moved = (torch.arange(len(initial)) < self.network.weights)[~self.own]
         """Which shared numbers are parameters: no gradient moves the others, running statistics."""
         trained = [name in dict(self.draws.module.named_parameters()) for name in self.network.names]
-        self.trained_sizes = [
-            n for n, m, t in zip(self.network.sizes, mine, trained, strict=True) if t and not m
+        self.trained_shapes = [
+            n for n, m, t in zip(self.network.shapes, mine, trained, strict=True) if t and not m
         ]
         self.round, self.state, self.received, self.exchanges = 0, {}, 0, 0
         self.dealt, self.again, self.cohort_received = {}, 0, 0
@@ -203,7 +203,7 @@ class Simulator:
         if compressor is None:
             return vector
         if name in copies:
-            sent, bits = compressed(compressor, weights - copies[name], self.trained_sizes, {})
+            sent, bits = compressed(compressor, weights - copies[name], self.trained_shapes, {})
             copies[name] = copies[name] + sent
         else:
             copies[name], bits = weights, 32 * len(weights)
@@ -278,14 +278,14 @@ class Simulator:
         for c in self.cohort:
             c.work = 0
             answers[c] = work(c)
-        bits, sizes = dict.fromkeys(answers, 0), self.trained_sizes
+        bits, shapes = dict.fromkeys(answers, 0), self.trained_shapes
         for part in range(len(next(iter(answers.values())))):
             rows = {c: sent[part] for c, sent in answers.items()}
             through = {c: 32 * len(row) for c, row in rows.items()}
             for i, transform in enumerate(transforms if len(rows[c]) == len(self.x) else ()):
                 memory = {c: c.kept.setdefault(f"{self.exchanges}.{part}.{i}", {}) for c in rows}
                 weights, fewer = transformed(
-                    transform, {c: r[self.moved] for c, r in rows.items()}, sizes, memory
+                    transform, {c: r[self.moved] for c, r in rows.items()}, shapes, memory
                 )
                 rows = {c: torch.cat([weights[c], row[~self.moved]]) for c, row in rows.items()}
                 if fewer:  # running statistics travel as they are

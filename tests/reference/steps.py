@@ -10,15 +10,18 @@ class Steps:
 
     Args:
         optimizer: an experiment's.
+        matrix: the vector's shape, if Muon is to take it for a matrix.
     """
 
-    def __init__(self, optimizer):
-        self.of, self.kept, self.count = optimizer, None, 0
+    def __init__(self, optimizer, matrix=None):
+        self.of, self.kept, self.count, self.matrix = optimizer, None, 0, matrix
 
     def step(self, x, grad, lr):
         """x after one step along a gradient."""
         of, kind = self.of, type(self.of)
         self.count += 1
+        if kind is rs.optimizers.Muon:
+            return self._muon(x, grad, lr)
         grad = grad + (0 if kind is rs.optimizers.AdamW else getattr(of, "weight_decay", 0)) * x
         if kind in (rs.optimizers.SGD, rs.optimizers.SAM):
             velocity = grad if self.kept is None else of.momentum * self.kept + grad
@@ -38,3 +41,19 @@ class Steps:
             m, v = m / (1 - of.beta1**self.count), v / (1 - of.beta2**self.count)
         x = x * (1 - lr * of.weight_decay) if kind is rs.optimizers.AdamW else x
         return x - lr * m / (v.sqrt() + of.eps)
+
+    def _muon(self, x, grad, lr):
+        of = self.of
+        if self.matrix is None:
+            self.kept = self.kept or Steps(
+                rs.optimizers.AdamW(1, of.beta1, of.beta2, of.eps, of.weight_decay)
+            )
+            return self.kept.step(x, grad, lr * of.adamw_factor)
+        self.kept = (1 - of.momentum) * grad + (0 if self.kept is None else of.momentum * self.kept)
+        u = (1 - of.momentum) * grad + of.momentum * self.kept if of.nesterov else self.kept
+        left, s, right = torch.linalg.svd(u.view(self.matrix[0], -1), full_matrices=False)
+        s = s / max(s.norm(), 1e-7)
+        for _ in range(5):  # the iteration changes only the singular values
+            s = 3.4445 * s - 4.7750 * s**3 + 2.0315 * s**5
+        scale = max(1, len(left) / right.shape[1]) ** 0.5
+        return (1 - lr * of.weight_decay) * x - lr * scale * (left * s @ right).flatten()

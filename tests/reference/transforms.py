@@ -5,27 +5,28 @@ import math
 import torch
 
 import raysim as rs
+from tests.reference.tiles import binned, cosines, largest_in_tiles
 
 C, A = rs.compressors, rs.attacks
 
 
-def compressed(of, vector, sizes, memory):
+def compressed(of, vector, shapes, memory):
     """(what arrives of a vector, its bits).
 
     Args:
         of: the compressor.
         vector: what is sent.
-        sizes: of the model's layers.
+        shapes: of the model's layers.
         memory: what the sender keeps, to be renewed.
     """
     number = len(vector)
     if isinstance(of, C.Feedback):
-        whole = vector + memory.get("left", 0)
+        whole = vector + of.decay * memory.get("left", 0)
         inner = of.compressor
         if isinstance(inner, C.Sign):  # a single bit each, for the memory takes back what becomes of zeros
-            sent, bits = torch.where(whole < 0, -1, 1) * _scales(whole, sizes), number + 32 * len(sizes)
+            sent, bits = torch.where(whole < 0, -1, 1) * _scales(whole, shapes), number + 32 * len(shapes)
         else:
-            sent, bits = compressed(inner, whole, sizes, memory)
+            sent, bits = compressed(inner, whole, shapes, memory)
         memory["left"] = whole - sent
         return sent, bits
     if isinstance(of, C.TopK):
@@ -34,29 +35,47 @@ def compressed(of, vector, sizes, memory):
         chosen = vector.abs().argsort(descending=True, stable=True)[:k]
         sent[chosen] = vector[chosen]
         return sent, min(k * (32 + math.ceil(math.log2(number))), 32 * number)
+    if isinstance(of, C.TileTopK):
+        layers, bits = largest_in_tiles(of, vector, shapes)
+        chosen, sent = [at for layer in layers for at in layer], torch.zeros_like(vector)
+        values = vector[chosen], 32 * len(chosen)
+        if of.values:
+            values = compressed(of.values, values[0], [torch.Size([len(at)]) for at in layers], memory)
+        sent[chosen] = values[0]
+        return sent, bits + values[1]
+    if isinstance(of, C.Bins):
+        sent = torch.cat([binned(of, layer) for layer in _layers(vector, shapes)])
+        return sent, of.bits * number + 32 * 2**of.bits * len(shapes)
+    if isinstance(of, C.DCT):
+        sent, bits = compressed(of.compressor, cosines(vector, shapes, of.tile), shapes, memory)
+        return cosines(sent, shapes, of.tile, back=True), bits
     if isinstance(of, C.Sign):
         zeros, bits = int((vector == 0).sum()), number
         if of.scale == "none":
             sent = torch.sign(vector)
         else:
-            sent = torch.sign(vector) * _scales(vector, sizes)
-            bits += 32 * len(sizes)
+            sent = torch.sign(vector) * _scales(vector, shapes)
+            bits += 32 * len(shapes)
         return sent, 0 if zeros == number else bits + (number - zeros if zeros else 0)
     raise NotImplementedError(of)
 
 
-def _scales(vector, sizes):
+def _layers(vector, shapes):
+    return vector.split([shape.numel() for shape in shapes])
+
+
+def _scales(vector, shapes):
     """Each number's mean magnitude in its layer."""
-    return torch.cat([part.abs().mean().expand(len(part)) for part in vector.split(sizes)])
+    return torch.cat([part.abs().mean().expand(len(part)) for part in _layers(vector, shapes)])
 
 
-def sent(transform, rows, sizes, memories):
+def sent(transform, rows, shapes, memories):
     """What one transform makes of what all clients send.
 
     Args:
         transform: of the uplink.
         rows: by client.
-        sizes: of the model's layers.
+        shapes: of the model's layers.
         memories: by client, what it keeps for this message.
 
     Returns:
@@ -69,7 +88,7 @@ def sent(transform, rows, sizes, memories):
     if isinstance(transform, rs.channel.transforms.Attack):
         honest = {c: row for c, row in rows.items() if c.number not in transform.hostile}
         return {c: row if c in honest else _lie(transform, row, honest) for c, row in rows.items()}, None
-    found = {c: compressed(transform, row, sizes, memories[c]) for c, row in rows.items()}
+    found = {c: compressed(transform, row, shapes, memories[c]) for c, row in rows.items()}
     return {c: row for c, (row, _) in found.items()}, {c: bits for c, (_, bits) in found.items()}
 
 

@@ -1,0 +1,150 @@
+"""Muon: orthogonalised momentum for hidden matrices, and AdamW for the other layers."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import ClassVar
+
+import torch
+from torch import Tensor
+
+from raysim.core.norms import rescaled
+from raysim.core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
+from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
+from raysim.engine.arithmetic import add, is_zero
+from raysim.optimizers.adam import adam_start, adam_step
+
+A, B, C = 3.4445, -4.7750, 2.0315
+ITERATIONS = 5
+SHORTEST = 1e-7
+TOGETHER = {"cpu": 1 << 17, "cuda": 1 << 26}
+"""Numbers of a client's matrices of one shape that are multiplied at once."""
+
+
+@dataclass(frozen=True)
+class Muon(Optimizer):
+    """Muon: each hidden matrix steps along its momentum made nearly orthogonal; AdamW trains the other layers.
+
+    For a matrix W with gradient g:  m ← β m + (1 - β) g;  u = (1 - β) g + β m, or m without ``nesterov``;
+    X = u / max(||u||, 1e-7);  five times X ← 3.4445 X - 4.7750 (X Xᵀ) X + 2.0315 (X Xᵀ)² X;
+    W ← (1 - lr weight_decay) W - lr √max(1, rows / columns) X.
+
+    A filter is a matrix of its first axis by all others. The other layers take steps of ``AdamW`` with the step size
+    ``adamw_factor`` times ``lr``, so both follow one schedule. With ``DiLoCo`` this is MuLoCo (Thérien et al. 2025,
+    https://arxiv.org/abs/2505.23725).
+
+    By default the matrices are all parameters with two or more axes, except
+
+    - those of ``nn.Embedding`` and of normalisation, and those called like ``pos_embed``, ``cls_token`` or ``bias``;
+    - the output layer: one called ``head``, ``lm_head``, ``classifier`` or ``score``, and the last that the network
+      defines, unless that belongs to a numbered block and has the width of an embedding.
+
+    The update is that of ``torch.optim.Muon``, with the defaults of the authors' code. Both multiply in bfloat16. This
+    multiplies in float32, which is many times faster on most CPUs; a step differs from theirs by a few per cent.
+
+    Paper: Jordan, Jin, Boza, You, Cesista, Newhouse, Bernstein, Muon: An optimizer for hidden layers in neural
+    networks, 2024, https://kellerjordan.github.io/posts/muon/
+
+    Args:
+        lr: step size of the matrices, above 0, or a schedule; 0.02 is usual.
+        momentum: β, in [0, 1).
+        weight_decay: every layer shrinks by its step size times this in every step, at least 0.
+        matrices: patterns of the matrices' names, with the wildcards of ``Simulation.keep``, such as ``blocks.*``.
+            They select among the parameters with two or more axes. None for the hidden matrices, as above.
+        nesterov: use Nesterov's momentum.
+        adamw_factor: step size of the other layers over ``lr``, above 0.
+        beta1: AdamW's decay of the running mean of gradients, in [0, 1).
+        beta2: AdamW's decay of the running mean of squares, in [0, 1).
+        eps: added to AdamW's root, above 0.
+    """
+
+    layerwise: ClassVar[bool] = True
+    example_fields = ({"lr": 0.02},)
+
+    lr: Rate
+    momentum: BelowOne = 0.95
+    weight_decay: NonNegative = 0.0
+    matrices: tuple[str, ...] | None = None
+    nesterov: bool = True
+    adamw_factor: Positive = 0.15
+    beta1: BelowOne = 0.9
+    beta2: BelowOne = 0.95
+    eps: Positive = 1e-8
+
+    def __post_init__(self) -> None:
+        """Accept a single pattern."""
+        if isinstance(self.matrices, str):
+            object.__setattr__(self, "matrices", (self.matrices,))
+        super().__post_init__()
+
+    def fit_layers(self, shapes: Shapes) -> None:
+        """Refuse to be AdamW alone, and patterns that match nothing."""
+        names = [name for name, shape in shapes.items() if len(shape) > 1]
+        known = f"{', '.join(names[:12]) or 'none'}{' ...' if len(names) > 12 else ''}"
+        known = f"Its parameters with two or more axes are {known}."
+        for pattern in self.matrices or ():
+            if not any(fnmatchcase(name, pattern) for name in names):
+                raise ConfigError(
+                    f"Muon.matrices has {pattern!r}, which matches no matrix that Muon trains. {known}"
+                )
+        if not any(self._is_matrix(name, shapes) for name in names):
+            why = "Muon finds no hidden matrix" if self.matrices is None else "Muon.matrices is empty"
+            raise ConfigError(
+                f"{why}, so AdamW would train all of its layers. {known} Name some in Muon.matrices, or use AdamW."
+            )
+
+    def init(self, x_CP: Tensor) -> Rows:
+        """AdamW's state, in which the matrices use the mean for their momentum."""
+        return adam_start(x_CP, 0.0, counter=True)
+
+    def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
+        """Take one step; overwrites the gradient."""
+        shapes = vars(self).get(SHAPES) or Shapes({"": torch.Size((1, x_CP.shape[1]))}, frozenset([""]))
+        runs, alike, first = [], {}, 0  # runs of adjacent layers with one method; the matrices by shape
+        for name, shape in shapes.items():
+            end, matrix = first + shape.numel(), self._is_matrix(name, shapes)
+            if matrix:
+                alike.setdefault((shape[0], shape.numel() // shape[0]), []).append(grad_CP[:, first:end])
+            begin = runs.pop()[0] if runs and runs[-1][2] == matrix else first
+            runs.append((begin, end, matrix))
+            first = end
+        for a, b, matrix in runs:
+            x, grad, mean = x_CP[:, a:b], grad_CP[:, a:b], state["mean"][:, a:b]
+            own_lr = lr if matrix else lr * self.adamw_factor
+            if not is_zero(self.weight_decay):
+                x.mul_(1 - own_lr * self.weight_decay)
+            if matrix:
+                mean.lerp_(grad, 1 - self.momentum)
+                grad.lerp_(mean, self.momentum if self.nesterov else 1.0)
+            else:
+                own = {"mean": mean, "square": state["square"][:, a:b], "step": state["step"].clone()}
+                adam_step(x, grad, own, own_lr, self.beta1, self.beta2, self.eps)
+        state["step"].add_(1)
+        for (rows, columns), directions in alike.items():
+            most = max(1, TOGETHER.get(x_CP.device.type, TOGETHER["cuda"]) // (rows * columns))
+            for i in range(0, len(directions), most):
+                _orthogonalise(directions[i : i + most], rows, columns)
+        for a, b, matrix in runs:
+            if matrix:
+                add(x_CP[:, a:b], grad_CP[:, a:b], -lr)
+
+    def _is_matrix(self, name: str, shapes: Shapes) -> bool:
+        if self.matrices is None or not name:
+            return name in shapes.hidden
+        return len(shapes[name]) > 1 and any(fnmatchcase(name, pattern) for pattern in self.matrices)
+
+
+def _orthogonalise(directions: list[Tensor], rows: int, columns: int) -> None:
+    """Replace each u, [clients, rows * columns], by √max(1, rows / columns) X."""
+    measured = rescaled(torch.stack(directions))
+    x = measured.rows.mul_(measured.factor_within(SHORTEST) / SHORTEST).view(-1, rows, columns)
+    for _ in range(ITERATIONS):  # by the smaller of X Xᵀ and Xᵀ X, which give the same
+        gram = x @ x.mT if rows <= columns else x.mT @ x
+        factor = torch.baddbmm(gram, gram, gram, beta=B, alpha=C)
+        x = torch.baddbmm(x, *((factor, x) if rows <= columns else (x, factor)), beta=A)
+    if rows > columns:
+        x.mul_(math.sqrt(rows / columns))
+    for direction, found in zip(directions, x.view(len(directions), -1, rows * columns), strict=True):
+        direction.copy_(found)
