@@ -13,6 +13,7 @@ from raysim.channel.arrivals import Arrivals
 from raysim.channel.channel import Message
 from raysim.channel.clients import Clients
 from raysim.channel.encoding import Code, Field
+from raysim.channel.over_senders import OverSenders
 from raysim.channel.sender import Hostile, Sender
 from raysim.channel.server_context import ServerContext
 from raysim.channel.transforms import Attack, Compressor, Privacy, Transform
@@ -38,6 +39,7 @@ from raysim.core.optimizer import (
     Optimizer,
     Rows,
     Scaled,
+    Shapes,
     StepLoss,
     Velocity,
 )
@@ -121,11 +123,13 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Coefficient",
     "Rows",
     "Scaled",
+    "Shapes",
     "StepLoss",
     "Velocity",
     # attacks, privacy and compressors
     "Code",
     "Field",
+    "OverSenders",
     "Sender",
     "ServerContext",
     "Shards",

@@ -106,7 +106,7 @@ class Slope:
         return Slope(self.a_CP[index_A])
 
 
-AS_IN_TORCH = ("Adagrad", "Adam", "AdamW", "Yogi")
+AS_IN_TORCH = ("Adagrad", "Adam", "AdamW", "ScheduleFreeAdamW", "Yogi")
 """They keep a square for each coordinate in float32, as torch.optim does, and so need gradients below 1e19."""
 
 

@@ -17,14 +17,13 @@ def hidden_matrices(network: nn.Module) -> frozenset[str]:
     """Return the names of the parameters with two or more axes that are neither embeddings nor the output layer."""
     layers = {name: layer for name, layer in network.named_modules() if _matrices(layer)}
     tables = [layer for layer in layers.values() if isinstance(layer, (nn.Embedding, nn.EmbeddingBag))]
-    others = [*tables, *(layer for layer in layers.values() if isinstance(layer, NORMS))]
-    others += [layer for name, layer in layers.items() if name.rpartition(".")[2] in HEADS]
+    heads = [layer for name, layer in layers.items() if name.rpartition(".")[2] in HEADS]
     last = next((name for name in reversed(layers) if layers[name] not in tables), None)
-    if last is not None and not _ends_a_block(network, last, {table.embedding_dim for table in tables}):
-        others.append(layers[last])
-    left_out = {
-        id(p) for layer in others for p in layer.parameters(recurse=False)
-    }  # also where they are tied
+    if not heads and last is not None and not _ends_a_block(network, last, {t.embedding_dim for t in tables}):
+        heads = [layers[last]]
+    others = [*tables, *heads, *(layer for layer in layers.values() if isinstance(layer, NORMS))]
+    # By identity, since the output layer may share its weight with an embedding.
+    left_out = {id(p) for layer in others for p in layer.parameters(recurse=False)}
     hidden = {id(p) for layer in layers.values() for p in _matrices(layer)} - left_out
     return frozenset(name for name, p in network.named_parameters() if id(p) in hidden)
 

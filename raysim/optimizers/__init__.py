@@ -9,6 +9,7 @@ from raysim.optimizers.mass import MaSS
 from raysim.optimizers.muon import Muon
 from raysim.optimizers.polyak import PolyakStep
 from raysim.optimizers.sam import ASAM, SAM
+from raysim.optimizers.schedule_free import ScheduleFreeAdamW
 from raysim.optimizers.schedules import Constant, Cosine, InverseSqrt, StableDecay, Step, WarmUp
 from raysim.optimizers.sgd import SGD
 from raysim.optimizers.yogi import Yogi
@@ -29,6 +30,7 @@ __all__ = [
     "MaSS",
     "Muon",
     "PolyakStep",
+    "ScheduleFreeAdamW",
     "StableDecay",
     "Step",
     "WarmUp",

@@ -38,11 +38,12 @@ class Muon(Optimizer):
     By default the matrices are all parameters with two or more axes, except
 
     - those of ``nn.Embedding`` and of normalisation, and those called like ``pos_embed``, ``cls_token`` or ``bias``;
-    - the output layer: one called ``head``, ``lm_head``, ``classifier`` or ``score``, and the last that the network
+    - the output layer: one called ``head``, ``lm_head``, ``classifier`` or ``score``, or else the last that the network
       defines, unless that belongs to a numbered block and has the width of an embedding.
 
-    The update is that of ``torch.optim.Muon``, with the defaults of the authors' code. Both multiply in bfloat16. This
-    multiplies in float32, which is many times faster on most CPUs; a step differs from theirs by a few per cent.
+    The update is that of ``torch.optim.Muon``, with the defaults of the authors' code. Both multiply in bfloat16, which
+    many CPUs do slowly. This multiplies in float32 on all devices. So a step differs from theirs by a few per cent, and
+    by more for a gradient of low rank, whose rounding the iteration amplifies.
 
     Paper: Jordan, Jin, Boza, You, Cesista, Newhouse, Bernstein, Muon: An optimizer for hidden layers in neural
     networks, 2024, https://kellerjordan.github.io/posts/muon/

@@ -1,4 +1,4 @@
-"""Check that a rule can train with clipping, schedules by step and settings by layer."""
+"""Check that a rule can train with clipping, schedules by step, settings by layer and a kept mean of iterates."""
 
 from __future__ import annotations
 
@@ -10,9 +10,13 @@ from raysim.core.plugin import ConfigError, schedules_in, shown
 from raysim.engine.cohort import ONE_STEP_SIZE
 from raysim.engine.formulas import needs_loss
 from raysim.experiment import Experiment
+from raysim.optimizers import ScheduleFreeAdamW
 from raysim.rule import Rule
 from raysim.rules.alignment import GradAlign, SequentialGradAlign
 from raysim.rules.asynchronous import Asynchronous
+from raysim.rules.averaging import Averaging
+from raysim.rules.fedprox import FedProx
+from raysim.rules.local_only import LocalOnly
 from raysim.rules.slowmo import SlowMo
 
 
@@ -33,6 +37,29 @@ def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
             _fit_steps(f"{path} is {shown(schedule)}", path.startswith("local."), rule, local)
     if local.layers:
         _fit_layers(rule, local, clients, cohort)
+    if local.keep_state and isinstance(local.optimizer, ScheduleFreeAdamW):
+        _fit_kept_mean(simulation, everyone=cohort == clients)
+
+
+def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
+    """Require that a round replaces each client's model by the plain mean of all, or not at all."""
+    rule, devices = simulation.rule, simulation.devices
+    others = {
+        f"the rule {type(rule).__name__}": type(rule) not in (Averaging, FedProx),
+        "a server optimiser": getattr(rule, "server", None),
+        "Simulation.cohort": not everyone,
+        "Simulation.waiting": simulation.waiting,
+        "devices that fail or leave": devices and devices.loses,
+        "Simulation.uplink": any(not transform.on_data for transform in simulation.uplink),
+        "Simulation.downlink": simulation.downlink,
+    }
+    cause = next((name for name, given in others.items() if given), None)
+    if cause and type(rule) is not LocalOnly:
+        raise ConfigError(
+            "With Local.keep_state, ScheduleFreeAdamW continues its mean of iterates from round to round. That needs "
+            f"the plain mean of all clients' models, as under Averaging, and would go wrong with {cause}. Set "
+            "keep_state=False, so that each round starts afresh, or use AdamW."
+        )
 
 
 def _fit_steps(what: str, of_clients: bool, rule: Rule, local: Local) -> None:

@@ -112,6 +112,7 @@ FEATURES = {
         "momentum": {"optimizer": O.SGD(lr=0.03, momentum=0.9, weight_decay=0.01)},
         "Adam, kept": {"optimizer": O.Adam(lr=0.03, eps=0.03), "keep_state": True},
         "SAM": {"optimizer": O.SAM(lr=0.1, rho=0.2)},
+        "schedule-free": {"optimizer": O.ScheduleFreeAdamW(0.05, 0.6, eps=0.03, weight_decay=0.1)},
         "Muon, kept": {"optimizer": O.Muon(0.05, 0.8, 0.1, ["0.*"], eps=0.03), "keep_state": True},
     },
     "work": {
@@ -205,7 +206,9 @@ FEATURES = {
 }
 
 REMEMBERED = ("Adam, kept", "Muon, kept")
-STATEFUL = ("momentum", *REMEMBERED)
+STATEFUL = ("momentum", "schedule-free", *REMEMBERED)
+ELSEWHERE = ("SAM", "schedule-free")
+"""Optimisers that take gradients at other points than the model."""
 OWN_STEPS = ("SCAFFOLD", "Scaffnew", "MIME", "GradAlign")
 TRACKING = ("gradient tracking", "exact diffusion")
 EVERYONE = ("gossip", "gossip, mixing first", "leader", "asynchronous EASGD", "CHOCO-SGD", *TRACKING)
@@ -223,6 +226,8 @@ NOT_AVERAGED = (
 )
 CHANGED = tuple(name for name in FEATURES["uplink"] if name not in ("as it is", "wrong labels"))
 SIGNS = ("signs", "signs, feedback")
+FEW_VALUES = (*SIGNS, "bins, fading feedback")
+TIES = "of equal magnitudes rounding decides which are largest"
 DEADLINES = ("until a deadline", "enough by a deadline")
 KEPT, CUT = ("output", "normalisation"), ("the first four", *DEADLINES)
 SEVERAL = ("steps", "epochs", "whole data", "equal time")
@@ -253,7 +258,7 @@ REFUSED = (
     ("the function does all of the training", "form", ("function",), "work", ("equal time",)),
     ("all of a client's data are one batch", "work", ("whole data",), "batches", ("two batches",)),
     ("the mean gradient is not clipped", "rule", ("step by step",), "clipping", ("short gradients",)),
-    ("its steps are of the whole network", "optimizer", ("SAM",), "layers", BY_LAYER),
+    ("its steps are of the whole network", "optimizer", ELSEWHERE, "layers", BY_LAYER),
     ("they need one step size", "rule", ONE_SIZE, "layers", OWN_SIZES),
     (
         "no optimiser takes their steps",
@@ -265,7 +270,7 @@ REFUSED = (
     ("their single step has no state", "rule", ONE_GRADIENT, "layers", ("head by AdamW",)),
     ("one gradient a round is no local training", "rule", ONE_GRADIENT, "work", SEVERAL),
     ("their own steps take the optimiser's place", "rule", OWN_STEPS, "optimizer", (*STATEFUL, "SAM")),
-    ("clients take one gradient at a time", "rule", ("APFL", "pFedMe"), "optimizer", ("SAM",)),
+    ("clients take one gradient at a time", "rule", ("APFL", "pFedMe"), "optimizer", ELSEWHERE),
     (
         "the gradient at x is what they use",
         "rule",
@@ -280,7 +285,7 @@ REFUSED = (
         "rule",
         ("FedNova",),
         "optimizer",
-        (*REMEMBERED, "SAM"),
+        (*REMEMBERED, *ELSEWHERE),
     ),
     ("two models would share one optimiser's state", "rule", PERSONAL, "optimizer", REMEMBERED),
     ("they mix the models of all clients", "rule", EVERYONE, "cohort", ("five",)),
@@ -307,7 +312,6 @@ REFUSED = (
     ("clients' running statistics are not averaged", "rule", NOT_AVERAGED, "model", ("normalised",)),
     ("there are no running statistics", "model", ("linear",), "statistics", ("reestimated",)),
     ("this form takes perceptrons", "form", ("in place",), "model", ("normalised",)),
-    ("the loops have no matrix steps", "form", ("fused",), "optimizer", ("Muon, kept",)),
     ("the loops know two losses", "form", ("fused",), "loss", ("balanced", "smoothed", "focal", "Huber")),
     ("numbers have no labels", "loss", ("squared", "Huber"), "uplink", ("wrong labels",)),
 )
@@ -315,9 +319,9 @@ REFUSED = (
 
 LEFT_OUT = (
     ("torch's Muon takes matrices alone", "form", OWN_CODE, "optimizer", ("Muon, kept",)),
-    ("torch has no SAM", "form", OWN_CODE, "optimizer", ("SAM",)),
+    ("torch has neither", "form", OWN_CODE, "optimizer", ELSEWHERE),
     ("a function has its own schedule", "form", ("function",), "schedule", ("cosine", "warm, stable, decay")),
-    ("one displacement inside the other", "rule", ("step by step",), "optimizer", ("SAM",)),
+    ("one displacement inside the other", "rule", ("step by step",), "optimizer", ELSEWHERE),
     ("the sign of a change that rounds to zero", "rule", ("SCAFFOLD", "SCAFFOLD I"), "uplink", SIGNS),
     (
         "they know what arrives together with theirs",
@@ -326,7 +330,10 @@ LEFT_OUT = (
         "uplink",
         ("inner product", "mimicked"),
     ),
-    ("of equal magnitudes rounding decides which are largest", "downlink", ("top-k",), "uplink", SIGNS),
+    (TIES, "downlink", ("top-k",), "uplink", FEW_VALUES),
+    (TIES, "downlink", ("top-k",), "rule", ("SparseLoCo", "DeMo")),
+    (TIES, "rule", ("SparseLoCo", "DeMo"), "uplink", FEW_VALUES),
+    ("the sign of a number that rounds to zero", "rule", ("majority",), "uplink", ("cosines in tiles",)),
 )
 """Pairs that are not compared, and why."""
 

@@ -20,7 +20,7 @@ from tests.reference.losses import loss_of
 from tests.reference.measures import of_clients, scores
 from tests.reference.network import Network
 from tests.reference.recipe import LayerSteps, clipped, step_size, value
-from tests.reference.steps import Steps
+from tests.reference.steps import ScheduleFree, Steps
 from tests.reference.transforms import compressed, sent as transformed
 
 
@@ -110,7 +110,12 @@ class Simulator:
 
     def new_steps(self):
         """An optimiser that starts anew."""
-        return LayerSteps(self)
+        optimizer = self.sim.local.optimizer
+        return (
+            ScheduleFree(optimizer)
+            if isinstance(optimizer, rs.optimizers.ScheduleFreeAdamW)
+            else LayerSteps(self)
+        )
 
     def of_step(self, x, inputs, targets):
         """As ``Network.gradient``, for the batches of a step one after the other."""
@@ -166,13 +171,20 @@ class Simulator:
         steps = client.kept.get("optimizer") if local.keep_state else None
         steps = steps or self.new_steps()
         x, weights, losses = self.whole(start, client.kept["own"]), self.network.weights, []
+        free = isinstance(steps, ScheduleFree)
         for k in range(self.steps(client)):
-            loss, grad, statistics = self._adjusted(x, self.batch(client, k), adjust)
+            if free:
+                (steps.moved if k else steps.begin)(x[:weights])
+            at = torch.cat([steps.y(), x[weights:]]) if free else x
+            loss, grad, statistics = self._adjusted(at, self.batch(client, k), adjust)
             if isinstance(local.optimizer, rs.optimizers.SAM):
                 uphill = x + local.optimizer.rho * grad / grad.norm()
                 grad = self._adjusted(uphill, self.batch(client, k), adjust)[1]
                 client.work += 1
-            after = steps.step(self, x[:weights], grad[:weights], k, self.steps(client))
+            if free:
+                after = steps.step(grad[:weights], step_size(self, local.optimizer.lr, k, self.steps(client)))
+            else:
+                after = steps.step(self, x[:weights], grad[:weights], k, self.steps(client))
             x = torch.cat([x[:weights].lerp(after, share), statistics])
             x[~self.own] += 0 if k else move
             losses.append(loss)

@@ -57,3 +57,39 @@ class Steps:
             s = 3.4445 * s - 4.7750 * s**3 + 2.0315 * s**5
         scale = max(1, len(left) / right.shape[1]) ** 0.5
         return (1 - lr * of.weight_decay) * x - lr * scale * (left * s @ right).flatten()
+
+
+class ScheduleFree:
+    """Schedule-free AdamW with its x and z.
+
+    Args:
+        optimizer: an experiment's.
+    """
+
+    def __init__(self, optimizer):
+        self.of, self.x, self.z, self.v = optimizer, None, None, 0
+        self.count, self.largest, self.weights, self.before = 0, 0, 0, 0
+
+    def begin(self, x):
+        """Start a round from x: z moves as far as all z of the last round would have had to."""
+        share = 1 - self.before / self.weights if self.weights else None
+        self.z = x if share is None else self.z + (x - self.x) / share
+        self.x, self.before = x, self.weights
+
+    def y(self):
+        """Where the next gradient is taken."""
+        return self.of.beta1 * self.x + (1 - self.of.beta1) * self.z
+
+    def moved(self, x):
+        """Follow a move of x within a round."""
+        self.x, self.z = x, self.z + x - self.x
+
+    def step(self, grad, lr):
+        """x after a step along the gradient at y."""
+        of, self.count, self.largest = self.of, self.count + 1, max(self.largest, lr)
+        self.v = of.beta2 * self.v + (1 - of.beta2) * grad**2
+        root = (self.v / (1 - of.beta2**self.count)).sqrt()
+        self.z = self.z - lr * (grad / (root + of.eps) + of.weight_decay * self.y())
+        self.weights += self.largest**2
+        self.x = self.x.lerp(self.z, self.largest**2 / self.weights if self.weights else 0)
+        return self.x

@@ -33,7 +33,7 @@ def binned(of, values):
     number, deviation = 2**of.bits, values.std().item() if len(values) > 1 else 0
     bins = (values - values.mean()) / (of.span * deviation / number or 1)
     bins = (bins.round() + number // 2).clamp(0, number - 1)
-    return torch.stack([values[bins == own].mean() for own in bins])
+    return sum(torch.where(bins == own, values[bins == own].mean(), 0) for own in bins.unique())
 
 
 def cosines(vector, shapes, side, back=False):

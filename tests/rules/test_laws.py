@@ -63,6 +63,7 @@ KINDS = ("Scaffold", "Robust", "SharedStep", "Gossip", "Leader", "ADPSGD")
 
 SGD = rs.Local(optimizer=rs.optimizers.SGD(lr=0.05), epochs=1, batch_size=8)
 REMEMBERING = [o for cls in spec.classes(Optimizer).values() for o in spec.examples(cls)]
+FREE = rs.optimizers.ScheduleFreeAdamW
 COMPRESSORS = [
     rs.compressors.Feedback(compressor=rs.compressors.TopK(fraction=0.1)),
     rs.compressors.Feedback(compressor=rs.compressors.PowerSGD(rank=1)),
@@ -73,7 +74,12 @@ MEMORIES = [
     *[
         pytest.param({"local": rs.Local(optimizer=o, steps=2, batch_size=8, keep_state=True)}, id=repr(o))
         for o in REMEMBERING
+        if not isinstance(o, FREE)
     ],
+    pytest.param(
+        {"local": rs.Local(FREE(lr=0.01), steps=2, batch_size=8, keep_state=True), "cohort": None},
+        id="schedule-free",
+    ),
     *[pytest.param({"local": SGD, "uplink": [c]}, id=repr(c)) for c in COMPRESSORS],
     *[
         pytest.param({"rule": r, "local": SGD, "uplink": COMPRESSORS[:1]}, id=type(r).__name__)

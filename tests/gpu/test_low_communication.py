@@ -1,0 +1,23 @@
+"""Muon, schedule-free AdamW, SparseLoCo and DeMo give the CPU's numbers on a GPU, with tiles of full size."""
+
+import pytest
+
+import raysim as rs
+from tests.gpu.both import agree
+from tests.rules.test_sparse import ONE, adaptive, wide
+
+R, O, C = rs.rules, rs.optimizers, rs.compressors
+MUON = adaptive(O.Muon(0.02, weight_decay=0.1, eps=1e-3))
+CASES = {
+    "MuLoCo": wide(R.DiLoCo(), MUON),
+    "compressed MuLoCo": wide(R.DiLoCo(), MUON, uplink=[C.Feedback(C.TileTopK(0.01), decay=0.9)], rounds=2),
+    "schedule-free": wide(R.Averaging(), adaptive(O.ScheduleFreeAdamW(0.01, eps=1e-3))),
+    "SparseLoCo": wide(R.SparseLoCo(), adaptive(O.AdamW(0.01, eps=1e-3)), record="clients"),
+    "DeMo": wide(R.DeMo(weight_decay=0.1), ONE, record="clients"),
+}
+
+
+@pytest.mark.parametrize("form", ["loop", "stacked"])
+@pytest.mark.parametrize("name", CASES)
+def test_methods(name, form):
+    agree(CASES[name].replaced({"execution.form": form}), form)
