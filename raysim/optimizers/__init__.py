@@ -6,8 +6,10 @@ from raysim.optimizers.adam import Adam, AdamW
 from raysim.optimizers.armijo import Armijo
 from raysim.optimizers.constants import Constants, estimate_constants, tangent_features
 from raysim.optimizers.mass import MaSS
+from raysim.optimizers.muon import Muon
 from raysim.optimizers.polyak import PolyakStep
 from raysim.optimizers.sam import ASAM, SAM
+from raysim.optimizers.schedule_free import ScheduleFreeAdamW
 from raysim.optimizers.schedules import Constant, Cosine, InverseSqrt, StableDecay, Step, WarmUp
 from raysim.optimizers.sgd import SGD
 from raysim.optimizers.yogi import Yogi
@@ -26,7 +28,9 @@ __all__ = [
     "InverseSqrt",
     "Layers",
     "MaSS",
+    "Muon",
     "PolyakStep",
+    "ScheduleFreeAdamW",
     "StableDecay",
     "Step",
     "WarmUp",

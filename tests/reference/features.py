@@ -75,6 +75,10 @@ FEATURES = {
         "FedGA": lambda w: R.FedGA(beta=0.1, weighting=w),
         "GradAlign": lambda w: R.GradAlign(beta=0.1, weighting=w),
         "majority": lambda w: R.MajorityVote(vote=rs.compressors.Sign(scale="none"), lr=0.02),
+        "SparseLoCo": lambda w: R.SparseLoCo(
+            0.8, 0.9, C.TileTopK(0.4, tile=4, values=C.Bins()), "senders" if w == "examples" else "all"
+        ),
+        "DeMo": lambda w: R.DeMo(0.9, 0.1, C.DCT(C.TileTopK(k=2, tile=5), tile=5)),
         "Ditto": lambda w: R.Ditto(lam=0.5, weighting=w),
         "APFL": lambda w: R.APFL(alpha=0.4, weighting=w),
         "pFedMe": lambda w: R.PFedMe(lam=2.0, inner_steps=2, lr=0.1, beta=0.9, weighting=w),
@@ -108,6 +112,8 @@ FEATURES = {
         "momentum": {"optimizer": O.SGD(lr=0.03, momentum=0.9, weight_decay=0.01)},
         "Adam, kept": {"optimizer": O.Adam(lr=0.03, eps=0.03), "keep_state": True},
         "SAM": {"optimizer": O.SAM(lr=0.1, rho=0.2)},
+        "schedule-free": {"optimizer": O.ScheduleFreeAdamW(0.05, 0.6, eps=0.03, weight_decay=0.1)},
+        "Muon, kept": {"optimizer": O.Muon(0.05, 0.8, 0.1, ["0.*"], eps=0.03), "keep_state": True},
     },
     "work": {
         "steps": {"steps": 3, "batch_size": 4},
@@ -144,6 +150,8 @@ FEATURES = {
         "clipped": (P.Clip(0.3),),
         "top-k": (C.TopK(0.3),),
         "top-k, feedback": (C.Feedback(C.TopK(0.3)),),
+        "bins, fading feedback": (C.Feedback(C.Bins(), decay=0.8),),
+        "cosines in tiles": (C.DCT(C.TileTopK(k=2, tile=5), tile=5),),
         "signs": (C.Sign(),),
         "signs, feedback": (C.Feedback(C.Sign()),),
         "flipped": (A.SignFlip(HOSTILE, 2.0), P.Clip(1.0)),
@@ -197,14 +205,17 @@ FEATURES = {
     "record": {"unrecorded": None, "recorded": "clients"},
 }
 
-STATEFUL = ("momentum", "Adam, kept")
+REMEMBERED = ("Adam, kept", "Muon, kept")
+STATEFUL = ("momentum", "schedule-free", *REMEMBERED)
+ELSEWHERE = ("SAM", "schedule-free")
+"""Optimisers that take gradients at other points than the model."""
 OWN_STEPS = ("SCAFFOLD", "Scaffnew", "MIME", "GradAlign")
 TRACKING = ("gradient tracking", "exact diffusion")
 EVERYONE = ("gossip", "gossip, mixing first", "leader", "asynchronous EASGD", "CHOCO-SGD", *TRACKING)
 OWN_MODELS = ("alone", "EASGD", *EVERYONE)
 PERSONAL = ("Ditto", "APFL", "pFedMe")
 DO_NOT_WAIT = tuple(name for name in FEATURES["rule"] if name.startswith(("FedAsync", "FedBuff", "asynch")))
-ONE_GRADIENT = ("majority", "asynchronous SGD", *TRACKING)
+ONE_GRADIENT = ("majority", "DeMo", "asynchronous SGD", *TRACKING)
 TWICE = ("AgnosticFL", "FedGA", "GradAlign", "step by step")
 NOT_AVERAGED = (
     "APFL",
@@ -215,6 +226,8 @@ NOT_AVERAGED = (
 )
 CHANGED = tuple(name for name in FEATURES["uplink"] if name not in ("as it is", "wrong labels"))
 SIGNS = ("signs", "signs, feedback")
+FEW_VALUES = (*SIGNS, "bins, fading feedback")
+TIES = "of equal magnitudes rounding decides which are largest"
 DEADLINES = ("until a deadline", "enough by a deadline")
 KEPT, CUT = ("output", "normalisation"), ("the first four", *DEADLINES)
 SEVERAL = ("steps", "epochs", "whole data", "equal time")
@@ -245,20 +258,26 @@ REFUSED = (
     ("the function does all of the training", "form", ("function",), "work", ("equal time",)),
     ("all of a client's data are one batch", "work", ("whole data",), "batches", ("two batches",)),
     ("the mean gradient is not clipped", "rule", ("step by step",), "clipping", ("short gradients",)),
-    ("its steps are of the whole network", "optimizer", ("SAM",), "layers", BY_LAYER),
+    ("its steps are of the whole network", "optimizer", ELSEWHERE, "layers", BY_LAYER),
     ("they need one step size", "rule", ONE_SIZE, "layers", OWN_SIZES),
     (
         "no optimiser takes their steps",
         "rule",
-        ("majority", "gradient tracking", "GradAlign", "a user's rule"),
+        ("majority", "DeMo", "gradient tracking", "GradAlign", "a user's rule"),
         "layers",
         BY_LAYER,
     ),
     ("their single step has no state", "rule", ONE_GRADIENT, "layers", ("head by AdamW",)),
     ("one gradient a round is no local training", "rule", ONE_GRADIENT, "work", SEVERAL),
     ("their own steps take the optimiser's place", "rule", OWN_STEPS, "optimizer", (*STATEFUL, "SAM")),
-    ("clients take one gradient at a time", "rule", ("APFL", "pFedMe"), "optimizer", ("SAM",)),
-    ("the gradient at x is what they use", "rule", ("majority", "gradient tracking"), "optimizer", ("SAM",)),
+    ("clients take one gradient at a time", "rule", ("APFL", "pFedMe"), "optimizer", ELSEWHERE),
+    (
+        "the gradient at x is what they use",
+        "rule",
+        ("majority", "DeMo", "gradient tracking"),
+        "optimizer",
+        ("SAM",),
+    ),
     ("all take the same number of steps", "rule", ("Scaffnew",), "work", ("epochs", "equal time")),
     ("the vote takes the optimiser's place", "rule", ONE_GRADIENT, "optimizer", STATEFUL),
     (
@@ -266,9 +285,9 @@ REFUSED = (
         "rule",
         ("FedNova",),
         "optimizer",
-        ("Adam, kept", "SAM"),
+        (*REMEMBERED, *ELSEWHERE),
     ),
-    ("two models would share one optimiser's state", "rule", PERSONAL, "optimizer", ("Adam, kept",)),
+    ("two models would share one optimiser's state", "rule", PERSONAL, "optimizer", REMEMBERED),
     ("they mix the models of all clients", "rule", EVERYONE, "cohort", ("five",)),
     (
         "they mix the models of all clients",
@@ -299,9 +318,10 @@ REFUSED = (
 """Pairs that raysim refuses: why, and of which features which values."""
 
 LEFT_OUT = (
-    ("torch has no SAM", "form", OWN_CODE, "optimizer", ("SAM",)),
+    ("torch's Muon takes matrices alone", "form", OWN_CODE, "optimizer", ("Muon, kept",)),
+    ("torch has neither", "form", OWN_CODE, "optimizer", ELSEWHERE),
     ("a function has its own schedule", "form", ("function",), "schedule", ("cosine", "warm, stable, decay")),
-    ("one displacement inside the other", "rule", ("step by step",), "optimizer", ("SAM",)),
+    ("one displacement inside the other", "rule", ("step by step",), "optimizer", ELSEWHERE),
     ("the sign of a change that rounds to zero", "rule", ("SCAFFOLD", "SCAFFOLD I"), "uplink", SIGNS),
     (
         "they know what arrives together with theirs",
@@ -310,7 +330,10 @@ LEFT_OUT = (
         "uplink",
         ("inner product", "mimicked"),
     ),
-    ("of equal magnitudes rounding decides which are largest", "downlink", ("top-k",), "uplink", SIGNS),
+    (TIES, "downlink", ("top-k",), "uplink", FEW_VALUES),
+    (TIES, "downlink", ("top-k",), "rule", ("SparseLoCo", "DeMo")),
+    (TIES, "rule", ("SparseLoCo", "DeMo"), "uplink", FEW_VALUES),
+    ("the sign of a number that rounds to zero", "rule", ("majority",), "uplink", ("cosines in tiles",)),
 )
 """Pairs that are not compared, and why."""
 

@@ -20,7 +20,7 @@ from tests.reference.losses import loss_of
 from tests.reference.measures import of_clients, scores
 from tests.reference.network import Network
 from tests.reference.recipe import LayerSteps, clipped, step_size, value
-from tests.reference.steps import Steps
+from tests.reference.steps import ScheduleFree, Steps
 from tests.reference.transforms import compressed, sent as transformed
 
 
@@ -60,8 +60,8 @@ class Simulator:
         self.moved = (torch.arange(len(initial)) < self.network.weights)[~self.own]
         """Which shared numbers are parameters: no gradient moves the others, running statistics."""
         trained = [name in dict(self.draws.module.named_parameters()) for name in self.network.names]
-        self.trained_sizes = [
-            n for n, m, t in zip(self.network.sizes, mine, trained, strict=True) if t and not m
+        self.trained_shapes = [
+            n for n, m, t in zip(self.network.shapes, mine, trained, strict=True) if t and not m
         ]
         self.round, self.state, self.received, self.exchanges = 0, {}, 0, 0
         self.dealt, self.again, self.cohort_received = {}, 0, 0
@@ -110,7 +110,12 @@ class Simulator:
 
     def new_steps(self):
         """An optimiser that starts anew."""
-        return LayerSteps(self)
+        optimizer = self.sim.local.optimizer
+        return (
+            ScheduleFree(optimizer)
+            if isinstance(optimizer, rs.optimizers.ScheduleFreeAdamW)
+            else LayerSteps(self)
+        )
 
     def of_step(self, x, inputs, targets):
         """As ``Network.gradient``, for the batches of a step one after the other."""
@@ -166,13 +171,20 @@ class Simulator:
         steps = client.kept.get("optimizer") if local.keep_state else None
         steps = steps or self.new_steps()
         x, weights, losses = self.whole(start, client.kept["own"]), self.network.weights, []
+        free = isinstance(steps, ScheduleFree)
         for k in range(self.steps(client)):
-            loss, grad, statistics = self._adjusted(x, self.batch(client, k), adjust)
+            if free:
+                (steps.moved if k else steps.begin)(x[:weights])
+            at = torch.cat([steps.y(), x[weights:]]) if free else x
+            loss, grad, statistics = self._adjusted(at, self.batch(client, k), adjust)
             if isinstance(local.optimizer, rs.optimizers.SAM):
                 uphill = x + local.optimizer.rho * grad / grad.norm()
                 grad = self._adjusted(uphill, self.batch(client, k), adjust)[1]
                 client.work += 1
-            after = steps.step(self, x[:weights], grad[:weights], k, self.steps(client))
+            if free:
+                after = steps.step(grad[:weights], step_size(self, local.optimizer.lr, k, self.steps(client)))
+            else:
+                after = steps.step(self, x[:weights], grad[:weights], k, self.steps(client))
             x = torch.cat([x[:weights].lerp(after, share), statistics])
             x[~self.own] += 0 if k else move
             losses.append(loss)
@@ -203,7 +215,7 @@ class Simulator:
         if compressor is None:
             return vector
         if name in copies:
-            sent, bits = compressed(compressor, weights - copies[name], self.trained_sizes, {})
+            sent, bits = compressed(compressor, weights - copies[name], self.trained_shapes, {})
             copies[name] = copies[name] + sent
         else:
             copies[name], bits = weights, 32 * len(weights)
@@ -278,14 +290,14 @@ class Simulator:
         for c in self.cohort:
             c.work = 0
             answers[c] = work(c)
-        bits, sizes = dict.fromkeys(answers, 0), self.trained_sizes
+        bits, shapes = dict.fromkeys(answers, 0), self.trained_shapes
         for part in range(len(next(iter(answers.values())))):
             rows = {c: sent[part] for c, sent in answers.items()}
             through = {c: 32 * len(row) for c, row in rows.items()}
             for i, transform in enumerate(transforms if len(rows[c]) == len(self.x) else ()):
                 memory = {c: c.kept.setdefault(f"{self.exchanges}.{part}.{i}", {}) for c in rows}
                 weights, fewer = transformed(
-                    transform, {c: r[self.moved] for c, r in rows.items()}, sizes, memory
+                    transform, {c: r[self.moved] for c, r in rows.items()}, shapes, memory
                 )
                 rows = {c: torch.cat([weights[c], row[~self.moved]]) for c, row in rows.items()}
                 if fewer:  # running statistics travel as they are
