@@ -38,7 +38,7 @@ from raysim.report.written_table import Format, write
 from raysim.simulation import Simulation
 from raysim.stored import client_models, reading, same_experiment, storage
 
-_TOTALS = ("round", "bits_up", "bits_down", "client_updates")
+_TOTALS = ("round", "bits_up", "bits_down", "client_updates", "examples_seen", "tokens_seen")
 SERVER = "server"
 
 if TYPE_CHECKING:
@@ -61,8 +61,8 @@ class Result:
             ``evaluation.test`` or ``unseen``.
         status: "finished", "diverged" (a loss or the model is not finite) or "stopped" (it can be resumed).
         reason: why the run finished before its last round, in words; "" if it did not.
-        totals: ``round``, ``bits_up``, ``bits_down`` and ``client_updates`` at the end, also if that is after the last
-            evaluation.
+        totals: ``round``, ``bits_up``, ``bits_down``, ``client_updates``, ``examples_seen`` and ``tokens_seen`` at the
+            end, also if that is after the last evaluation. It lacks those that ``metrics`` lacks.
         seconds: wall time spent in rounds, without start-up and evaluation.
         x_P: the server's final parameters as one vector, [P]; ``weights`` gives them by layer.
         folder: the run's folder, a path or a URL; None if it has none.
@@ -469,7 +469,7 @@ class Result:
 
         Args:
             metric: a column of ``metrics``.
-            against: columns for the horizontal axis, such as "round", "bits_up" or "sim_seconds".
+            against: columns for the horizontal axis, such as "round", "tokens_seen", "bits_up" or "sim_seconds".
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
                 xlabel, ylabel and title.
 
@@ -528,7 +528,7 @@ class Result:
             place,
             status.get("seconds", 0.0),
             module=None if network is None else building.in_unit(network, notes),
-            totals={name: totals[name] for name in _TOTALS},
+            totals={name: totals[name] for name in _TOTALS if totals.get(name) is not None},
             shapes=reading.read_layer_names(place, len(x_P)),
             clients=reading.read_clients(place, rows=last.get("client_rows", 0)),
             reason=status.get("reason", ""),

@@ -15,9 +15,18 @@ from raysim.experiment import Experiment
 from raysim.privacy import GaussianMechanism
 from raysim.privacy.accounting import accounting
 from raysim.report.targets import require_target
-from raysim.report.units import Mode, better, label, shown
+from raysim.report.units import Mode, better, is_total, label, shown
 
-BUDGETS = ("bits_up", "bits_down", "client_updates", "sim_seconds", "seconds", "epsilon")
+BUDGETS = (
+    "bits_up",
+    "bits_down",
+    "client_updates",
+    "sim_seconds",
+    "seconds",
+    "epsilon",
+    "examples_seen",
+    "tokens_seen",
+)
 CRITERIA = ("target", "patience", *BUDGETS)
 HOW = "mode: max or mode: min in that entry of stop"
 
@@ -48,6 +57,8 @@ class Stop(Plugin):
         seconds: budget of wall time spent in rounds, so the last round may differ from run to run. The run ends when
             another round as long as the last would exceed it.
         epsilon: privacy budget of a GaussianMechanism, as in the metric of that name.
+        examples_seen: budget of training examples, of all clients together.
+        tokens_seen: budget of tokens, of all clients together, for data whose targets are sequences of tokens.
     """
 
     example_fields = ({"patience": 20},)
@@ -62,6 +73,8 @@ class Stop(Plugin):
     sim_seconds: Positive | None = None
     seconds: Positive | None = None
     epsilon: Positive | None = None
+    examples_seen: Positive | None = None
+    tokens_seen: Positive | None = None
 
     def check(self) -> None:
         """Require one criterion, and only fields that belong to it."""
@@ -81,8 +94,8 @@ class Stop(Plugin):
             raise ConfigError(
                 f"The target for epsilon is a budget and must be above 0, got {self.budget[1]}."
             )
-        if self.column in ("round", *BUDGETS):
-            instead = "rounds" if self.column == "round" else f"stop: [{{{self.column}: 1000}}]"
+        if self.column and (self.column in BUDGETS or is_total(self.column)):
+            instead = f"stop: [{{{self.column}: 1000}}]" if self.column in BUDGETS else "rounds"
             raise ConfigError(
                 f"{self.column} is a cost, not a metric to reach or improve. Limit it with {instead}."
             )
@@ -174,6 +187,22 @@ def stops_of(simulation: WithStops) -> tuple[Stop, ...]:
     """Return an experiment's stop rules, and one for each privacy budget in its uplink."""
     mechanisms = [t for t in simulation.uplink if isinstance(t, GaussianMechanism)]
     return (*simulation.stop, *(Stop(epsilon=m.epsilon) for m in mechanisms if m.epsilon is not None))
+
+
+def require_counted(simulation: WithStops, totals: Mapping[str, Any]) -> None:
+    """Raise ConfigError if a budget limits examples or tokens, and the run's totals lack them."""
+    for name in ("examples_seen", "tokens_seen"):
+        if name in totals or all(getattr(rule, name) is None for rule in simulation.stop):
+            continue
+        if "examples_seen" in totals:
+            raise ConfigError(
+                "Simulation.stop limits tokens_seen, but the targets of these data are not sequences of tokens. Limit "
+                "examples_seen."
+            )
+        raise ConfigError(
+            f"Simulation.stop limits {name}, but an earlier release of raysim began this run and did not count them. "
+            "Limit rounds or client_updates, or begin the run again."
+        )
 
 
 class Ending:

@@ -27,6 +27,8 @@ from tests.reference.features import FEATURES, IMPOSSIBLE, experiment
 from tests.reference.test_pairs import CHOICES
 from tests.rules.test_laws import EXAMPLES as RULES
 
+NEWER = ["examples_seen", "tokens_seen"]
+"""Columns that the version before may lack."""
 o, c, a = rs.optimizers, rs.compressors, rs.attacks
 OPTIMIZERS = [
     o.SGD(lr=0.1),
@@ -177,7 +179,7 @@ def digest(simulation):
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         result = simulation.run(None)
-    metrics = result.metrics.drop(columns="seconds")
+    metrics = result.metrics.drop(columns=["seconds", *NEWER], errors="ignore")
     found = hashlib.sha256(result.x_P.numpy().tobytes())
     found.update(metrics.to_json(double_precision=15).encode())
     recorded = range(1, simulation.rounds + 1) if simulation.record else ()

@@ -20,7 +20,16 @@ from .records import Run, rows_of, status_of
 Job = tuple[int, int, Simulation]
 """Number of the configuration, seed, experiment."""
 
-_USUAL = ("loss", "accuracy", "train_loss", "client_updates", "bits_up", "bits_down", "seconds")
+_USUAL = (
+    "loss",
+    "accuracy",
+    "train_loss",
+    "client_updates",
+    "bits_up",
+    "bits_down",
+    "seconds",
+    "examples_seen",
+)
 
 
 def try_metric(definition: SweepDefinition) -> None:

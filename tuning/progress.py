@@ -88,7 +88,8 @@ class Watch:
             wanted = ", ".join(f"{metric}: {value:g}" for metric, value in target.items())
             self.once(
                 f"Runs end at {{{wanted}}}, so their last {self.definition.block.metric} says little. To rank by "
-                "the cost of reaching the target, write metric: bits_up, client_updates or sim_seconds, and at: "
+                "the cost of reaching the target, write metric: bits_up, client_updates, examples_seen, tokens_seen "
+                "or sim_seconds, and at: "
                 f"{{{wanted}}}."
             )
 

@@ -40,7 +40,10 @@ class Arrivals(Ledger):
         ids: the clients that arrived, in that order.
         number: how many they are.
         round: this round, from 0.
+        given_steps_C: their local steps, if the rule sets them; None for those of ``Local``.
     """
+
+    given_steps_C: np.ndarray | None = None
 
     def __init__(
         self,

@@ -9,7 +9,7 @@ import numpy as np
 from raysim import old_names
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Partial
-from raysim.engine.work import EXAMPLES
+from raysim.engine.work import EXAMPLES, Work
 
 BITS = "message_bits"  # metric: bits that each client sent through transforms
 LOST = (
@@ -39,6 +39,7 @@ class Ledger:
         self.bits_C = np.zeros(len(weight_C))  # of all messages
         # Whether clients have taken local steps, and whether they have used all their examples.
         self.stepped = self.passed = False
+        self.works: list[Work] = []  # of each exchange
 
     def note(self, name: str, value: float) -> None:
         """Add a metric of the whole round."""
@@ -52,6 +53,7 @@ class Ledger:
     def count(self, partials: list[Partial], sends: bool) -> None:
         """Count the bits that clients sent, and keep their reports."""
         work = partials[0].work
+        self.works.append(work)
         self.stepped |= bool(work.rounds or work.steps)
         self.passed |= bool(work.passes)
         for name in partials[0].reports:

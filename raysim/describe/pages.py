@@ -360,8 +360,8 @@ def _columns() -> Iterator[str]:
         "column below has its unit, and the condition under which it appears, if there is one."
     )
     yield markdown.paragraph(
-        "Every run has `round`, `loss`, `bits_up`, `bits_down`, `client_updates` and `seconds`. A plain run of "
-        "a classifier has `train_loss` and `accuracy` as well, and no others."
+        "Every run has `round`, `loss`, `bits_up`, `bits_down`, `client_updates`, `examples_seen` and `seconds`. A "
+        "plain run of a classifier has `train_loss` and `accuracy` as well, and no others."
     )
     tables = dict.fromkeys(group.table for group in columns.GROUPS)
     titles = lambda table: ", ".join(markdown.link(g.title) for g in columns.GROUPS if g.table == table)

@@ -53,6 +53,7 @@ class Group:
 
 
 RESULT_METRICS = "result.metrics"
+AT_RATE = "simulated_seconds_at_RATE"
 
 TOTALS = Group(
     RESULT_METRICS,
@@ -71,6 +72,25 @@ TOTALS = Group(
             "times that a client trained in a round, also if its work was discarded as late.",
             unit="updates",
             label="client updates",
+            better="min",
+        ),
+        Column(
+            "examples_seen",
+            "training examples that all clients together have used. The batch of a local step counts once, however "
+            "many gradients or models it serves. If a rule asks for the gradient or the loss on all of a client's "
+            "examples, these count once in that exchange. Clients that were late or failed add nothing. A run that an "
+            "earlier release began lacks the column.",
+            unit="examples",
+            label="examples",
+            better="min",
+        ),
+        Column(
+            "tokens_seen",
+            "``examples_seen`` times the length of an example's targets. Padding and positions with the label -100 "
+            "count too.",
+            unit="tokens",
+            when="if the targets are sequences of tokens",
+            label="tokens",
             better="min",
         ),
         Column(
@@ -102,6 +122,13 @@ TOTALS = Group(
             unit="s",
             when="with ``devices`` or an asynchronous rule",
             label="simulated time",
+            better="min",
+        ),
+        Column(
+            AT_RATE,
+            "simulated time of the same run if every link had the bandwidth RATE.",
+            unit="s",
+            when="if ``devices`` asks for other bandwidths",
             better="min",
         ),
     ),
@@ -338,6 +365,14 @@ _TIME = Group(
     _OF_THE_ROUND,
     (
         Column(
+            "computing",
+            "share of the simulated time so far that clients spent computing, from 0 to 1.",
+            unit="fraction",
+            when="with ``devices``",
+            label="share of time computing",
+            better="max",
+        ),
+        Column(
             "idle",
             "share of the round's time in which its counted clients neither computed nor sent or received.",
             unit="fraction",
@@ -561,9 +596,9 @@ _STUDY = Group(
         Column(
             "COLUMN",
             "mean over the seeds of its final value: ``loss``, ``accuracy``, the study's ``columns``, "
-            "``bits_up``, ``sim_seconds``, ``seconds`` and, with stop rules, ``round``. With a ``target``, "
-            "``client_updates`` replaces ``seconds``; it, ``bits_up`` and ``sim_seconds`` then count until a run first "
-            "reaches the target, and are NaN if a seed never does.",
+            "``tokens_seen``, ``bits_up``, ``sim_seconds``, ``seconds`` and, with stop rules, ``round``. With a "
+            "``target``, ``client_updates`` replaces ``seconds``; it, ``bits_up``, examples, tokens and simulated "
+            "times then count until a run first reaches the target, and are NaN if a seed never does.",
         ),
         Column(
             "COLUMN_sd",
@@ -678,6 +713,7 @@ KNOWN = METRICS | {_WALL.name: _WALL}
 
 PLACEHOLDERS = {
     "K": "the number ``TopKAccuracy.k``, as in ``top5_accuracy``.",
+    "RATE": "bits per second, as in ``simulated_seconds_at_10Mbit`` and ``simulated_seconds_at_2.5Gbit``.",
     "METRIC": "``loss``, ``accuracy``, or the column of a metric in ``evaluation.metrics``.",
     "MODEL": "``server`` for the server's model; ``own`` for the model or layers that a client keeps; ``tuned`` for "
     "the server's model after the client's local training; ``client`` for the last of these three that is measured, "
@@ -701,6 +737,7 @@ def _pattern(name: str) -> str:
     """A regular expression for the built-in columns that a name stands for."""
     choices = {
         "K": [r"\d+"],
+        "RATE": [r"\d[\d.e+-]*\w?bit"],
         "METRIC": [column.name for column in OF_MODELS.columns],
         "MODEL": ["server", "own", "tuned", "client"],
         "CLIENTS": ["MODEL_METRIC", "val_client_METRIC", "unseen_METRIC"],
@@ -709,6 +746,11 @@ def _pattern(name: str) -> str:
         "AXIS": ["batch_size", "clients", "local_steps"],
     }
     return re.sub("[A-Z]+", lambda word: f"(?:{'|'.join(map(_pattern, choices[word[0]]))})", name)
+
+
+def known(name: str) -> Column | None:
+    """Return the entry of ``KNOWN`` for a column; None if there is none."""
+    return KNOWN.get(AT_RATE if re.fullmatch(_pattern(AT_RATE), name) else name)
 
 
 def explaining(name: str) -> list[tuple[Group, Column]]:

@@ -13,7 +13,18 @@ from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.report.plots import require
 from raysim.report.targets import first_reached, in_words, spent
-from raysim.report.units import Mode, better, data_size, duration, label, rate, shown, with_spread
+from raysim.report.units import (
+    Mode,
+    better,
+    data_size,
+    duration,
+    is_at_rate,
+    is_total,
+    label,
+    rate,
+    shown,
+    with_spread,
+)
 from raysim.report.written_table import WrittenTable
 
 if TYPE_CHECKING:
@@ -56,6 +67,8 @@ def _closing_rows(result: EndedRun) -> list[tuple[str, str]]:
     updates = float(done["client_updates"])
     if updates > 0 and result.seconds > 0:
         rows.append(("client updates", f"{updates:,.0f}, {rate(updates / result.seconds)} per second"))
+    if (tokens := done.get("tokens_seen", 0)) > 0 and result.seconds > 0:
+        rows.append(("tokens", f"{tokens:,.0f}, {rate(tokens / result.seconds)} per second"))
     for name in ("bits_up", "bits_down"):
         total = float(done[name])
         each = f", {data_size(total / updates)} per client update" if updates else ""
@@ -118,6 +131,7 @@ def diverged(metrics: pd.DataFrame) -> bool:
 HOW = "--mode max or --mode min (in Python mode='max' or mode='min')"
 _COSTS = {
     "round": "rounds",
+    "tokens_seen": "tokens",
     "bits_up": "uplink",
     "bits_down": "downlink",
     "seconds": "time",
@@ -179,7 +193,8 @@ def comparison_table(table: pd.DataFrame, metric: str, mode: Mode | None = None)
     rows = []
     for name, row in table.to_dict("index").items():
         final = shown(metric, row["final"]) if math.isfinite(row["final"]) else "diverged"
-        cost = [shown(c, row[c]) if math.isfinite(row[c]) else "never" for c in costs]
+        missing = "–" if math.isfinite(row["round"]) else "never"  # not every run has every cost
+        cost = [shown(c, row[c]) if math.isfinite(row[c]) else missing for c in costs]
         rows.append((str(name), final, shown(metric, row["best"]), *cost))
     title = f"{label(metric)}, and what each run spent to reach {target}"
     return WrittenTable(title, ("run", "final", "best", *(_COSTS[c] for c in costs)), tuple(rows))
@@ -189,9 +204,6 @@ def comparison_table(table: pd.DataFrame, metric: str, mode: Mode | None = None)
 
 Runs: TypeAlias = "dict[str, list[pd.DataFrame]]"
 """Metrics by variant, one table per seed."""
-
-_NO_SPREAD = {"runs", "diverged", "round", "client_updates", "bits_up", "bits_down", "seconds", "sim_seconds"}
-"""Columns without a standard deviation."""
 
 
 def summarised(
@@ -204,8 +216,8 @@ def summarised(
     Args:
         runs: metrics by variant.
         columns: extra columns of the metrics.
-        target: a metric and its value. Rounds, client updates, uplink and simulated time are then counted until a run
-            first reaches it, with NaN if one never does; ``reached`` is the number of runs that do.
+        target: a metric and its value. Client updates, examples, tokens, uplink and simulated times are then counted
+            until a run first reaches it, with NaN if one never does; ``reached`` is the number of runs that do.
 
     Returns:
         A row per variant.
@@ -215,9 +227,12 @@ def summarised(
     """
     import pandas as pd
 
-    accuracy = ["accuracy"] if any("accuracy" in table for table in _tables(runs)) else []
-    timed = ["sim_seconds"] if any("sim_seconds" in table for table in _tables(runs)) else []
+    accuracy, tokens, timed = (
+        [name] if any(name in table for table in _tables(runs)) else []
+        for name in ("accuracy", "tokens_seen", "sim_seconds")
+    )
     costs = ["bits_up", *timed, "seconds"] if target is None else [*timed, "client_updates", "bits_up"]
+    costs = [*(c for c in columns if c == "examples_seen" or is_at_rate(c)), *tokens, *costs]
     names = list(dict.fromkeys(["loss", *accuracy, *columns, *costs]))
     for name in [*names, *(target or {})]:
         require_column(runs, name)
@@ -238,10 +253,10 @@ def _row(tables: list[pd.DataFrame], names: Sequence[str]) -> dict[str, float]:
     row: dict[str, float] = {"runs": len(tables), "diverged": sum(diverged(t) for t in tables)}
     for name in names:
         final = np.array([float(t[name].iloc[-1]) if name in t else math.nan for t in tables])
-        if row["diverged"] and name not in _NO_SPREAD:
+        if row["diverged"] and not is_total(name):
             final[:] = math.nan
         row[name] = float(final.mean())
-        if name not in _NO_SPREAD:
+        if not is_total(name):
             row[f"{name}_sd"] = float(final.std(ddof=1)) if len(final) > 1 else math.nan
     return row
 
@@ -275,7 +290,7 @@ def _cell(name: str, row: dict[Any, Any]) -> str:
         return (
             "diverged" if row["diverged"] == row["runs"] else f"{row['diverged']} of {row['runs']} diverged"
         )
-    if name in _NO_SPREAD and not math.isfinite(row[name]):
+    if is_total(name) and not math.isfinite(row[name]):
         reached = math.isfinite(row["bits_up"])  # every run has them, while only some have simulated time
         some = row.get("reached", 0)
         return "–" if reached else f"{some} of {row['runs']} seeds" if some else "never"

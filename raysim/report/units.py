@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Sequence
 
 from raysim.core.plugin import ConfigError
-from raysim.report.columns import KNOWN, OF_MODELS, Mode as Mode
+from raysim.report.columns import AT_RATE, KNOWN, OF_MODELS, TOTALS, Mode as Mode, known
 
 _OVER_CLIENTS = {"mean", "weighted", "median", "min", "max", "worst", "best"}
 """Summaries over clients, at the end of a column's name, which keep the direction of the metric."""
@@ -30,8 +31,15 @@ _BYTES: Units = (
     (8e3, 8e3, "kB"),
     (0.0, 8.0, "bytes"),
 )
-_SECONDS: Units = ((10800, 3600, "h"), (180, 60, "min"), (1, 1, "s"), (1e-9, 1e-3, "ms"), (0, 1, "s"))
-_COUNTS: Units = ((1e7, 1e6, "millions"), (1e4, 1e3, "thousands"), (0, 1, ""))
+_SECONDS: Units = (
+    (172800, 86400, "days"),
+    (10800, 3600, "h"),
+    (180, 60, "min"),
+    (1, 1, "s"),
+    (1e-9, 1e-3, "ms"),
+    (0, 1, "s"),
+)
+_COUNTS: Units = ((1e10, 1e9, "billions"), (1e7, 1e6, "millions"), (1e4, 1e3, "thousands"), (0, 1, ""))
 
 
 def label(column: str) -> str:
@@ -39,6 +47,8 @@ def label(column: str) -> str:
     if column.startswith("val_"):
         return f"validation {label(column.removeprefix('val_')).removeprefix('test ')}"
     name, _, last = column.rpartition("_")
+    if is_at_rate(column):
+        return "simulated time at " + re.sub("[a-zA-Z]?bit", r" \g<0>/s", last)
     if last in _CLIENTS and name.startswith(("client_", "server_", "own_", "tuned_", "unseen_")):
         return f"{name.replace('_', ' ')}, {_CLIENTS[last]}"
     return (column in KNOWN and KNOWN[column].label) or column.replace("_", " ")
@@ -54,7 +64,7 @@ def direction(metric: str) -> Mode | None:
     while len(parts) > 1 and parts[-1] in _OVER_CLIENTS:
         parts.pop()
     named = f"_{'_'.join(parts)}"
-    column = next((c for c in OF_MODELS.columns if named.endswith(f"_{c.name}")), KNOWN.get(metric))
+    column = next((c for c in OF_MODELS.columns if named.endswith(f"_{c.name}")), known(metric))
     return column.better if column else None
 
 
@@ -63,7 +73,7 @@ def direction_over_rounds(metric: str) -> Mode | None:
 
     None for costs and for distances between models, which are 0 before the first round.
     """
-    is_cost = metric in KNOWN and KNOWN[metric] not in OF_MODELS.columns and not metric.endswith("_loss")
+    is_cost = known(metric) not in (None, *OF_MODELS.columns) and not metric.endswith("_loss")
     return None if is_cost else direction(metric)
 
 
@@ -88,8 +98,8 @@ def better(metric: str, mode: Mode | None, how: str) -> Mode:
 
 def unit(column: str) -> str:
     """Return the unit of a column's values: "bits", "s", "fraction", or "" for a plain number."""
-    if column in KNOWN:
-        return KNOWN[column].unit if KNOWN[column].unit in ("bits", "s", "fraction") else ""
+    if described := known(column):
+        return described.unit if described.unit in ("bits", "s", "fraction") else ""
     if "accuracy" in column:
         return "fraction"
     if column.startswith("bits") or column.endswith("_bits"):
@@ -116,9 +126,9 @@ def units(column: str) -> Units:
         return ((0.0, 0.01, "%"),)
     if column.startswith("bits"):
         return _BYTES
-    if column.endswith("seconds"):
+    if column.endswith("seconds") or is_at_rate(column):
         return _SECONDS
-    return _COUNTS if column == "client_updates" else ((0.0, 1.0, ""),)
+    return _COUNTS if is_count(column) and column != "round" else ((0.0, 1.0, ""),)
 
 
 def axis_label(column: str, unit: str) -> str:
@@ -138,7 +148,17 @@ def shown(column: str, value: float) -> str:
 
 def is_count(column: str) -> bool:
     """Return whether a column holds whole numbers that are shown without a unit."""
-    return column in ("round", "client_updates")
+    return column in ("round", "client_updates", "examples_seen", "tokens_seen")
+
+
+def is_total(column: str) -> bool:
+    """Return whether a column counts from the start of the run, so that it can be the horizontal axis of curves."""
+    return known(column) in TOTALS.columns
+
+
+def is_at_rate(column: str) -> bool:
+    """Return whether a column is the simulated time at another bandwidth."""
+    return known(column) is KNOWN[AT_RATE]
 
 
 def data_size(bits: float) -> str:
@@ -147,7 +167,7 @@ def data_size(bits: float) -> str:
 
 
 def duration(seconds: float) -> str:
-    """Return seconds as ms, s, min or h."""
+    """Return seconds as ms, s, min, h or days."""
     return shown("seconds", seconds)
 
 

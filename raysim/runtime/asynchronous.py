@@ -38,7 +38,7 @@ class AsynchronousRounds(Rounds):
         self.times: ClientTimes = ready.times
         self.steps_N = self.rule.local_steps(ready.simulation.local, self.times.speed_N)
         self._flight: Flight | None = None
-        self._received = 0
+        self._received, self._work = 0, Work()  # in each task
 
     def next(self, server: Server) -> Arrivals:
         """Return the clients that update the server's model next."""
@@ -63,6 +63,8 @@ class AsynchronousRounds(Rounds):
         arrivals = Arrivals(
             done, self._flight, server, self.rule.work, self._of_tasks, ahead, self._received, self.recording
         )
+        arrivals.works.append(self._work)
+        arrivals.given_steps_C = None if self.steps_N is None else self.steps_N[arrivals.ids]
         if self.times.devices.loses:
             arrivals.note("lost", done.lost)
         return arrivals
@@ -112,7 +114,7 @@ class AsynchronousRounds(Rounds):
         self._received, times = int(received), self.times
         ids = np.arange(len(times.sizes_N))
         steps_N, work = self._all_steps_N, Work(int(rounds), (int(first), *map(int, later)), passes)
-        took_N = times.download(ids, received)
+        self._work, took_N = work, times.download(ids, received)
         if sent != VARIES:
             took_N = took_N + times.upload(ids, sent)
         compute_N = times.compute(ids, work, steps_N, None)

@@ -24,6 +24,7 @@ from raysim.clock.round_clock import seconds_of
 from raysim.core.own_code import NOT_ON_ROWS
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
+from raysim.core.tokens import tokens_per_example
 from raysim.engine import global_generators
 from raysim.engine.by_layer import with_layers
 from raysim.engine.round_plan import RoundPlan
@@ -36,13 +37,14 @@ from raysim.runtime.asynchronous import AsynchronousRounds
 from raysim.runtime.cohort_table import cohort_table, losses
 from raysim.runtime.evaluating import Evaluator
 from raysim.runtime.events import EventLog
+from raysim.runtime.examples_seen import examples_seen
 from raysim.runtime.folder.run_folder import RunRecord
 from raysim.runtime.outcome import Outcome, Tally
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.probing import measure
 from raysim.runtime.rounds import Rounds
 from raysim.runtime.timed_round import TimedRounds
-from raysim.stopping import Ending, stops_of
+from raysim.stopping import Ending, require_counted, stops_of
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -91,7 +93,9 @@ class Coordinator:
         self.listeners: tuple[Listener, ...] = (self.record, *listeners, self.log)
         self.evaluator = Evaluator(ready, fleet)
         self.server = Server(ready.initial())
-        self.tally = Tally()
+        self._length = tokens_per_example(ready.setup.dataset.y_train)
+        self.tally = self._new_tally()
+        require_counted(self.simulation, self.tally.row())
         self.rows: list[dict[str, Any]] = []  # metrics of every evaluated round
         self.tables: list[DataFrame] = []  # metrics of each client, in the order of the rounds
         self.cohorts: list[DataFrame] = []  # clients of the last rounds, until they are written
@@ -103,6 +107,9 @@ class Coordinator:
         waiting = Rounds if ready.times is None else TimedRounds
         self._rule = with_layers(ready.simulation.rule, ready.layout.shared_parameters)
         self.rounds = (waiting if ready.simulation.rule.waits else AsynchronousRounds)(ready, fleet)
+
+    def _new_tally(self) -> Tally:
+        return Tally(examples_seen=0, tokens_seen=0 if self._length else None)
 
     def tell(self, event: Event) -> None:
         """Pass an event to all listeners."""
@@ -266,6 +273,7 @@ class Coordinator:
         """Decide whether a round counts, and if so continue from the server after it."""
         tally, measured = dataclasses.replace(self.tally), clients.measured()
         tally.add(clients, seconds)
+        tally.see(examples_seen(clients, self.simulation.local, self.ready.shards.sizes_N), self._length)
         if not self.ending.allows(measured | self._totals(after, tally)):
             return "over budget"
         self.tally = tally
@@ -353,10 +361,11 @@ class Coordinator:
         last = self.record.last
         self.fleet.load_rows(last.rows() if last else [])
         if last is None:
-            self.tally, self.server, self.measured = Tally(), Server(self.ready.initial()), {}
+            self.tally, self.server, self.measured = self._new_tally(), Server(self.ready.initial()), {}
             self.begin()
             return
         self.tally, self.server = Tally(**last.manifest.get("tally", {})), last.server(self.ready.P)
+        require_counted(self.simulation, self.tally.row())
         self.measured = last.manifest.get("measured", {})
         self.keeps_rows = last.manifest["row_files"] > 0
         self._read_metrics()

@@ -27,7 +27,7 @@ class Outcome:
         form: execution form.
         block: clients per block.
         seconds: wall time spent in rounds, excluding start-up and evaluation.
-        totals: rounds, bits and client updates, including those after the last evaluation.
+        totals: rounds, bits, client updates, examples and tokens, including those after the last evaluation.
         module: the network as initialised; None if it was not kept.
         clients: tables of results by client, one for each round in which they were measured.
         reason: why the run ended before its last round, in words; "" if it did not.
@@ -51,23 +51,34 @@ class Outcome:
 
 @dataclass
 class Tally:
-    """Running totals, which checkpoints record."""
+    """Running totals, which checkpoints record.
+
+    ``examples_seen`` and ``tokens_seen`` are None, and no columns, in a run that an earlier release began: it has not
+    counted them. ``tokens_seen`` is also None for data without tokens.
+    """
 
     bits_up: int = 0
     bits_down: int = 0
     client_updates: int = 0
     seconds: float = 0.0
+    examples_seen: int | None = None
+    tokens_seen: int | None = None
+
+    def see(self, examples: int, length: int | None) -> None:
+        """Add examples with so many tokens each."""
+        if self.examples_seen is not None:
+            self.examples_seen += examples
+            self.tokens_seen = length and length * self.examples_seen
 
     def add(self, clients: Clients | Arrivals, seconds: float) -> None:
-        """Add a round."""
+        """Add a round's costs."""
         self.bits_up, self.bits_down = self.bits_up + clients.bits_up, self.bits_down + clients.bits_down
         self.client_updates, self.seconds = self.client_updates + clients.trained, self.seconds + seconds
 
     def row(self) -> dict[str, float]:
         """Return the totals as columns of the metrics."""
-        return dict(vars(self))
+        return {name: total for name, total in vars(self).items() if total is not None}
 
     def totals(self, round: int) -> dict[str, float]:
         """Return the totals of a run after a round."""
-        counted = {n: getattr(self, n) for n in ("bits_up", "bits_down", "client_updates")}
-        return {"round": round, **counted}
+        return {"round": round} | {name: total for name, total in self.row().items() if name != "seconds"}

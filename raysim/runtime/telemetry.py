@@ -88,7 +88,9 @@ class Telemetry(Listener):
 
     def _count(self, round: int, tally: Tally, again: bool) -> None:
         """Add the work done since the last event; none if the run went back to an earlier round."""
-        now: dict[str, float] = {"round": round, **vars(tally)}
+        now: dict[str, float] = {
+            name: round if name == "round" else getattr(tally, name) for name in self.seen
+        }
         if not again and round >= self.round:
             self.more = {name: self.more[name] + now[name] - self.seen[name] for name in now}
         self.seen, self.round = now, round

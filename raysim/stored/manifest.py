@@ -104,6 +104,8 @@ class Totals(TypedDict):
     bits_down: Count
     client_updates: Count
     seconds: Seconds
+    examples_seen: NotRequired[Count | None]
+    tokens_seen: NotRequired[Count | None]
 
 
 class Manifest(TypedDict):

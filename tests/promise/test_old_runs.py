@@ -165,3 +165,15 @@ def test_a_run_on_a_table_predicts_and_saves_what_its_release_predicted(old, nam
     command = [sys.executable, tmp_path / "model/predict.py", HERE / "sales.csv"]
     printed = subprocess.run(command, capture_output=True, check=True, timeout=120).stdout
     pd.testing.assert_frame_equal(pd.read_csv(io.BytesIO(printed)), then, rtol=1e-4)
+
+
+@pytest.mark.filterwarnings("ignore:.*exceeded its budget")
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_run_that_counted_no_examples_gets_no_total_of_them(old, release):
+    folder = old(release, "feddyn") / "run"
+    limited = rs.Result.read(folder).simulation.replaced(stop=(rs.Stop(examples_seen=1e9),))
+    with pytest.raises(rs.ConfigError, match="did not count them"):
+        rs.resume(folder, limited)
+    result = rs.resume(folder)
+    assert result.status == "finished"
+    assert "examples_seen" not in {*result.metrics, *result.totals, *rs.Result.read(folder).totals}

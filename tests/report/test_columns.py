@@ -32,6 +32,12 @@ BASE = rs.Simulation(
     local=LOCAL,
     rounds=2,
 )
+TOKENS = torch.arange(120 * 5).reshape(120, 5) % 7
+TEXT = {
+    "data": rs.data.Arrays(TOKENS[:, :-1], TOKENS[:, 1:], TOKENS[:9, :-1], TOKENS[:9, 1:]),
+    "partition": rs.partitions.IID(2),
+    "model": rs.models.CharGRU(hidden=4),
+}
 FAILING = rs.Devices(speed=rs.devices.Chosen((0,), 0.01, 1.0), dropout=0.3)
 
 
@@ -56,7 +62,7 @@ def experiments():
     for transform in (*every(Attack), *every(Privacy), *every(Compressor)):
         yield {"uplink": (transform,)}
     yield {"uplink": (rs.privacy.GaussianMechanism(epsilon=5.0),)}
-    yield {"probes": tuple(every(Probe))}
+    yield TEXT | {"probes": tuple(every(Probe))}
     overflowing = dataclasses.replace(LOCAL, objective=Overflow())
     yield {"rule": rs.rules.Robust(rs.aggregators.Median()), "local": overflowing}
 

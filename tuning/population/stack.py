@@ -33,6 +33,7 @@ from raysim.engine.per_row import varied
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.stack_sizes import stack_size
 from raysim.engine.stacks import out_of_memory
+from raysim.engine.work import Work
 from raysim.network.chain import loss_and_gradient
 from raysim.network.function import NetworkFunction
 
@@ -166,6 +167,7 @@ class Sums:
         self.bits: list[Tensor] = []
         self.shapes: list[torch.Size] = []
         self.moved: int | None = None
+        self.work: Work | None = None
 
     def add(self, parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
         """Add some rows to the sums of their trials: all of them, or none if memory runs out."""
@@ -186,7 +188,10 @@ class Sums:
             self.reports.setdefault(name, []).append(value_C)
         if result.bits_C is not None:
             self.bits.append(result.bits_C)
-        self.moved = result.moved
+        self.moved, self.work = (
+            result.moved,
+            self.work or result.work,
+        )  # the first clients take the most steps
 
     def _add_weighted(self, parts: tuple[Tensor, ...], a: int, b: int, first: int, last: int) -> None:
         if not self.sums:
@@ -212,6 +217,7 @@ class Sums:
                 bits_C=None if bits is None else bits[:, t].copy(),
                 width=width,
                 keeps=keeps,
+                work=self.work or Work(),
                 weight=float(weight_C.sum()) if self.reduce == "mean" else len(weight_C),
                 moved=self.moved,
             )

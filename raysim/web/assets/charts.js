@@ -13,7 +13,7 @@ import {html, useEffect, useRef, useState} from "./view.js";
 const FIRST = 10; // lines to draw if nothing is ticked
 const MOST = 60; // lines to draw at most
 const USUAL = ["accuracy", "loss", "train_loss", "consensus"];
-const AXES = ["round", "bits_up", "seconds", "sim_seconds", "client_updates"];
+const AXES = ["round", "bits_up", "seconds", "sim_seconds", "client_updates"]; // other totals follow
 
 /**
  * The settings that all charts share.
@@ -27,7 +27,8 @@ export function drawingOf(lines, ticked, names) {
   const drawn = lines.filter((line) => line.runs.some((run) => run.rows)).slice(0, ticked ? MOST : FIRST);
   const fields = differing(drawn.flatMap((line) => line.runs));
   const [colour, dash] = [view.colour, view.dash].map((field) => (fields.includes(field) ? field : ""));
-  const axes = AXES.filter((name) => name === "round" || names.includes(name));
+  const totals = [...new Set([...AXES, ...names.filter((name) => described(name).total)])];
+  const axes = totals.filter((name) => name === "round" || names.includes(name));
   const against = axes.includes(view.against) ? view.against : "round";
   const of = ticked ? `${drawn.length === lines.length ? lines.length : `${drawn.length} of ${lines.length}`} ticked` : "";
   return {drawn, looks: marks(drawn, colour, dash), fields, axes, colour, dash, against, of};

@@ -33,6 +33,7 @@ export function columns(runs, chosen) {
     runs.some((run) => run.status === "running") && left,
     metric.mode && {name: "best", title: `best ${metric.label}`, ...own, ...measured(metric, ofMetric("best"))},
     {name: "last", title: metric.mode ? "last" : `last ${metric.label}`, ...own, ...measured(metric, ofMetric("last"))},
+    cost("tokens_seen", "tokens"),
     cost("bits_up", "bits up"),
     cost("seconds", "seconds"),
     cost("sim_seconds", "simulated"),
