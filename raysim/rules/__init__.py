@@ -57,6 +57,7 @@ from raysim.rules.scaffnew import Scaffnew
 from raysim.rules.scaffold import Scaffold
 from raysim.rules.shared_step import SharedStep
 from raysim.rules.slowmo import SlowMo
+from raysim.rules.sparse import DeMo, SparseLoCo
 from raysim.rules.streaming import StreamingDiLoCo
 from raysim.rules.tracking import GradientTracking
 
@@ -81,6 +82,7 @@ __all__ = [
     "AsyncSGD",
     "Averaging",
     "ChocoSGD",
+    "DeMo",
     "DiLoCo",
     "Ditto",
     "Downpour",
@@ -119,6 +121,7 @@ __all__ = [
     "SharedStep",
     "SignSGD",
     "SlowMo",
+    "SparseLoCo",
     "StochasticGradientPush",
     "StreamingDiLoCo",
 ]
