@@ -92,7 +92,10 @@ def _sent(
     message = f"uplink.{exchange.name}.{p}"
     for i, stage in enumerate(exchange.uplink):
         mine = {name.removeprefix(f"{p}."): v for name, v in known[i].items()}
-        rows_CP, fewer = stage.transform.apply(rows_CP, Sender.of(cohort, f"{message}.{i}", mine))
+        sender = Sender.of(cohort, f"{message}.{i}", mine)
+        if rows_CP.shape[1] == cohort.P:  # with any running statistics
+            sender.shapes = cohort.shapes
+        rows_CP, fewer = stage.transform.apply(rows_CP, sender)
         bits = bits if fewer is None else fewer
     return rows_CP, bits
 

@@ -16,6 +16,8 @@ from raysim.compressors.tiles import tiled
 from raysim.core import vectors
 from raysim.core.plugin import Count
 
+ROUNDING = 2.0**-20
+
 
 @dataclass(frozen=True)
 class DCT(InBasis):
@@ -25,7 +27,8 @@ class DCT(InBasis):
     (T x)_j = √((2 - [j = 0]) / n) Σ_i x_i cos(π (i + 1/2) j / n). The coefficients take the places of the tile's
     numbers, so ``DCT(TileTopK(k=32))`` sends the 32 largest of each tile if both have the same ``tile``.
 
-    T keeps lengths, so the bits and the error are those of C.
+    T keeps lengths, so the bits and the error are those of C. A number that comes back below 2⁻²⁰ of the largest
+    in its tile is rounding, and is set to zero.
 
     Paper: Peng, Quesnelle, Kingma, DeMo: Decoupled Momentum Optimization, 2024, https://arxiv.org/abs/2411.19870.
 
@@ -80,7 +83,11 @@ class DCT(InBasis):
                     turned = torch.bmm(
                         left.expand(len(band), -1, -1), turned.view(len(band), tiles.height, -1)
                     )
-                band.copy_(turned.view_as(band))
+                turned = turned.view_as(band)
+                if back:  # a sign would turn the rounding of a zero into a whole step
+                    size = turned.abs()
+                    turned.mul_(size.ge_(size.amax(1, keepdim=True).amax(3, keepdim=True).mul_(ROUNDING)))
+                band.copy_(turned)
         return rows_CP
 
 
@@ -90,5 +97,4 @@ def _cosines(n: int, transposed: bool, device: torch.device) -> Tensor:
     i = torch.arange(n, dtype=torch.float64)
     t_nn = torch.cos(math.pi / n * (i + 0.5) * i[:, None]) * math.sqrt(2 / n)
     t_nn[0] /= math.sqrt(2)
-    t_nn[t_nn.abs() < 1e-10] = 0  # cos(π/2), whose rounding a sign would turn into a whole step
     return (t_nn.T if transposed else t_nn).float().contiguous().to(device)

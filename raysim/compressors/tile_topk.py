@@ -46,7 +46,7 @@ class TileTopK(Compressor):
     """
 
     example_fields = (
-        {"fraction": 0.1},
+        {"fraction": 0.02},
         {"k": 3, "tile": 4},
         {"fraction": 0.5, "tile": 8, "values": "Bins"},
     )

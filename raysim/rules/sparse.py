@@ -69,6 +69,7 @@ class SparseLoCo(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x and send q_i."""
+        _require_plain_statistics("SparseLoCo", clients, server)
         compressor = with_feedback(self.compressor, self.decay)
         if self.mean == "senders":
             q_P = clients.sum(local_update, server.x_P, compressor=OverSenders(compressor))
@@ -92,7 +93,8 @@ class DeMo(Rule):
         local: {optimizer: {name: SGD, lr: 1e-3}, steps: 1, batch_size: 8}
 
     This follows the authors' code, with its defaults. That code takes only vectors and matrices, sends positions in
-    64 bits, and counts a zero that is among a tile's largest coefficients as sent.
+    64 bits, counts a zero that is among a tile's largest coefficients as sent, and takes the sign of rounding errors
+    where q is zero.
 
     -η g_i passes the experiment's uplink before it is added to m_i. A server sends x in full.
 
@@ -126,6 +128,7 @@ class DeMo(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x and send q_i."""
+        _require_plain_statistics("DeMo", clients, server)
         compressor = OverSenders(with_feedback(self.compressor, self.decay))
         q_P, lr = clients.sum(gradient_step, server.x_P, compressor=compressor), clients.lr
         if not q_P.sum().isfinite() and not q_P.isfinite().all():  # a sign would hide it
@@ -155,4 +158,12 @@ def _require_no_memory(rule: str, compressor: Compressor) -> None:
         raise ConfigError(
             f"{rule} adds error feedback itself, but {rule}.compressor is {compressor!r}, which has its own. Use the "
             f"compressor inside it, and {rule}.decay."
+        )
+
+
+def _require_plain_statistics(rule: str, clients: Clients, server: Server) -> None:
+    if server.statistics and clients.protects:
+        raise ConfigError(
+            f"With a privacy mechanism, running statistics travel like parameters, and {rule} would not average them. "
+            "Use nn.GroupNorm instead of batch normalisation, or another rule."
         )

@@ -15,8 +15,11 @@ def check(page, folder):
     plain = page["plain"].totals
     assert plain["bits_up"] == 400 * 4810 * 32 == 61_568_000
     assert page["sparse"].totals["bits_up"] == 400 * 48 * (32 + 13) == 864_000
-    _, downlink = map(learns, with_fragments("messages", page["sim"]))
+    _, _, downlink = map(learns, with_fragments("messages", page["sim"]))
     assert downlink.totals["bits_down"] == 100 * 4810 * (32 + 19 * 9) > plain["bits_down"]
+
+    for name in ("loco", "denser", "demo"):
+        learns(page[name].replaced(rounds=5))
 
     attacked, defended = page["accuracies"]
     assert attacked < 0.6

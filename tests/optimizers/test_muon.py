@@ -8,6 +8,7 @@ import raysim as rs
 from raysim.network.hidden_matrices import hidden_matrices
 from tests.experiments import arrays, digits
 from tests.reference.steps import Steps
+from tests.tuning import stacks
 
 O = rs.optimizers
 DATA = arrays(n=40, features=12)
@@ -97,6 +98,14 @@ def test_filters_are_matrices_and_the_server_may_use_it():
     right = Steps(O.Muon(0.1), model[0].weight.shape).step(x, change, 0.1)
     torch.testing.assert_close(got[0].weight.detach().flatten().double(), right, rtol=0, atol=1e-4)
     assert torch.equal(got[1].running_var, plain[1].running_var)
+
+
+def test_trials_of_a_sweep_train_as_one_stack():
+    numbers = ((0.02, 0.9, 0.0, 0.1), (0.01, 0.5, 0.1, 0.3))
+    trials = [O.Muon(lr, m, decay, adamw_factor=f, beta1=m, eps=0.01) for lr, m, decay, f in numbers]
+    sims = stacks.every(trials, keep_state=True, rounds=3, model=rs.models.MLP((8,), activation="tanh"))
+    for stacked, sim in zip(stacks.together(sims), sims, strict=True):
+        stacks.agree(stacked, sim.run(None), rtol=1e-3)
 
 
 class Vision(nn.Module):

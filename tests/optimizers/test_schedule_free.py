@@ -10,6 +10,7 @@ from tests.reference.features import FEATURES, experiment
 from tests.reference.simulator import Simulator
 from tests.reference.steps import ScheduleFree
 from tests.reference.test_pairs import differences
+from tests.tuning import stacks
 
 O, R = rs.optimizers, rs.rules
 DATA = arrays(n=40)
@@ -80,6 +81,15 @@ def test_kept_state_as_in_the_plain_simulator(choice):
     first = {name: next(iter(values)) for name, values in FEATURES.items()}
     sim = experiment(first | choice | {"optimizer": "schedule-free"}).replaced({"local.keep_state": True})
     assert not list(differences(sim.run(None), Simulator(sim).run()))
+
+
+def test_trials_of_a_sweep_train_as_one_stack():
+    trials = [
+        O.ScheduleFreeAdamW(lr, b, b, 0.01, decay) for lr, b, decay in ((0.02, 0.9, 0.0), (0.05, 0.5, 0.1))
+    ]
+    sims = stacks.every(trials, keep_state=True, rounds=3, cohort=None)
+    for stacked, sim in zip(stacks.together(sims), sims, strict=True):
+        stacks.agree(stacked, sim.run(None))
 
 
 @pytest.mark.parametrize(

@@ -272,16 +272,21 @@ def SparseLoCo(w, rule):
 
 
 def DeMo(w, rule):
-    """Momentum is kept as parameters, as in the paper; the coefficients that were sent are found again from them."""
+    """Each worker's momentum is a vector of parameters, from which it subtracts what its coefficients stand for."""
     x, shapes, side = w.down(w.x), w.trained_shapes, rule.compressor.tile
 
     def work(c):
         c.train_loss, grad, seen = w.gradient(c, x, 0)
         return [torch.cat([-w.lr * grad[w.moved], seen - x[~w.moved]])]
 
-    answers = w.exchange(work, last=rs.compressors.Feedback(rule.compressor, rule.decay))
-    found = [cosines(sent[0][w.moved], shapes, side) for sent in answers.values()]
-    mean = _over_senders(row * (row.abs() > 1e-12 * row.norm()) for row in found)
+    def coefficients(step, memory):
+        momentum = rule.decay * memory.get("momentum", 0) + step
+        sent, bits = compressed(rule.compressor.compressor, cosines(momentum, shapes, side), shapes, {})
+        memory["momentum"] = momentum - cosines(sent, shapes, side, back=True)
+        return sent, bits
+
+    answers = w.exchange(work, last=coefficients)
+    mean = _over_senders(sent[0][w.moved] for sent in answers.values())
     step = cosines(mean, shapes, side, back=True).sign()
     weights = (1 - w.lr * rule.weight_decay) * w.x[w.moved] + w.lr * step
     w.x = torch.cat([weights, (w.x + w.mean(answers, "uniform"))[~w.moved]])

@@ -42,9 +42,11 @@ def cosines(vector, shapes, side, back=False):
     for tile in (tile for layer in tiles(shapes, side) for tile in layer):
         left, right = (_basis(n).T if back else _basis(n) for n in tile.shape)
         out[tile] = left @ vector[tile] @ right.T
+        if back:
+            out[tile] *= out[tile].abs() >= 2**-20 * out[tile].abs().max()
     return out
 
 
 def _basis(n):
-    entry = lambda j, i: math.sqrt((2 if j else 1) / n) * round(math.cos(math.pi * (i + 0.5) * j / n), 14)
+    entry = lambda j, i: math.sqrt((2 if j else 1) / n) * math.cos(math.pi * (i + 0.5) * j / n)
     return torch.tensor([[entry(j, i) for i in range(n)] for j in range(n)], dtype=torch.float64)

@@ -73,7 +73,7 @@ def sent(transform, rows, shapes, memories):
     """What one transform makes of what all clients send.
 
     Args:
-        transform: of the uplink.
+        transform: of the uplink, or a rule's own function (vector, memory) -> (what arrives, bits).
         rows: by client.
         shapes: of the model's layers.
         memories: by client, what it keeps for this message.
@@ -88,7 +88,10 @@ def sent(transform, rows, shapes, memories):
     if isinstance(transform, rs.channel.transforms.Attack):
         honest = {c: row for c, row in rows.items() if c.number not in transform.hostile}
         return {c: row if c in honest else _lie(transform, row, honest) for c, row in rows.items()}, None
-    found = {c: compressed(transform, row, shapes, memories[c]) for c, row in rows.items()}
+    send = (
+        transform if callable(transform) else lambda row, memory: compressed(transform, row, shapes, memory)
+    )
+    found = {c: send(row, memories[c]) for c, row in rows.items()}
     return {c: row for c, (row, _) in found.items()}, {c: bits for c, (_, bits) in found.items()}
 
 

@@ -9,7 +9,7 @@ import raysim as rs
 from raysim import spec
 from raysim.core.interfaces import Optimizer, Rule
 from tests import laws
-from tests.experiments import same
+from tests.experiments import arrays, same
 from tests.laws import local_for
 from tests.rules.votes import PLAIN
 from tests.workers import Stepwise
@@ -159,8 +159,10 @@ def test_results_do_not_depend_on_client_ids(rule):
 
 @pytest.mark.parametrize("rule", RULES)
 def test_forms_agree(rule):
+    # Blank pixels have equal gradients, and rounding decides which of them are among the largest.
+    data = arrays(300) if hasattr(rule, "compressor") and rule.compresses else FEW
     sims = [
-        laws.ragged(rule, local_for(rule), data=FEW, rounds=3, execution=rs.Execution(form=form, block=3))
+        laws.ragged(rule, local_for(rule), data=data, rounds=3, execution=rs.Execution(form=form, block=3))
         for form in ("loop", "stacked", "inplace")
     ]
     expected, *others = [sim.run(None).x_P for sim in sims]

@@ -102,6 +102,27 @@ def test_the_marks_of_senders_cost_no_privacy():
     assert sparse.metrics.epsilon.iloc[-1] == dense.metrics.epsilon.iloc[-1]
 
 
+@pytest.mark.filterwarnings("ignore:.*running statistics")
+def test_running_statistics_with_privacy_are_compressed_in_an_uplink_and_refused_by_these_rules():
+    pytest.importorskip("dp_accounting")
+    noise = rs.privacy.GaussianMechanism(noise_multiplier=0.1, clip=rs.privacy.Clip(0.1), at="client")
+    model = nn.Sequential(nn.Linear(128, 4), nn.BatchNorm1d(4), nn.Linear(4, 5))
+    assert wide(R.DiLoCo(), ONE, model=model, uplink=[noise, C.TileTopK(0.1)]).run(None).status == "finished"
+    for rule in (R.SparseLoCo(), R.DeMo()):
+        with pytest.raises(rs.ConfigError, match="would not average them"):
+            wide(rule, ONE, model=model, uplink=[noise]).run(None)
+
+
+def test_demo_does_not_move_what_has_no_gradient():
+    """The tile is sent whole, so its coefficients stand for an exact zero."""
+    x = np.random.default_rng(0).standard_normal((48, 7)).astype(np.float32) * [1, 0, 1, 1, 0, 1, 1]
+    sim = wide(
+        R.DeMo(), ONE, data=rs.data.Arrays(x, x[:, :1], x, x[:, :1]), model=rs.models.Linear(bias=False)
+    )
+    moved_P = sim.run(None).x_P != next(sim.initial_model().parameters()).flatten()
+    assert moved_P.tolist() == [True, False, True, True, False, True, True]
+
+
 def test_signs_do_not_hide_a_divergence():
     assert diverging(rule=R.DeMo(), local=rs.Local(O.SGD(1e30), steps=1)).run(None).status == "diverged"
 
