@@ -48,6 +48,7 @@ def test_every_part_is_described():
             Stop,
             rs.Local,
             Pretrained,
+            rs.compressors.TileTopK,
             rs.privacy.GaussianMechanism,
             rs.optimizers.Layers,
             rs.schedules.Cosine,

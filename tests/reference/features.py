@@ -113,7 +113,11 @@ FEATURES = {
         "Adam, kept": {"optimizer": O.Adam(lr=0.03, eps=0.03), "keep_state": True},
         "SAM": {"optimizer": O.SAM(lr=0.1, rho=0.2)},
         "schedule-free": {"optimizer": O.ScheduleFreeAdamW(0.05, 0.6, eps=0.03, weight_decay=0.1)},
-        "Muon, kept": {"optimizer": O.Muon(0.05, 0.8, 0.1, ["0.*"], eps=0.03), "keep_state": True},
+        # Short steps, since each amplifies the rounding of a gradient of low rank some 500 times.
+        "Muon, kept": {
+            "optimizer": O.Muon(0.004, 0.8, 0.5, ["0.*"], adamw_factor=5, eps=0.03),
+            "keep_state": True,
+        },
     },
     "work": {
         "steps": {"steps": 3, "batch_size": 4},
@@ -226,7 +230,7 @@ NOT_AVERAGED = (
 )
 CHANGED = tuple(name for name in FEATURES["uplink"] if name not in ("as it is", "wrong labels"))
 SIGNS = ("signs", "signs, feedback")
-FEW_VALUES = (*SIGNS, "bins, fading feedback")
+FEW_VALUES = (*SIGNS, "bins, fading feedback", "cosines in tiles")
 TIES = "of equal magnitudes rounding decides which are largest"
 DEADLINES = ("until a deadline", "enough by a deadline")
 KEPT, CUT = ("output", "normalisation"), ("the first four", *DEADLINES)
@@ -333,6 +337,7 @@ LEFT_OUT = (
     (TIES, "downlink", ("top-k",), "uplink", FEW_VALUES),
     (TIES, "downlink", ("top-k",), "rule", ("SparseLoCo", "DeMo")),
     (TIES, "rule", ("SparseLoCo", "DeMo"), "uplink", FEW_VALUES),
+    (TIES, "rule", ("DeMo",), "uplink", ("top-k", "top-k, feedback", "mimicked")),
     ("the sign of a number that rounds to zero", "rule", ("majority",), "uplink", ("cosines in tiles",)),
 )
 """Pairs that are not compared, and why."""
