@@ -124,6 +124,8 @@ class Optimizer(Plugin):
     """True if a layer's step depends on no other layer. ``Local.layers`` then hands over large ones without a copy."""
     clippable: ClassVar[bool] = True
     """False if a step needs the true gradient of the loss, so that ``Local.clip_norm`` is refused."""
+    needs_plain_mean: ClassVar[bool] = False
+    """True if kept state is only right where each round replaces a client's model by the plain mean of all."""
 
     lr: Rate
 

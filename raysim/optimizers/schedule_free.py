@@ -51,6 +51,7 @@ class ScheduleFreeAdamW(Optimizer):
     """
 
     counted: ClassVar[tuple[str, ...]] = ("round_weight",)
+    needs_plain_mean: ClassVar[bool] = True
     example_fields = ({"lr": 0.01},)
 
     lr: Rate

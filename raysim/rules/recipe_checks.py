@@ -10,7 +10,6 @@ from raysim.core.plugin import ConfigError, schedules_in, shown
 from raysim.engine.cohort import ONE_STEP_SIZE
 from raysim.engine.formulas import needs_loss
 from raysim.experiment import Experiment
-from raysim.optimizers import ScheduleFreeAdamW
 from raysim.rule import Rule
 from raysim.rules.alignment import GradAlign, SequentialGradAlign
 from raysim.rules.asynchronous import Asynchronous
@@ -37,7 +36,7 @@ def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
             _fit_steps(f"{path} is {shown(schedule)}", path.startswith("local."), rule, local)
     if local.layers:
         _fit_layers(rule, local, clients, cohort)
-    if local.keep_state and isinstance(local.optimizer, ScheduleFreeAdamW):
+    if local.keep_state and local.optimizer.needs_plain_mean:
         _fit_kept_mean(simulation, everyone=cohort == clients)
 
 
@@ -56,9 +55,9 @@ def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
     cause = next((name for name, given in others.items() if given), None)
     if cause and type(rule) is not LocalOnly:
         raise ConfigError(
-            "With Local.keep_state, ScheduleFreeAdamW continues its mean of iterates from round to round. That needs "
-            f"the plain mean of all clients' models, as under Averaging, and would go wrong with {cause}. Set "
-            "keep_state=False, so that each round starts afresh, or use AdamW."
+            f"With Local.keep_state, {type(simulation.local.optimizer).__name__} continues from round to round in a "
+            "way that needs the plain mean of all clients' models, as under Averaging, and would go wrong with "
+            f"{cause}. Set keep_state=False, so that each round starts afresh, or use AdamW."
         )
 
 
