@@ -37,7 +37,36 @@ study:
       rounds: 720
       evaluate_every: 30
       devices.overlap: 0.67
+    data-parallel Muon:
+      rule:
+        name: Averaging
+        weighting: uniform
+        server:
+          name: Muon
+          lr: {name: WarmUp, steps: 60, then: {name: Cosine, lr: 0.02, steps: 660}}
+          weight_decay: 0.1
+      local: {optimizer: {name: SGD, lr: 1}, steps: 1}
+      rounds: 720
+      evaluate_every: 30
+      devices.overlap: 0.67
+    DeMo:
+      rule: {name: DeMo, weight_decay: 0.1}
+      local:
+        optimizer: {name: SGD, lr: {name: WarmUp, steps: 60, then: {name: Cosine, lr: 0.003, steps: 660}}}
+        steps: 1
+      rounds: 720
+      evaluate_every: 30
+      devices.overlap: 0.67
     DiLoCo: {}
+    MuLoCo:
+      local.optimizer:
+        name: Muon
+        lr: {name: WarmUp, steps: 60, then: {name: Cosine, lr: 0.02, steps: 660}}
+        weight_decay: 0.1
+    SparseLoCo: {rule: SparseLoCo}
     Streaming DiLoCo: {rule: {name: StreamingDiLoCo, fragments: 3, delay: 5, mix: 0.5}}
     NoLoCo: {rule: NoLoCo}
     DES-LOC: {rule: DESLOC}
+    schedule-free, averaged:
+      rule: {name: Averaging, weighting: uniform}
+      local.optimizer: {name: ScheduleFreeAdamW, lr: {name: WarmUp, steps: 60, then: 0.01}, beta2: 0.95, weight_decay: 0.1}

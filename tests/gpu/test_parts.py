@@ -35,7 +35,8 @@ def test_rules(rule):
 
 @pytest.mark.parametrize("optimizer", examples(Optimizer))
 def test_optimizers(optimizer):
-    briefly(digits(local=rs.Local(optimizer, epochs=1, batch_size=8, keep_state=True)))
+    kept = not optimizer.needs_plain_mean  # which would refuse a sampled cohort
+    briefly(digits(local=rs.Local(optimizer, epochs=1, batch_size=8, keep_state=kept)))
 
 
 @pytest.mark.parametrize("transform", TRANSFORMS)

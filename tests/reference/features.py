@@ -69,6 +69,10 @@ FEATURES = {
         "AgnosticFL": lambda w: R.AgnosticFL(lr=0.1),
         "SlowMo": lambda w: R.SlowMo(alpha=0.8, weighting=w),
         "DiLoCo": lambda w: R.DiLoCo(),
+        "streaming": lambda w: R.StreamingDiLoCo(2, mix=0.3),
+        "streaming, delayed": lambda w: R.StreamingDiLoCo(1, delay=1, mix=0.5),
+        "NoLoCo": lambda w: R.NoLoCo(),
+        "DES-LOC": lambda w: R.DESLOC(first=1, second=2),
         "Downpour": lambda w: R.Downpour(),
         "MIME": lambda w: R.MimeLite(lr=0.8, weighting=w),
         "median": lambda w: R.Robust(rs.aggregators.Median()),
@@ -170,6 +174,7 @@ FEATURES = {
         "the first four": {"devices": DEVICES, "waiting": D.FirstOf(4)},
         "until a deadline": {"devices": DEVICES, "waiting": D.Deadline(7.3)},
         "sessions": {"devices": rs.Devices(**FIELDS, availability=D.Sessions(20, 10))},
+        "a ring": {"devices": rs.Devices(**FIELDS, collectives=True, overlap=0.5)},
         "a shared link": {"devices": rs.Devices(**FIELDS, **LINK)},
         "a shared link, sessions": {"devices": rs.Devices(**FIELDS, **LINK, availability=D.Sessions(20, 10))},
         "enough by a deadline": {
@@ -215,7 +220,9 @@ ELSEWHERE = ("SAM", "schedule-free")
 """Optimisers that take gradients at other points than the model."""
 OWN_STEPS = ("SCAFFOLD", "Scaffnew", "MIME", "GradAlign")
 TRACKING = ("gradient tracking", "exact diffusion")
-EVERYONE = ("gossip", "gossip, mixing first", "leader", "asynchronous EASGD", "CHOCO-SGD", *TRACKING)
+STREAMING = ("streaming", "streaming, delayed")
+GOSSIP = ("gossip", "gossip, mixing first", "CHOCO-SGD", "NoLoCo", *TRACKING)
+EVERYONE = ("leader", "asynchronous EASGD", "DES-LOC", *GOSSIP, *STREAMING)
 OWN_MODELS = ("alone", "EASGD", *EVERYONE)
 PERSONAL = ("Ditto", "APFL", "pFedMe")
 DO_NOT_WAIT = tuple(name for name in FEATURES["rule"] if name.startswith(("FedAsync", "FedBuff", "asynch")))
@@ -226,6 +233,8 @@ NOT_AVERAGED = (
     "pFedMe",
     "majority",
     "GradAlign",
+    "NoLoCo",
+    *STREAMING,
     *(name for name in DO_NOT_WAIT if "EASGD" not in name and name != "FedAsync"),
 )
 CHANGED = tuple(name for name in FEATURES["uplink"] if name not in ("as it is", "wrong labels"))
@@ -314,6 +323,15 @@ REFUSED = (
     ("nobody knows how fast clients are", "time", ("none",), "work", ("equal time",)),
     ("the vote goes down in a bit or two", "rule", ("majority",), "downlink", ("top-k",)),
     ("clients' running statistics are not averaged", "rule", NOT_AVERAGED, "model", ("normalised",)),
+    ("all pass each message on", "time", ("a ring",), "cohort", ("five",)),
+    ("all pass each message on", "time", ("a ring",), "rule", DO_NOT_WAIT),
+    ("there is no server", "time", ("a ring",), "downlink", ("top-k",)),
+    ("turns need equal steps", "rule", STREAMING, "work", ("one step", "epochs", "equal time")),
+    ("the function takes all steps at once", "rule", STREAMING, "form", ("function",)),
+    ("its mean cannot run on through outer steps", "rule", STREAMING, "optimizer", ("schedule-free",)),
+    ("it needs two moments", "rule", ("DES-LOC",), "optimizer", ("SGD", "momentum", *ELSEWHERE)),
+    ("the moments are the user's", "rule", ("DES-LOC",), "form", OWN_CODE),
+    ("the moments are of all layers", "rule", ("DES-LOC",), "keep", KEPT),
     ("there are no running statistics", "model", ("linear",), "statistics", ("reestimated",)),
     ("this form takes perceptrons", "form", ("in place",), "model", ("normalised",)),
     ("the loops know two losses", "form", ("fused",), "loss", ("balanced", "smoothed", "focal", "Huber")),
@@ -372,6 +390,8 @@ def experiment(choice):
         "accumulate": at["batches"],
         "layers": at["layers"](head),
     }
+    if choice["rule"] in STREAMING:
+        recipe["keep_state"] = True
 
     def model():
         torch.manual_seed(2)

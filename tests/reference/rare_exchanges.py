@@ -2,6 +2,8 @@
 
 import torch
 
+from tests.reference.steps import Steps
+
 
 def _begin(w):
     if w.round == 0:
@@ -61,3 +63,27 @@ def NoLoCo(w, rule):
         c.kept["velocity"] = rule.momentum * c.kept.get("velocity", 0) + step
         c.kept["model"] = slow[c] + c.kept["velocity"]
     w.x = sum(c.kept["model"] for c in w.clients) / len(w.clients)
+
+
+def _with_moments(client):
+    """The optimiser of each parameter, or the AdamW inside it."""
+    return [s.kept if isinstance(s.kept, Steps) else s for s, _, _ in client.kept["optimizer"].each]
+
+
+def DESLOC(w, rule):
+    x, due = w.down(w.x), [(w.round + 1) % period == 0 for period in (rule.first, rule.second)]
+    numbers = sum(due) * (int(w.moved.sum()) if w.sim.local.layers else len(x))
+    answers = w.exchange(
+        lambda c: [w.train(c, x) - x, x.new_zeros(numbers)]
+    )  # the moments take that much room
+    for alike in zip(*map(_with_moments, w.clients), strict=True):
+        single = torch.is_tensor(alike[0].kept)  # Muon's momentum
+        moments = [[s.kept] if single else list(s.kept) for s in alike]
+        means = [sum(each) / len(alike) for each in zip(*moments, strict=True)]
+        for steps, own in zip(alike, moments, strict=True):
+            after = [mean if now else mine for mean, mine, now in zip(means, own, due, strict=False)]
+            steps.kept = after[0] if single else tuple(after)
+    if numbers:
+        w.hand_out(numbers)
+        w.alone(lambda c: None)
+    w.server_step(None, w.mean(answers, "uniform"))

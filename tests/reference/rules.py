@@ -21,6 +21,8 @@ OWN_MODELS = (
     "GradientTracking",
     "ExactDiffusion",
     "ChocoSGD",
+    "NoLoCo",
+    "StreamingDiLoCo",
 )
 """Rules under which clients use models of their own."""
 
@@ -150,7 +152,7 @@ def FedDyn(w, rule):
 def AgnosticFL(w, rule):
     x, number = w.down(w.x), len(w.clients)
     weight = w.state.setdefault("weight", torch.full((number,), 1 / number, dtype=x.dtype))
-    losses = w.exchange(lambda c: [x.new_tensor([w.full_loss(c, x)])])
+    losses = w.exchange(lambda c: [x.new_tensor([w.full_loss(c, x)])], rows=True)
     answers = w.exchange(_update(w, x))
     more = number / len(answers)
     used = {c: more * weight[c.number] for c in answers}
@@ -200,7 +202,8 @@ def MimeLite(w, rule):
 
 
 def Robust(w, rule):
-    rows = torch.stack([sent[0] for sent in w.exchange(_update(w, w.down(w.x))).values()]).sort(0).values
+    answers = w.exchange(_update(w, w.down(w.x)), rows=True)
+    rows = torch.stack([sent[0] for sent in answers.values()]).sort(0).values
     middle = (len(rows) - 1) / 2  # of the median; of an even number the mean of both
     w.server_step(rule.server, (rows[int(middle)] + rows[int(middle + 0.5)]) / 2)
 
@@ -441,7 +444,7 @@ def Leader(w, rule):
             w.x.new_tensor([c.train_loss if rule.score == "running" else w.full_loss(c, c.kept["model"])])
         ]
 
-    scores = w.exchange(work)
+    scores = w.exchange(work, rows=True)
     first = min(scores, key=lambda c: scores[c][0].item())
     leader = w.down(w.fetch(first))
     w.alone(lambda c: c.kept.update(model=c.kept["model"] - rule.pull * (c.kept["model"] - leader)))

@@ -13,7 +13,7 @@ import numpy as np
 import torch
 
 import raysim as rs
-from tests.reference import asynchronous, rules
+from tests.reference import asynchronous, rare_exchanges, rules
 from tests.reference.clock import Clock
 from tests.reference.draws import Draws
 from tests.reference.losses import loss_of
@@ -66,6 +66,7 @@ class Simulator:
         self.round, self.state, self.received, self.exchanges = 0, {}, 0, 0
         self.dealt, self.again, self.cohort_received = {}, 0, 0
         self.clock = Clock(sim, self.draws) if sim.devices else None
+        self.on_ring = bool(sim.devices and sim.devices.collectives)
         self.bits_up = self.bits_down = self.client_updates = 0
         self.size = sim.cohort_size(len(self.clients))
 
@@ -157,7 +158,7 @@ class Simulator:
         client.train_loss, grad, _ = self.gradient(client, shared, 0)
         return grad
 
-    def train(self, client, start, adjust=None, move=0, share=1):
+    def train(self, client, start, adjust=None, move=0, share=1, only=None):
         """The shared layers after a client's local training.
 
         Args:
@@ -166,13 +167,14 @@ class Simulator:
             adjust: (shared layers, gradient) -> the gradient as a rule changes it.
             move: added to the shared layers after the first step.
             share: of each step that is taken.
+            only: the steps to take; None for all of the round.
         """
         local = self.sim.local
         steps = client.kept.get("optimizer") if local.keep_state else None
         steps = steps or self.new_steps()
         x, weights, losses = self.whole(start, client.kept["own"]), self.network.weights, []
         free = isinstance(steps, ScheduleFree)
-        for k in range(self.steps(client)):
+        for k in only or range(self.steps(client)):
             if free:
                 (steps.moved if k else steps.begin)(x[:weights])
             at = torch.cat([steps.y(), x[weights:]]) if free else x
@@ -207,11 +209,7 @@ class Simulator:
         compressor, copies = self.sim.downlink, self.state.setdefault("copies", {})
         weights, statistics = vector[self.moved], vector[~self.moved]
         whole = statistics if compressor else vector  # what is sent as it is, to those alone who take part
-        self.received, self.cohort_received = (
-            self.received + 32 * len(whole),
-            self.cohort_received + 32 * len(whole),
-        )
-        self.bits_down += 32 * len(whole) * len(self.cohort)
+        self.hand_out(len(whole))
         if compressor is None:
             return vector
         if name in copies:
@@ -222,18 +220,31 @@ class Simulator:
         self.tell(bits)
         return torch.cat([copies[name], statistics])
 
+    def hand_out(self, numbers):
+        """The cohort receives so many numbers; on a ring each client computes them itself."""
+        self.received += 32 * numbers
+        self.cohort_received += 32 * numbers
+        self.bits_down += 0 if self.on_ring else 32 * numbers * len(self.cohort)
+
+    def pass_on(self, bits):
+        """So many bits go once around the ring."""
+        total = bits * (len(self.clients) - 1)
+        self.bits_up, self.bits_down = self.bits_up + total, self.bits_down + total
+
     def tell(self, bits):
         """All clients hear a message, in the cohort or not: they could not follow the next one otherwise."""
         self.received += bits
-        self.bits_down += bits * len(self.clients)
+        self.bits_down += 0 if self.on_ring else bits * len(self.clients)
 
-    def exchange(self, work, delivered=None, last=None):
+    def exchange(self, work, delivered=None, last=None, rows=False, wait=True):
         """What the server has of what each client sends; the first time in a round only those count that it waits for.
 
         Args:
             work: client -> the vectors that it sends.
             delivered: (client, vectors as the server has them) -> None, what a client does after it has sent.
             last: a compressor of the rule's own.
+            rows: the rule needs each message, and not their sum.
+            wait: whether clients wait until they have sent.
         """
         transforms = (*self.sim.uplink, *([last] if last else []))
         received, self.received = self.received, 0
@@ -252,9 +263,13 @@ class Simulator:
                 raise Skipped
             answers, bits = self.answers(work, transforms)
         self.exchanges += 1
-        self.bits_up += sum(bits.values())
+        gathers = rows or any(bits[c] != 32 * sum(map(len, sent)) for c, sent in answers.items())
+        if self.on_ring:
+            self.pass_on(sum(bits.values()) if gathers else 2 * max(bits.values()))
+        else:
+            self.bits_up += sum(bits.values())
         if self.clock:
-            self.clock.exchange(self.cohort, received, bits)
+            self.clock.exchange(self.cohort, received, bits, wait, gathers)
         for client, sent in answers.items() if delivered else ():
             delivered(client, sent)
         return answers
@@ -279,7 +294,10 @@ class Simulator:
 
     def fetch(self, client):
         """A single client sends its model to the server."""
-        self.bits_up += 32 * len(self.x)
+        if self.on_ring:
+            self.pass_on(32 * len(self.x))
+        else:
+            self.bits_up += 32 * len(self.x)
         if self.clock:
             self.clock.fetch(client, 32 * len(self.x))
         return client.kept["model"]
@@ -384,7 +402,8 @@ class Simulator:
         for c in cohort:
             c.train_loss = None
         with contextlib.suppress(Skipped):
-            getattr(rules, type(self.rule).__name__)(self, self.rule)
+            name = type(self.rule).__name__
+            (getattr(rules, name, None) or getattr(rare_exchanges, name))(self, self.rule)
         self.client_updates += len(cohort)
         if self.clock:
             self.clock.finish(self.cohort)
@@ -407,5 +426,7 @@ class Simulator:
         counted = {name: getattr(self, name) for name in ("bits_up", "bits_down", "client_updates")}
         if self.clock:
             counted["sim_seconds"] = self.clock.seconds
+        if self.clock and self.round and self.rule.waits and not (self.sim.waiting or self.sim.devices.loses):
+            counted["computing"] = float(self.clock.computed) / self.clock.seconds
         self.rows.append({"round": self.round} | row | together | counted | notes)
         self.tables.append(table)

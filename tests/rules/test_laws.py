@@ -54,6 +54,7 @@ PLACED = {
     "GradientTracking",
     "ExactDiffusion",
     "Leader",
+    "NoLoCo",
     "StochasticGradientPush",
 }
 """Rules for which a client's number is its place in a graph or a group."""
