@@ -35,7 +35,7 @@ RULES = {
     "fedavg": "Averaging, with SGD",
     "fedadam": "Averaging, with SGD, and Adam at the server",
 }
-OURS = (b"raysim.bench.large", b"ray::ClientActor", b"ray::CoordinatorActor")
+OURS = (b"raysim.bench.", b"ray::ClientActor", b"ray::CoordinatorActor")
 """Words in the command lines of the processes that are not Ray's own."""
 
 
@@ -209,10 +209,10 @@ def _memory(pids: list[int], files: list[Path]) -> tuple[int, int]:
     return private + code + sum(shared.values()), of_ray
 
 
-def measure(words: list[str]) -> dict[str, Any]:
+def measure(words: list[str], module: str = "raysim.bench.large") -> dict[str, Any]:
     """Make one run in a new process, and return its figures with its peak memory, sampled 50 times a second."""
     environment = os.environ | {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
-    command = [sys.executable, "-m", "raysim.bench.large", *words]
+    command = [sys.executable, "-m", module, *words]
     peak, pids, files = (0, 0), [], []
     with tempfile.TemporaryFile("w+") as out, subprocess.Popen(command, stdout=out, env=environment) as run:
         for sample in itertools.count():

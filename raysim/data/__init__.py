@@ -4,6 +4,7 @@ To add one, write a frozen dataclass in a new file and add its name here.
 """
 
 from raysim.data.arrays import Arrays
+from raysim.data.corpus import Corpus
 from raysim.data.decoupled import ComponentDecoupled
 from raysim.data.digits import Digits
 from raysim.data.gaussian import GaussianRegression
@@ -29,6 +30,7 @@ __all__ = [
     "TFF",
     "Arrays",
     "ComponentDecoupled",
+    "Corpus",
     "Digits",
     "FashionMNIST",
     "GaussianRegression",

@@ -13,7 +13,8 @@ from raysim.core.losses import OwnLoss, Standardized, name_of
 from raysim.core.plugin import ConfigError, shown
 from raysim.data.convert import as_numbers, require_finite
 from raysim.engine import memory
-from raysim.engine.file_array import AnyArray, FileArray, LazyArray, in_file
+from raysim.engine.computed_order import AnyOrder
+from raysim.engine.file_array import AnyArray, CorpusArray, FileArray, LazyArray, in_file
 from raysim.engine.torch_defaults import torch_defaults
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
@@ -159,13 +160,16 @@ def _to_plain(name: str, value: Any, may_stay: bool) -> AnyArray:
     return array if isinstance(array, FileArray) or min(array.strides, default=0) >= 0 else array.copy()
 
 
-def stored(dataset: Dataset, order: np.ndarray, data: Data) -> Dataset:
+def stored(dataset: Dataset, order: AnyOrder, data: Data) -> Dataset:
     """Return the data with its training examples in this order.
 
     They are moved in place if no example is left out and the arrays are not shared. Files on disk are not rewritten,
     only read in this order.
     """
     old = dataset.x_train, dataset.y_train
+    if isinstance(old[0], CorpusArray) and isinstance(old[1], CorpusArray) and dataset.groups is None:
+        return dataclasses.replace(dataset, x_train=old[0].reordered(order), y_train=old[1].reordered(order))
+    order = np.asarray(order)
     if len(order) == len(old[0]) and (np.diff(order) == 1).all():
         return dataset
     free = not _is_users(data) and len(order) == len(old[0])

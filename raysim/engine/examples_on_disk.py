@@ -18,7 +18,7 @@ from torch import Tensor
 
 from raysim.core.interfaces import Dataset
 from raysim.engine.batches import Batches, Examples
-from raysim.engine.file_array import AnyArray, FileArray, LazyArray
+from raysim.engine.file_array import AnyArray, CorpusArray, FileArray, LazyArray
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
 
@@ -47,6 +47,7 @@ class StreamedExamples(Examples):
             y = as_tensor(self.targets)
         super().__init__(torch.empty(0), y, shards, dataset.augment)
         self.source, self._device = x, device
+        self.vast = isinstance(x, CorpusArray)
         self.row_bytes = max(1, x.size // len(x) * x.dtype.itemsize)
         self._dtype = torch.from_numpy(np.empty(0, x.dtype)).dtype
         self._reader = ThreadPoolExecutor(1, thread_name_prefix="examples")
@@ -68,9 +69,7 @@ class StreamedExamples(Examples):
         self, index: Tensor, keep: bool = False, then: Callable[[], Iterator[Tensor]] | None = None
     ) -> tuple[Tensor, Tensor]:
         """As ``Examples.take``, always in new memory."""
-        if isinstance(
-            self.source, LazyArray
-        ):  # the user's code needs the global generators, so no other thread
+        if type(self.source) is LazyArray:  # the user's code needs the global generators, so no other thread
             return self._read(index)
         if self._ahead and torch.equal(self._ahead[0][0], index):
             _, reading = self._ahead.popleft()

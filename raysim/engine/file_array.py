@@ -15,6 +15,7 @@ import numpy as np
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.engine.computed_order import AnyOrder, ComputedOrder
 from raysim.engine.row_file import SAMPLE, RowFile, SamePath
 
 PIECE = 1 << 19  # bytes read and converted at once, which fit into a core's cache
@@ -33,6 +34,8 @@ class FileArray:
         order_n: positions of the array's rows in the file, in order; None for all rows in their own order.
         changes: functions applied to rows one after the other, [m, ...] -> [m, ...], each row independently.
     """
+
+    order_n: AnyOrder | None
 
     def __init__(
         self, file: RowFile, order_n: np.ndarray | None = None, changes: tuple[Change, ...] = ()
@@ -120,7 +123,7 @@ class FileArray:
     def digest(self) -> bytes:
         """SHA-256 of the file's bytes, the order, and the result of the changes for a few rows."""
         digest = hashlib.sha256(self.file.digest())
-        digest.update(b"" if self.order_n is None else self.order_n.astype(np.int64).tobytes())
+        digest.update(b"" if self.order_n is None else np.asarray(self.order_n, np.int64).tobytes())
         digest.update(self.rows(np.linspace(0, len(self) - 1, SAMPLE).astype(np.int64)).tobytes())
         return digest.digest()
 
@@ -151,9 +154,7 @@ class LazyArray(FileArray):
         highest: the largest label that ``read`` lets pass; None if the rows are no labels.
     """
 
-    def __init__(
-        self, read: Change, like: np.ndarray, order_n: np.ndarray, highest: int | None = None
-    ) -> None:
+    def __init__(self, read: Change, like: np.ndarray, order_n: AnyOrder, highest: int | None = None) -> None:
         self.read, self.like, self.order_n, self.highest = read, like, order_n, highest
         self.shape = (len(order_n), *like.shape[1:])
         self.dtype, self.ndim, self.size = like.dtype, like.ndim, int(np.prod(self.shape, dtype=np.int64))
@@ -187,14 +188,19 @@ class LazyArray(FileArray):
 
     def reordered(self, order_n: np.ndarray) -> LazyArray:
         """See ``FileArray``."""
-        return LazyArray(self.read, self.like, self._at(order_n), self.highest)
+        return self._with(self.read, self.like, self._at(order_n), self.highest)
 
     def changed(self, change: Callable[..., np.ndarray], *beside: LazyArray) -> LazyArray:
         """The array with a function applied to its rows, and to those of other arrays in the same order."""
         arrays = (self, *beside)
         like = change(*(np.zeros((1, *a.shape[1:]), a.dtype) for a in arrays))[:0]
         assert self.order_n is not None
-        return LazyArray(functools.partial(_applied, change, [a.read for a in arrays]), like, self.order_n)
+        return self._with(functools.partial(_applied, change, [a.read for a in arrays]), like, self.order_n)
+
+    def _with(
+        self, read: Change, like: np.ndarray, order_n: AnyOrder, highest: int | None = None
+    ) -> LazyArray:
+        return LazyArray(read, like, order_n, highest)
 
     def max(self) -> Any:
         """Return the largest label that may occur, or the largest element of a few rows."""
@@ -216,6 +222,52 @@ class LazyArray(FileArray):
         (index_n, rows), width = self.few(), self.size // len(self)
         low, high = (int(index_n[i // width] * width + i % width) for i in (rows.argmin(), rows.argmax()))
         return rows.min(), rows.max(), low, high
+
+
+class CorpusArray(LazyArray):
+    """Inputs or targets of a corpus, which may have too many rows to keep even their order in memory.
+
+    ``IID`` and the clients' batches therefore compute their orders (see ``computed_order.py``).
+
+    Args:
+        read: returns the rows at some positions, in any thread.
+        like: an array without rows that has their shape and type.
+        order_n: the position of each row.
+        highest: the largest token that ``read`` lets pass; None if the rows are no tokens.
+        files: a digest of the files.
+    """
+
+    def __init__(
+        self, read: Change, like: np.ndarray, order_n: AnyOrder, highest: int | None, files: bytes
+    ) -> None:
+        super().__init__(read, like, order_n, highest)
+        self.files = files
+
+    def __array__(self, *_: Any, **__: Any) -> np.ndarray:
+        raise ConfigError(
+            "A part of this experiment needs all tokens at once, as balanced class weights and attacks on data do, but "
+            "those of a Corpus stay on disk. Leave that part out, or give windows of tokens as Arrays."
+        )
+
+    copy = reshape = __array__
+
+    def reordered(self, order_n: AnyOrder) -> LazyArray:
+        """See ``FileArray``."""
+        unordered = isinstance(self.order_n, ComputedOrder) and self.order_n.key is None
+        if unordered and isinstance(order_n, ComputedOrder):
+            return self._with(self.read, self.like, order_n, self.highest)
+        return super().reordered(np.asarray(order_n))
+
+    def digest(self) -> bytes:
+        """SHA-256 of the files' digest, of the order and of a few rows."""
+        if not isinstance(self.order_n, ComputedOrder):
+            return hashlib.sha256(self.files + super().digest()).digest()
+        return hashlib.sha256(self.files + str(self.order_n.key).encode() + self.few()[1].tobytes()).digest()
+
+    def _with(
+        self, read: Change, like: np.ndarray, order_n: AnyOrder, highest: int | None = None
+    ) -> LazyArray:
+        return CorpusArray(read, like, order_n, highest, self.files)
 
 
 def _applied(change: Callable[..., np.ndarray], reads: list[Change], at_n: np.ndarray) -> np.ndarray:

@@ -23,12 +23,12 @@ from raysim.core.gpu_arithmetic import Arithmetic, with_gpu_arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
-from raysim.engine import global_generators, gpu_memory
+from raysim.engine import global_generators, gpu_memory, memory
 from raysim.engine.agreement import can_stack
 from raysim.engine.alignment import aligned
 from raysim.engine.batches import Batches
 from raysim.engine.examples_on_disk import examples_of
-from raysim.engine.file_array import FileArray
+from raysim.engine.file_array import CorpusArray, FileArray
 from raysim.engine.forms import FORMS, Form, Own
 from raysim.engine.local_training import LocalStep, LocalTraining
 from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
@@ -84,7 +84,11 @@ class Setup:
     arithmetic: Arithmetic = field(default_factory=Arithmetic)
 
     def __post_init__(self) -> None:
-        """Refuse an objective, which changes inputs along a gradient, for inputs without one."""
+        """Refuse a worker's whole corpus as a batch, and an objective for inputs without a gradient."""
+        if isinstance(self.dataset.x_train, CorpusArray) and self.local.batch_size is None:
+            most = int(self.shards.sizes_N.max())
+            what = f"Without Local.batch_size a step has all {most:,} windows of a worker, whose scores"
+            memory.require(what, float(most) * memory.bytes_of_outputs(self.dataset), "Set batch_size.")
         kind, objective = self.dataset.x_train.dtype, self.local.objective
         tokens = [given.name for given in self.dataset.inputs if given.dtype != "float32"]
         if objective is not None and tokens:

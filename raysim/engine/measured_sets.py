@@ -13,8 +13,8 @@ from raysim.core.interfaces import Dataset
 from raysim.engine.alignment import ALIGN, aligned
 from raysim.engine.batches import Examples
 from raysim.engine.examples_on_disk import StreamedExamples
-from raysim.engine.file_array import AnyArray, FileArray, LazyArray
-from raysim.engine.memory import outputs_at_once
+from raysim.engine.file_array import AnyArray, CorpusArray, FileArray, LazyArray
+from raysim.engine.memory import bytes_of_outputs, outputs_at_once
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
 
@@ -22,6 +22,9 @@ TEST, VALIDATION, CLIENTS_TEST, UNSEEN = "test", "validation", "clients' test", 
 """Names of the sets: the data set's test set, and those in ``Shards.held``."""
 
 CHUNK = 1000  # most examples evaluated at once; results are summed in the order of chunks
+SCORES = (
+    1 << 26
+)  # bytes of a corpus's scores in a chunk; more would make evaluation the peak of a run's memory
 
 
 class MeasuredSets:
@@ -93,6 +96,8 @@ def chunks(dataset: Dataset, shards: Shards, part: str) -> list[int]:
 
 def examples_in_chunk(dataset: Dataset) -> int:
     """Number of examples that are evaluated at once."""
+    if isinstance(dataset.x_train, CorpusArray):
+        return min(CHUNK, max(1, SCORES // bytes_of_outputs(dataset)))
     return min(CHUNK, outputs_at_once(dataset))
 
 

@@ -21,6 +21,7 @@ import numpy as np
 from raysim.core import streams
 from raysim.core.local import Local
 from raysim.core.plugin import at_round, counts_steps
+from raysim.engine.computed_order import AnyOrder
 from raysim.engine.step_sizes import Stretch
 
 
@@ -32,7 +33,7 @@ class IndexVectors(Sequence[np.ndarray]):
         start_N: start of each client's positions in ``order_n`` and, at the end, their total number, int64 [N + 1].
     """
 
-    def __init__(self, order_n: np.ndarray, start_N: np.ndarray) -> None:
+    def __init__(self, order_n: AnyOrder, start_N: np.ndarray) -> None:
         self.order_n, self.start_N = order_n, start_N
 
     def __len__(self) -> int:
@@ -87,7 +88,7 @@ class Shards:
         return Stretch(int(local.steps_of(sizes) @ clients) / int(clients.sum()), pace)
 
     @classmethod
-    def of(cls, indices: Sequence[np.ndarray]) -> tuple[Shards, np.ndarray]:
+    def of(cls, indices: Sequence[np.ndarray]) -> tuple[Shards, AnyOrder]:
         """Shards of a partition's index vectors, and the order in which to store the examples."""
         if isinstance(indices, IndexVectors):
             return cls(indices.start_N), indices.order_n

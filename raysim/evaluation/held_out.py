@@ -12,6 +12,7 @@ import torch
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
+from raysim.engine.computed_order import AnyOrder
 from raysim.engine.file_array import LazyArray
 from raysim.engine.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
 from raysim.engine.round_plan import Shards
@@ -22,8 +23,8 @@ PARTS = (VALIDATION, CLIENTS_TEST, UNSEEN)
 
 
 def hold_out(
-    evaluation: Evaluation, shards: Shards, order_n: np.ndarray, y_n: np.ndarray, seed: int
-) -> tuple[Shards, np.ndarray]:
+    evaluation: Evaluation, shards: Shards, order_n: AnyOrder, y_n: np.ndarray, seed: int
+) -> tuple[Shards, AnyOrder]:
     """Return the clients' examples, with those that are held out after those that are trained on.
 
     Clients that never train are no longer clients of the experiment; the others are renumbered in their order.
@@ -43,6 +44,7 @@ def hold_out(
     """
     if not (evaluation.validation or evaluation.test or evaluation.unseen):
         return shards, order_n
+    order_n = np.asarray(order_n)
     N, client_n = shards.number, np.repeat(np.arange(shards.number), shards.sizes_N)
     trains_N, draws = _trains(evaluation, N, seed), streams.key(seed, "held out")
     part_n = np.where(trains_N, TRAINS, 1 + PARTS.index(UNSEEN)).astype(np.int8)[client_n]

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator
 from torch import Tensor
 
 from raysim.core.interfaces import Dataset, Loss
+from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.engine import memory
 
@@ -34,6 +35,8 @@ class Metric(Plugin):
 
     better: ClassVar[Literal["max", "min"]] = "max"
     """The better direction: "max" for larger values, "min" for smaller ones."""
+    of_cross_entropy: ClassVar[Callable[[float], float] | None] = None
+    """A static method that computes the metric from the mean cross-entropy, if that is possible."""
 
     @property
     def column(self) -> str:
@@ -53,6 +56,15 @@ class Metric(Plugin):
         raise NotImplementedError
 
 
+def needs_outputs(metrics: Sequence[Metric], dataset: Dataset, examples: int) -> bool:
+    """Return whether metrics on so many examples are computed from all outputs at once.
+
+    Those of a language model soon exceed any memory, so its metrics come from the loss where they can.
+    """
+    plain = type(dataset.loss) is CrossEntropy and all(metric.of_cross_entropy for metric in metrics)
+    return bool(metrics) and not (plain and examples > memory.outputs_at_once(dataset))
+
+
 def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
     """Refuse metrics that do not fit the data, or would need too much memory.
 
@@ -66,9 +78,9 @@ def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
         )
     for metric in metrics:
         metric.fit(dataset.loss, dataset.outputs)
-    if metrics:
+    if needs_outputs(metrics, dataset, len(dataset.y_test)):
         needed = float(len(dataset.y_test)) * memory.bytes_of_outputs(dataset)
-        advice = "Remove metrics (perplexity is exp(loss)), or use fewer test examples."
+        advice = "Remove metrics (Perplexity with CrossEntropy needs none), or use fewer test examples."
         memory.require("Metrics need the outputs for all test examples at once, which", needed, advice)
 
 

@@ -78,9 +78,8 @@ def paths(plugin: Plugin) -> list[str]:
     listed = []
     for name, hint in field_types(type(plugin)).items():
         value = getattr(plugin, name)
-        if isinstance(value, str) and located(hint):
-            listed.append(value)
         for part in value if isinstance(value, tuple) else (value,):
+            listed += [part] if isinstance(part, str) and located(hint) else []
             listed += paths(part) if isinstance(part, Plugin) else []
     return listed
 
@@ -183,14 +182,20 @@ def _mapped(plugin: P, change: Callable[[str, str, bool], str]) -> P:
     changes: dict[str, Any] = {}
     for field in dataclasses.fields(plugin):  # type: ignore[arg-type]  # every plug-in is a dataclass
         value = getattr(plugin, field.name)
-        if isinstance(value, str) and located(field_types(type(plugin))[field.name]):
-            where = f"{type(plugin).__name__}.{field.name}"
-            new = change(value, where, value == field.default) if _relative(value) else value
+        if isinstance(value, (str, tuple)) and located(field_types(type(plugin))[field.name]):
+            where, default = f"{type(plugin).__name__}.{field.name}", value == field.default
+            each = tuple(change(path, where, default) if _relative(path) else path for path in _listed(value))
+            new = each[0] if isinstance(value, str) else each
             changes |= {field.name: new} if new != value else {}
             continue
         new = _below(value, change)
         changes |= {} if new is value else {field.name: new}
     return dataclasses.replace(plugin, **changes) if changes else plugin  # type: ignore[type-var]
+
+
+def _listed(value: str | tuple[str, ...]) -> tuple[str, ...]:
+    """Return the paths in a field, which has one or a list of them."""
+    return (value,) if isinstance(value, str) else value
 
 
 def _below(value: Any, change: Callable[[str, str, bool], str]) -> Any:
@@ -216,8 +221,12 @@ def moved(recorded: P, current: P) -> P:
         old, new = getattr(recorded, name), getattr(current, name)
         if isinstance(old, Plugin) and isinstance(new, Plugin):
             changes[name] = moved(old, new)
-        elif isinstance(old, str) and isinstance(new, str) and located(hint) and _may_have_moved(old, new):
-            changes[name] = new
+        elif isinstance(old, (str, tuple)) and isinstance(new, type(old)) and located(hint):
+            olds, news = _listed(old), _listed(new)
+            if len(olds) == len(news) and all(
+                a == b or _may_have_moved(a, b) for a, b in zip(olds, news, strict=True)
+            ):
+                changes[name] = old if old == new else new
     changes = {name: new for name, new in changes.items() if new is not getattr(recorded, name)}
     return dataclasses.replace(recorded, **changes) if changes else recorded  # type: ignore[type-var]
 

@@ -30,6 +30,11 @@ class Perplexity(OfClasses):
         """Compute it in double precision; it may overflow to infinity."""
         return F.cross_entropy(scores_nK.double(), y_n).exp()
 
+    @staticmethod
+    def of_cross_entropy(loss: float) -> float:
+        """Return exp(loss), which may overflow to infinity."""
+        return float(torch.tensor(loss, dtype=torch.float64).exp())
+
 
 @dataclass(frozen=True)
 class CalibrationError(OfClasses):

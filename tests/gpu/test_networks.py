@@ -146,6 +146,7 @@ BUILT_IN = {
     "CharGRU": (M.CharGRU(hidden=8), NEXT),
     "CharLSTM": (M.CharLSTM(hidden=8), NEXT),
     "Custom": (M.Custom(lambda: nn.Linear(6, 3)), data()),
+    "Decoder": (M.Decoder(), NEXT),
     "DeepReLU": (M.DeepReLU(), data()),
     "DenseNet": (M.DenseNet(growth=4, blocks=(1, 1), groups=2), IMAGES),
     "DenseNet121": (M.DenseNet121(), IMAGES),

@@ -6,9 +6,12 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from raysim.core import streams
 from raysim.core.interfaces import Dataset, Partition
 from raysim.core.plugin import Count
 from raysim.data.partitions.dealing import index_vectors, require_examples, shuffled
+from raysim.engine.computed_order import ComputedOrder
+from raysim.engine.file_array import CorpusArray
 from raysim.engine.round_plan import IndexVectors
 
 
@@ -27,6 +30,9 @@ class IID(Partition):
     def split(self, data: Dataset, seed: int) -> IndexVectors:
         """Return one index vector per client."""
         require_examples(data, self.clients, "IID", f"one for each of {self.clients} clients")
+        if isinstance(data.y_train, CorpusArray):
+            n, key = len(data.y_train), int(streams.key(seed, "partition", "iid"))
+            return IndexVectors(ComputedOrder(n, key), np.arange(self.clients + 1) * n // self.clients)
         owner = np.empty(len(data.y_train), np.int64)
         owner[shuffled(len(owner), seed, "iid")] = np.arange(len(owner)) % self.clients
         return index_vectors(owner, self.clients)

@@ -1,0 +1,197 @@
+"""Next-token prediction from files of tokens, of any size."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+import numpy as np
+
+from raysim.core.interfaces import Data, DataError, Dataset
+from raysim.core.losses import CrossEntropy
+from raysim.core.plugin import ConfigError, Count
+from raysim.data.token_files import TokenFile
+from raysim.engine import memory
+from raysim.engine.computed_order import ComputedOrder
+from raysim.engine.file_array import CorpusArray
+from raysim.files.file_paths import PathText, existing_files
+
+SUFFIXES = (".bin", ".npy")
+SAMPLED = 512  # pieces of all files together that are read at the start
+MOST_HELD = 10  # the end of the corpus gives at most one in so many windows to the test
+HELD_OUT = (
+    {"val", "valid", "validation", "dev", "eval"},
+    {"test"},
+)  # words in names, the preferred ones first
+
+
+@dataclass(frozen=True)
+class Corpus(Data):
+    """Next-token prediction from files of tokens, which stay on disk and may be of any size.
+
+    A file is an .npy file of integers along one axis, a shard with the header of llm.c, or nothing but tokens, as
+    nanoGPT's train.bin is. Each is cut into windows of ``length`` tokens that do not overlap: x is a window, y the
+    window shifted by one token. Split them among workers with ``IID``, which needs no memory for each window. The start
+    reads and checks a sample of each file; all other tokens are checked when they are trained on. On a cluster, every
+    machine needs the files at the same path.
+
+    Args:
+        path: a file, a folder of .bin and .npy files, a pattern such as ``fineweb/*.bin``, or a list of these. Files
+            with "val", "valid", "validation", "dev", "eval" or "test" as a word in their name, or in that of their
+            subfolder, are not trained on, unless all have one.
+        vocabulary: number of different tokens, such as 50257 for GPT-2's; it may be rounded up.
+        length: tokens in a window.
+        test: the files to evaluate on, given as ``path`` is. None for those that ``path`` leaves out; without any, the
+            end of the corpus is held out, at most a tenth of it.
+        test_tokens: tokens that each evaluation uses at most: the first ones of the test files, in whole windows.
+        dtype: type of the tokens in files without a header; None for uint16, or for uint32 if the vocabulary is larger
+            than 65,536.
+
+    Paper: none. Your own data.
+    """
+
+    path: PathText | tuple[PathText, ...]
+    vocabulary: Count
+    length: Count = 1024
+    test: PathText | tuple[PathText, ...] | None = None
+    test_tokens: Count = 262_144
+    dtype: Literal["uint8", "uint16", "int16", "uint32", "int32", "int64"] | None = None
+
+    def check(self) -> None:
+        """Require files, and a whole window to evaluate on."""
+        for name in ("path", "test"):
+            if getattr(self, name) in ((), ""):
+                raise ConfigError(f"Corpus.{name} is empty. Name a file, a folder or a pattern.")
+        if self.test_tokens < self.length:
+            raise ConfigError(
+                f"Corpus.test_tokens is {self.test_tokens}, less than a window of {self.length} tokens. Raise it."
+            )
+
+    def load(self) -> Dataset:
+        """Check the files, and read the test windows."""
+        for_training, for_tests = self._paths()
+        blocks = max(2, SAMPLED // (len(for_training) + len(for_tests)))
+        train = self._windows(for_training, blocks, least=1 if for_tests else 2)
+        n, wanted = len(train), self.test_tokens // self.length
+        if for_tests:
+            test = self._windows(for_tests, blocks, least=1)
+            tested = range(min(wanted, len(test)))
+        else:
+            test, n = train, n - min(wanted, max(1, n // MOST_HELD))
+            tested = range(n, len(train))
+        memory.require(
+            "The test set of Corpus", 16.0 * len(tested) * self.length, "Lower Corpus.test_tokens."
+        )
+        x_test, y_test = (test.read(shift, np.arange(tested.start, tested.stop)) for shift in (0, 1))
+        like, order = np.empty((0, self.length), np.int64), ComputedOrder(n)
+        x, y = (
+            CorpusArray(
+                functools.partial(train.read, shift), like, order, self.vocabulary - 1, train.digest()
+            )
+            for shift in (0, 1)
+        )
+        note = {"tokens": y.size, "test_tokens": y_test.size, "test_files": [path.name for path in for_tests]}
+        return Dataset(x, y, x_test, y_test, CrossEntropy(), self.vocabulary, notes={"corpus": note})  # type: ignore[arg-type]
+
+    def _paths(self) -> tuple[list[Path], list[Path]]:
+        """Return the files to train on, and those to evaluate on."""
+        files = _files(self.path)
+        common = os.path.commonpath([file.parent for file in files])
+        words = {file: set(re.findall("[a-z]+", str(file.relative_to(common)).lower())) for file in files}
+        held = [
+            [file for file in files if words[file] & names and "train" not in words[file]]
+            for names in HELD_OUT
+        ]
+        left_out = set().union(*held)
+        if len(left_out) == len(files):
+            held, left_out = [[], []], set()
+        test = held[0] or held[1] if self.test is None else _files(self.test)
+        tested = {file.resolve() for file in test}
+        train = [file for file in files if file not in left_out and file.resolve() not in tested]
+        if not train:
+            raise DataError(
+                f"Corpus.test has all files that Corpus.path would train on, such as {test[0]}. Name other files, or "
+                "leave test out to hold out the end of the corpus."
+            )
+        return train, test
+
+    def _windows(self, paths: list[Path], blocks: int, least: int) -> _Windows:
+        files = [TokenFile.at(path, self.vocabulary, self.dtype, blocks) for path in paths]
+        first_F = np.cumsum([0, *((file.count - 1) // self.length for file in files)])
+        if first_F[-1] < least:
+            longest = max(files, key=lambda file: file.count)
+            raise DataError(
+                f"{longest.path} has {longest.count:,} tokens, too few for {'a window' if least == 1 else 'two windows'} "
+                f"of {self.length} tokens and one more. Choose a smaller Corpus.length."
+            )
+        return _Windows(files, first_F, self.length)
+
+
+@dataclass(frozen=True)
+class _Windows:
+    """The windows of some files, numbered through all of them.
+
+    Args:
+        files: the files.
+        first_F: number of each file's first window and, at the end, the number of windows.
+        length: tokens in a window.
+    """
+
+    files: Sequence[TokenFile]
+    first_F: np.ndarray
+    length: int
+
+    def __len__(self) -> int:
+        return int(self.first_F[-1])
+
+    def read(self, shift: int, at_n: np.ndarray) -> np.ndarray:
+        """Return windows, [n, length] int64: inputs with a shift of 0, targets with one of 1."""
+        rows = np.empty((len(at_n), self.length), np.int64)
+        file_n = self.first_F.searchsorted(at_n, side="right") - 1
+        start_n = (at_n - self.first_F[file_n]) * self.length + shift
+        for number in set(file_n.tolist()):
+            here_n = file_n == number
+            rows[here_n] = self.files[number].read(start_n[here_n], self.length)
+        return rows
+
+    def digest(self) -> bytes:
+        """Return a digest of the sizes and samples of all files."""
+        return hashlib.sha256(b"".join(file.digest for file in self.files)).digest()
+
+
+def _files(given: str | Sequence[str]) -> list[Path]:
+    """Return the files at some paths, in their order; those of a folder or a pattern are sorted by name."""
+    files: dict[Path, Path] = {}
+    for path in (given,) if isinstance(given, str) else given:
+        if "://" in path:
+            raise DataError(
+                f"Corpus reads local files, but {path} is a URL. Download or mount the files first."
+            )
+        found = existing_files(path, "Name files of tokens, their folder, or a pattern such as shards/*.bin.")
+        shards = [file for place in found for file in _in(place)]
+        if len(shards) > 1:  # a pattern may also match indices and notes
+            shards = [file for file in shards if file.suffix in SUFFIXES] or shards
+        if not shards:
+            raise DataError(
+                f"{found[0].absolute()} has no .bin or .npy files. Name the folder that holds them, or a pattern such "
+                "as shards/**/*.bin."
+            )
+        for file in shards:
+            if files.setdefault(file.resolve(), file) is not file:
+                raise DataError(f"Corpus has the file {file.absolute()} twice. Name each file once.")
+    return [file.absolute() for file in files.values()]
+
+
+def _in(place: Path) -> list[Path]:
+    """Return the shards in a folder, or the file itself."""
+    if not place.is_dir():
+        return [place]
+    return sorted(
+        file for file in place.iterdir() if file.suffix in SUFFIXES and not file.name.startswith(".")
+    )
