@@ -126,9 +126,10 @@ class Corpus(Data):
         first_F = np.cumsum([0, *((file.count - 1) // self.length for file in files)])
         if first_F[-1] < least:
             longest = max(files, key=lambda file: file.count)
+            needed = "a window" if least == 1 else "two windows"
             raise DataError(
-                f"{longest.path} has {longest.count:,} tokens, too few for {'a window' if least == 1 else 'two windows'} "
-                f"of {self.length} tokens and one more. Choose a smaller Corpus.length."
+                f"{longest.path} has {longest.count:,} tokens, too few for {needed} of {self.length} tokens and one "
+                "more. Choose a smaller Corpus.length."
             )
         return _Windows(files, first_F, self.length)
 

@@ -66,6 +66,8 @@ class Decoder(Model):
 class _Network(nn.Module):
     """Embedding, blocks, scores."""
 
+    takes_any_length = True  # so the checks before a run can use short windows
+
     def __init__(self, tokens: int, width: int, depth: int, heads: int, hidden: int, tied: bool) -> None:
         super().__init__()
         self.head_width = width // heads

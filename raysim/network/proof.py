@@ -36,6 +36,8 @@ TRIED = 16
 """Examples for trials, each of which takes the first few."""
 LEAST = 4
 """Examples to check, besides those with the lowest and highest tokens and labels."""
+SHORT = 8
+"""Tokens to check a language model on, besides the lowest and highest."""
 SAME = 1e-4
 """Relative difference between losses that is only rounding."""
 
@@ -60,8 +62,11 @@ def prove_network(
     Raises:
         ConfigError: network, loss and data do not fit, or the network depends on more than parameters, inputs and key.
     """
+    few = as_tensor(dataset.x_train[:FEW])
+    build = lambda facts: NetworkFunction(module, dataset.loss, facts=facts, inputs=few)
+    if getattr(module, "takes_any_length", False) and type(dataset.loss) is CrossEntropy:
+        dataset = _shortened(dataset)
     x_n = as_tensor(dataset.x_train[:TRIED])
-    build = lambda facts: NetworkFunction(module, dataset.loss, facts=facts, inputs=x_n[:FEW])
     if known is not None:
         network = build(NetworkFacts.from_json(known))
         if "unused" not in known:  # of an earlier release
@@ -83,6 +88,20 @@ def prove_network(
             stacklevel=3,
         )
     return network
+
+
+def _shortened(dataset: Dataset) -> Dataset:
+    """Return a few examples with a few of their tokens: the scores of whole windows may take gigabytes."""
+    if (
+        dataset.x_train.shape != dataset.y_train.shape
+        or dataset.x_train.shape[1:] != dataset.x_test.shape[1:]
+    ):
+        return dataset  # the checks say what is wrong
+    x, y = (t.numpy() for t in few_examples(dataset))
+    length = x.shape[1]
+    extremes = [int(at) % length for a in (x, y) for at in (a.argmin(), a.argmax())]
+    x, y = (np.ascontiguousarray(a[:, sorted({*range(min(SHORT, length)), *extremes})]) for a in (x, y))
+    return dataclasses.replace(dataset, x_train=x, y_train=y, x_test=x, y_test=y)
 
 
 def _pure(

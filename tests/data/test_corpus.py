@@ -19,6 +19,8 @@ from raysim.engine.computed_order import ComputedOrder, shuffled_at
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.round_plan import Shards
 from raysim.files import file_paths
+from tests.experiments import same
+from tests.runtime.client_actors import conducted, on
 
 V, L = 300, 8
 
@@ -362,6 +364,12 @@ def test_files_that_change_while_they_are_in_use(data, tmp_path):
     shard.unlink()
     with pytest.raises(rs.DataError, match="same path"):
         x[:]
+
+
+@pytest.mark.ray
+def test_actors_read_the_files_themselves(ray_session, data):
+    sim = experiment(data, evaluation=rs.Evaluation(metrics=[rs.metrics.Perplexity()]))
+    assert same(sim.run(None), conducted(sim.replaced(placement=on(2))))
 
 
 def test_a_run_resumes_with_the_same_files_only(data, tmp_path):

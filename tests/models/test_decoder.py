@@ -1,9 +1,11 @@
 """Decoder: equal to Llama of transformers, and the same in every form."""
 
+import numpy as np
 import pytest
 import torch
 
 import raysim as rs
+from raysim.network.proof import prove_network
 from tests.models.test_transformer import TOKENS, text
 
 THEIR_NAMES = {
@@ -77,6 +79,21 @@ def counting(**fields):
         rounds=3,
         evaluation=rs.Evaluation(metrics=[rs.metrics.Perplexity()]),
     ).replaced(**fields)
+
+
+@pytest.mark.parametrize("name", ["net.safetensors", "net.pt2"])
+def test_it_is_saved(name, tmp_path):
+    counting(model=rs.models.Decoder(width=8, depth=1, tied=True), rounds=1).run(None).save(tmp_path / name)
+    assert (tmp_path / name).exists()
+
+
+def test_checks_on_short_windows_find_a_token_beyond_the_vocabulary():
+    y = np.arange(8 * 40).reshape(8, 40) % TOKENS
+    x = y.copy()
+    x[5, 33] = TOKENS
+    dataset = rs.parts.Dataset(x, y, y, y, rs.losses.CrossEntropy(), TOKENS)
+    with pytest.raises(rs.ConfigError, match="embedding"):
+        prove_network(built(width=8, depth=1), dataset)
 
 
 def test_loop_and_stack_learn_to_count_alike(recwarn):

@@ -34,6 +34,7 @@ from raysim import old_names
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine import kernels
+from raysim.engine.allocator import give_back
 from raysim.files.file_systems import StorageError, advice, reason
 from raysim.files.folder_names import command
 from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
@@ -375,6 +376,10 @@ class RunFolder(RunRecord):
             "origin": self._origin,
             "metrics": self._metrics.lines(),
         }
+        if (
+            run.ready.large
+        ):  # writing copies vectors, on top of the memory that training keeps for its next step
+            give_back()
         save_rows, keep = run.fleet.save_rows, run.simulation.keep_checkpoints
         if self.upload:
             last = checkpoint.save(self.path, run.server, save_rows, facts, self.place)
