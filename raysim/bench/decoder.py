@@ -21,6 +21,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim.bench.large import by_raysim, measure
+from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.models.decoder import Decoder
@@ -38,75 +39,79 @@ CASES = {"diloco-4": (4, 2), "diloco-8": (8, 1), "parallel": (4, 1), "alone": (1
 
 def write_corpus(folder: Path, shards: int) -> None:
     """Write shards of tokens without a header."""
-    generator = np.random.default_rng(0)
     for name, count in (("val.bin", TESTED * LENGTH + 1), ("train_0.bin", SHARD)):
-        generator.integers(VOCABULARY, size=count, dtype=np.uint16).tofile(folder / name)
+        streams.integers(streams.key(name), VOCABULARY, count).numpy().astype(np.uint16).tofile(folder / name)
     for number in range(1, shards):
         os.link(folder / "train_0.bin", folder / f"train_{number}.bin")
 
 
-def by_hand(case: str, corpus: Path, rounds: int) -> dict[str, Any]:
-    """Train with torch's fused AdamW, holding no more than the method needs.
+class ByHand:
+    """A loop with torch's fused AdamW that holds no more than its method needs.
 
     All workers use one network and its gradient in turn. Under DiLoCo each has its own AdamW, beside the shared model,
     the sum of their changes and the outer momentum. Data-parallel workers add up their gradients for a single AdamW.
-    """
-    (workers, steps), generator = CASES[case], np.random.default_rng(0)
-    like = np.zeros((1, LENGTH), np.int64)
-    net = MODEL.build(Dataset(like, like, like, like, CrossEntropy(), VOCABULARY))
-    own, shards = list(net.parameters()), sorted(corpus.glob("train_*"))
-    adamw = lambda: torch.optim.AdamW(own, LR, (0.9, 0.95), weight_decay=DECAY, fused=True)
 
-    def loss_at(file: Path, starts: np.ndarray) -> Tensor:
-        mapped = np.memmap(file, np.uint16, "r")  # anew each time, or the pages read would add up
-        rows = torch.from_numpy(mapped[starts[:, None] + np.arange(LENGTH + 1)].astype(np.int64))
-        return nn.functional.cross_entropy(net(rows[:, :-1]).flatten(0, 1), rows[:, 1:].flatten())
+    Args:
+        case: one of ``CASES``.
+        corpus: its folder.
+    """
+
+    def __init__(self, case: str, corpus: Path) -> None:
+        like, diloco = np.zeros((1, LENGTH), np.int64), case.startswith("diloco")
+        self.net = MODEL.build(Dataset(like, like, like, like, CrossEntropy(), VOCABULARY))
+        self.own, self.shards = list(self.net.parameters()), sorted(corpus.glob("train_*"))
+        (self.workers, self.steps), self.test = CASES[case], corpus / "val.bin"
+        self.inner = [
+            torch.optim.AdamW(self.own, LR, (0.9, 0.95), weight_decay=DECAY, fused=True)
+            for _ in range(self.workers if diloco else 1)
+        ]
+        self.shared = [p.detach().clone() for p in self.own] if diloco else []
+        self.outer = torch.optim.SGD(self.shared, 0.7, 0.9, nesterov=True) if diloco else None
+        self.sums = list(map(torch.zeros_like, self.shared))
+
+    def run(self, rounds: int) -> dict[str, Any]:
+        """Return the seconds of each round, and the last test loss."""
+        self._evaluate()
+        seconds = []
+        for _ in range(rounds):
+            begin = time.perf_counter()
+            if self.outer:
+                self._diloco(self.outer)
+            else:
+                self._train(self.inner[0], self.workers)
+            seconds.append(time.perf_counter() - begin)
+        return {"seconds": seconds, "loss": self._evaluate()}
+
+    def _diloco(self, outer: torch.optim.Optimizer) -> None:
+        for optimizer in self.inner:
+            for p, start in zip(self.own, self.shared, strict=True):
+                p.data.copy_(start)
+            self._train(optimizer, 1)
+            for total, p, start in zip(self.sums, self.own, self.shared, strict=True):
+                start.grad = total.add_(p.data.sub_(start), alpha=-1 / self.workers)
+        outer.step()
+        outer.zero_grad(set_to_none=False)
+
+    def _train(self, optimizer: torch.optim.Optimizer, batches: int) -> None:
+        for _ in range(self.steps):
+            for shard in torch.randint(len(self.shards), (batches,)).tolist():
+                starts = torch.randint(SHARD - LENGTH, (BATCH,)).numpy()
+                (self._loss(self.shards[shard], starts) / batches).backward()
+            nn.utils.clip_grad_norm_(self.own, CLIP)
+            optimizer.step()
+            optimizer.zero_grad()
 
     @torch.no_grad()
-    def evaluate() -> float:
+    def _evaluate(self) -> float:
+        for p, start in zip(self.own, self.shared, strict=False):
+            p.copy_(start)
         starts = LENGTH * np.arange(TESTED).reshape(-1, BATCH)
-        return statistics.mean(loss_at(corpus / "val.bin", some).item() for some in starts)
+        return statistics.mean(self._loss(self.test, some).item() for some in starts)
 
-    def step(optimizer: torch.optim.Optimizer, batches: int) -> None:
-        for _ in range(batches):
-            file, starts = (
-                shards[generator.integers(len(shards))],
-                generator.integers(SHARD - LENGTH, size=BATCH),
-            )
-            (loss_at(file, starts) / batches).backward()
-        nn.utils.clip_grad_norm_(own, CLIP)
-        optimizer.step()
-        optimizer.zero_grad()
-
-    if case.startswith("diloco"):
-        shared, inner = [p.detach().clone() for p in own], [adamw() for _ in range(workers)]
-        sums, outer = list(map(torch.zeros_like, shared)), torch.optim.SGD(shared, 0.7, 0.9, nesterov=True)
-
-        def round() -> None:
-            for optimizer in inner:
-                for _ in range(steps):
-                    step(optimizer, 1)
-                for total, p, start in zip(sums, own, shared, strict=True):
-                    start.grad = total.add_(p.data.sub_(start), alpha=-1 / workers)
-                    p.data.copy_(start)
-            outer.step()
-            outer.zero_grad(set_to_none=False)
-            for p, start in zip(own, shared, strict=True):
-                p.data.copy_(start)
-    else:
-        single = adamw()
-
-        def round() -> None:
-            for _ in range(steps):
-                step(single, workers)
-
-    evaluate()
-    seconds = []
-    for _ in range(rounds):
-        begin = time.perf_counter()
-        round()
-        seconds.append(time.perf_counter() - begin)
-    return {"seconds": seconds, "loss": evaluate()}
+    def _loss(self, file: Path, starts: np.ndarray) -> Tensor:
+        mapped = np.memmap(file, np.uint16, "r")  # anew each time, or the pages read would add up
+        rows = torch.from_numpy(mapped[starts[:, None] + np.arange(LENGTH + 1)].astype(np.int64))
+        return nn.functional.cross_entropy(self.net(rows[:, :-1]).flatten(0, 1), rows[:, 1:].flatten())
 
 
 def simulation(case: str, corpus: Path, rounds: int) -> Simulation:
@@ -147,10 +152,10 @@ def main() -> None:
     if set(args.cases) - set(CASES) or args.rounds < 2 or min(args.shards) < 1:
         parser.error(f"name cases of {', '.join(CASES)}, at least 2 rounds and at least 1 shard")
     if args.corpus:
-        one = args.cases[0], args.corpus, args.rounds
+        one, rounds, hand = (args.cases[0], args.corpus), args.rounds, args.ways == ["hand"]
         with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
             place = None if args.no_folder else Path(folder, "run")
-            found = by_hand(*one) if args.ways == ["hand"] else by_raysim(simulation(*one), place)
+            found = ByHand(*one).run(rounds) if hand else by_raysim(simulation(*one, rounds), place)
         print(json.dumps(found))  # noqa: T201
         return
     print("| case | tokens of the corpus | run | peak GB | tokens a second |")  # noqa: T201

@@ -21,6 +21,7 @@ from torch.utils import data as torch_data
 from raysim.core.interfaces import DataError, Dataset, Input
 from raysim.core.plugin import ConfigError
 from raysim.data.items import INPUT, TARGET, Reader, is_picture
+from raysim.engine.computed_order import AnyOrder
 from raysim.engine.file_array import AnyArray, FileArray, in_pieces
 from raysim.network.packed_inputs import unpack
 
@@ -129,9 +130,7 @@ def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | No
     return replace(items, other_y=items.other_y or other_y)
 
 
-def served(
-    items: Items, order_n: np.ndarray, dataset: Dataset, clean: tuple[Any, Any] | None
-) -> Items | None:
+def served(items: Items, order_n: AnyOrder, dataset: Dataset, clean: tuple[Any, Any] | None) -> Items | None:
     """Return the items in the order in which the examples are stored, with the arrays' values where they differ.
 
     Args:
@@ -166,7 +165,7 @@ def served(
     return functools.partial(_Revised, items, x, y, dataset.inputs, dataset.augment)
 
 
-def _chosen(items: Items, order_n: np.ndarray, a: int, b: int) -> torch_data.Subset:
+def _chosen(items: Items, order_n: AnyOrder, a: int, b: int) -> torch_data.Subset:
     first, end = int(order_n[a:b].min()), int(order_n[a:b].max()) + 1
     return torch_data.Subset(items(first, end), (order_n[a:b] - first).tolist())
 

@@ -35,10 +35,8 @@ class FileArray:
         changes: functions applied to rows one after the other, [m, ...] -> [m, ...], each row independently.
     """
 
-    order_n: AnyOrder | None
-
     def __init__(
-        self, file: RowFile, order_n: np.ndarray | None = None, changes: tuple[Change, ...] = ()
+        self, file: RowFile, order_n: AnyOrder | None = None, changes: tuple[Change, ...] = ()
     ) -> None:
         self.file, self.order_n, self.changes = file, order_n, changes
         one = self._changed(file.read(np.zeros(1, np.int64)))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator
@@ -35,8 +35,6 @@ class Metric(Plugin):
 
     better: ClassVar[Literal["max", "min"]] = "max"
     """The better direction: "max" for larger values, "min" for smaller ones."""
-    of_cross_entropy: ClassVar[Callable[[float], float] | None] = None
-    """A static method that computes the metric from the mean cross-entropy, if that is possible."""
 
     @property
     def column(self) -> str:
@@ -45,6 +43,10 @@ class Metric(Plugin):
 
     def fit(self, loss: Loss, outputs: int) -> None:
         """Raise ConfigError if the metric is undefined for models with this loss and number of outputs."""
+
+    def of_cross_entropy(self, loss: float) -> float | None:
+        """Return the number for examples with this mean cross-entropy; None if it does not follow from that."""
+        return None
 
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Return the number; NaN if it is undefined for these examples, for example because they are of one class.
@@ -61,7 +63,7 @@ def needs_outputs(metrics: Sequence[Metric], dataset: Dataset, examples: int) ->
 
     Those of a language model soon exceed any memory, so its metrics come from the loss where they can.
     """
-    plain = type(dataset.loss) is CrossEntropy and all(metric.of_cross_entropy for metric in metrics)
+    plain = type(dataset.loss) is CrossEntropy and all(m.of_cross_entropy(0.0) is not None for m in metrics)
     return bool(metrics) and not (plain and examples > memory.outputs_at_once(dataset))
 
 

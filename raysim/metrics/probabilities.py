@@ -30,10 +30,9 @@ class Perplexity(OfClasses):
         """Compute it in double precision; it may overflow to infinity."""
         return F.cross_entropy(scores_nK.double(), y_n).exp()
 
-    @staticmethod
-    def of_cross_entropy(loss: float) -> float:
-        """Return exp(loss), which may overflow to infinity."""
-        return float(torch.tensor(loss, dtype=torch.float64).exp())
+    def of_cross_entropy(self, loss: float) -> float | None:
+        """Return exp(loss), but not for a subclass, which may measure something else."""
+        return float(torch.tensor(loss, dtype=torch.float64).exp()) if type(self) is Perplexity else None
 
 
 @dataclass(frozen=True)
