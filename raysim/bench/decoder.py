@@ -33,7 +33,7 @@ MODEL, VOCABULARY = Decoder(width=384, depth=6, tied=True), 50_257
 LENGTH, BATCH, TESTED = 128, 2, 4  # tokens in a window; windows in a step, and in an evaluation
 SHARD = 10_000_000  # tokens
 LR, DECAY, CLIP = 4e-4, 0.1, 1.0
-CASES = {"diloco-4": (4, 2), "diloco-8": (8, 1), "parallel": (4, 1), "alone": (1, 4)}
+CASES = {"diloco": (4, 2), "parallel": (4, 1), "alone": (1, 4)}
 """Workers, and the steps of each in a round."""
 
 
@@ -57,7 +57,7 @@ class ByHand:
     """
 
     def __init__(self, case: str, corpus: Path) -> None:
-        like, diloco = np.zeros((1, LENGTH), np.int64), case.startswith("diloco")
+        like, diloco = np.zeros((1, LENGTH), np.int64), case == "diloco"
         self.net = MODEL.build(Dataset(like, like, like, like, CrossEntropy(), VOCABULARY))
         self.own, self.shards = list(self.net.parameters()), sorted(corpus.glob("train_*"))
         (self.workers, self.steps), self.test = CASES[case], corpus / "val.bin"

@@ -7,7 +7,7 @@ import torch
 from raysim.bench import decoder
 
 
-@pytest.mark.parametrize("case", ["diloco-4", "parallel", "alone"])
+@pytest.mark.parametrize("case", ["diloco", "parallel", "alone"])
 def test_both_end_in_the_same_weights(case, tmp_path, monkeypatch):
     sizes = {"MODEL": decoder.Decoder(width=8, depth=1, hidden=8), "VOCABULARY": 9, "LENGTH": 8, "SHARD": 99}
     for name, value in (sizes | {"CLIP": 0.1, "LR": 0.01}).items():
