@@ -10,6 +10,7 @@ from pydantic import AfterValidator, BeforeValidator
 from torch import Tensor
 
 from raysim.core.interfaces import Dataset, Loss
+from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.engine import memory
 
@@ -43,6 +44,10 @@ class Metric(Plugin):
     def fit(self, loss: Loss, outputs: int) -> None:
         """Raise ConfigError if the metric is undefined for models with this loss and number of outputs."""
 
+    def of_cross_entropy(self, loss: float) -> float | None:
+        """Return the number for examples with this mean cross-entropy; None if it does not follow from that."""
+        return None
+
     def measure(self, out: Tensor, y: Tensor) -> float:
         """Return the number; NaN if it is undefined for these examples, for example because they are of one class.
 
@@ -51,6 +56,15 @@ class Metric(Plugin):
             y: labels or targets, [n, ...].
         """
         raise NotImplementedError
+
+
+def needs_outputs(metrics: Sequence[Metric], dataset: Dataset, examples: int) -> bool:
+    """Return whether metrics on so many examples are computed from all outputs at once.
+
+    Those of a language model soon exceed any memory, so its metrics come from the loss where they can.
+    """
+    plain = type(dataset.loss) is CrossEntropy and all(m.of_cross_entropy(0.0) is not None for m in metrics)
+    return bool(metrics) and not (plain and examples > memory.outputs_at_once(dataset))
 
 
 def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
@@ -66,9 +80,9 @@ def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
         )
     for metric in metrics:
         metric.fit(dataset.loss, dataset.outputs)
-    if metrics:
+    if needs_outputs(metrics, dataset, len(dataset.y_test)):
         needed = float(len(dataset.y_test)) * memory.bytes_of_outputs(dataset)
-        advice = "Remove metrics (perplexity is exp(loss)), or use fewer test examples."
+        advice = "Remove metrics (Perplexity with CrossEntropy needs none), or use fewer test examples."
         memory.require("Metrics need the outputs for all test examples at once, which", needed, advice)
 
 

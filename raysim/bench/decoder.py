@@ -1,0 +1,177 @@
+"""A decoder of 30 million parameters, beside a loop by hand: ``python -m raysim.bench.decoder``. Linux only.
+
+Both train the same network with AdamW and clipping, on one thread, and evaluate it at the start and at the end. Each
+measurement has a fresh process; memory is measured as in ``large.py``. The corpus is a shard of random tokens under
+many names, so that it takes little disk.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import statistics
+import tempfile
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from raysim.bench.large import by_raysim, measure
+from raysim.core import streams
+from raysim.core.interfaces import Dataset
+from raysim.core.losses import CrossEntropy
+from raysim.models.decoder import Decoder
+
+if TYPE_CHECKING:
+    from raysim.simulation import Simulation
+
+MODEL, VOCABULARY = Decoder(width=384, depth=6, tied=True), 50_257
+LENGTH, BATCH, TESTED = 128, 2, 4  # tokens in a window; windows in a step, and in an evaluation
+SHARD = 10_000_000  # tokens
+LR, DECAY, CLIP = 4e-4, 0.1, 1.0
+CASES = {"diloco": (4, 2), "parallel": (4, 1), "alone": (1, 4)}
+"""Workers, and the steps of each in a round."""
+
+
+def write_corpus(folder: Path, shards: int) -> None:
+    """Write shards of tokens without a header."""
+    for name, count in (("val.bin", TESTED * LENGTH + 1), ("train_0.bin", SHARD)):
+        streams.integers(streams.key(name), VOCABULARY, count).numpy().astype(np.uint16).tofile(folder / name)
+    for number in range(1, shards):
+        os.link(folder / "train_0.bin", folder / f"train_{number}.bin")
+
+
+class ByHand:
+    """A loop with torch's fused AdamW that holds no more than its method needs.
+
+    All workers use one network and its gradient in turn. Under DiLoCo each has its own AdamW, beside the shared model,
+    the sum of their changes and the outer momentum. Data-parallel workers add up their gradients for a single AdamW.
+
+    Args:
+        case: one of ``CASES``.
+        corpus: its folder.
+    """
+
+    def __init__(self, case: str, corpus: Path) -> None:
+        like, diloco = np.zeros((1, LENGTH), np.int64), case == "diloco"
+        self.net = MODEL.build(Dataset(like, like, like, like, CrossEntropy(), VOCABULARY))
+        self.own, self.shards = list(self.net.parameters()), sorted(corpus.glob("train_*"))
+        (self.workers, self.steps), self.test = CASES[case], corpus / "val.bin"
+        self.inner = [
+            torch.optim.AdamW(self.own, LR, (0.9, 0.95), weight_decay=DECAY, fused=True)
+            for _ in range(self.workers if diloco else 1)
+        ]
+        self.shared = [p.detach().clone() for p in self.own] if diloco else []
+        self.outer = torch.optim.SGD(self.shared, 0.7, 0.9, nesterov=True) if diloco else None
+        self.sums = list(map(torch.zeros_like, self.shared))
+
+    def run(self, rounds: int) -> dict[str, Any]:
+        """Return the seconds of each round, and the last test loss."""
+        self._evaluate()
+        seconds = []
+        for _ in range(rounds):
+            begin = time.perf_counter()
+            if self.outer:
+                self._diloco(self.outer)
+            else:
+                self._train(self.inner[0], self.workers)
+            seconds.append(time.perf_counter() - begin)
+        return {"seconds": seconds, "loss": self._evaluate()}
+
+    def _diloco(self, outer: torch.optim.Optimizer) -> None:
+        for optimizer in self.inner:
+            for p, start in zip(self.own, self.shared, strict=True):
+                p.data.copy_(start)
+            self._train(optimizer, 1)
+            for total, p, start in zip(self.sums, self.own, self.shared, strict=True):
+                start.grad = total.add_(p.data.sub_(start), alpha=-1 / self.workers)
+        outer.step()
+        outer.zero_grad(set_to_none=False)
+
+    def _train(self, optimizer: torch.optim.Optimizer, batches: int) -> None:
+        for _ in range(self.steps):
+            for shard in torch.randint(len(self.shards), (batches,)).tolist():
+                starts = torch.randint(SHARD - LENGTH, (BATCH,)).numpy()
+                (self._loss(self.shards[shard], starts) / batches).backward()
+            nn.utils.clip_grad_norm_(self.own, CLIP)
+            optimizer.step()
+            optimizer.zero_grad()
+
+    @torch.no_grad()
+    def _evaluate(self) -> float:
+        for p, start in zip(self.own, self.shared, strict=False):
+            p.copy_(start)
+        starts = LENGTH * np.arange(TESTED).reshape(-1, BATCH)
+        return statistics.mean(self._loss(self.test, some).item() for some in starts)
+
+    def _loss(self, file: Path, starts: np.ndarray) -> Tensor:
+        mapped = np.memmap(file, np.uint16, "r")  # anew each time, or the pages read would add up
+        rows = torch.from_numpy(mapped[starts[:, None] + np.arange(LENGTH + 1)].astype(np.int64))
+        return nn.functional.cross_entropy(self.net(rows[:, :-1]).flatten(0, 1), rows[:, 1:].flatten())
+
+
+def simulation(case: str, corpus: Path, rounds: int) -> Simulation:
+    """Return the same experiment for raysim. Data-parallel workers clip their own gradients, and not their mean."""
+    # Imported here, since the loop by hand should not pay for them.
+    from raysim.core.local import Local
+    from raysim.core.placement import Placement
+    from raysim.data import Corpus
+    from raysim.data.partitions import IID
+    from raysim.optimizers import SGD, AdamW
+    from raysim.rules import Averaging, DiLoCo
+    from raysim.simulation import Simulation
+
+    (workers, steps), adamw = CASES[case], AdamW(lr=LR, beta2=0.95, weight_decay=DECAY)
+    inner = SGD(lr=1.0) if case == "parallel" else adamw
+    return Simulation(
+        data=Corpus(str(corpus), VOCABULARY, LENGTH),
+        partition=IID(workers),
+        model=MODEL,
+        rule={"parallel": Averaging(adamw), "alone": Averaging()}.get(case) or DiLoCo(),
+        local=Local(inner, steps=steps, batch_size=BATCH, keep_state=inner is adamw, clip_norm=CLIP),
+        rounds=rounds,
+        evaluate_every=rounds,
+        placement=Placement(threads=1, device="cpu"),
+    )
+
+
+def main() -> None:
+    """Print a table."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("cases", nargs="*", help=f"of {', '.join(CASES)}; by default all")
+    parser.add_argument("--ways", nargs="+", choices=["hand", "raysim"], default=["hand", "raysim"])
+    parser.add_argument("--shards", nargs="+", type=int, default=[100], help=f"of {SHARD:,} tokens each")
+    parser.add_argument("--rounds", type=int, default=4, help="at least 2")
+    parser.add_argument("--no-folder", action="store_true", help="write no run folder, and so no checkpoint")
+    parser.add_argument("--corpus", type=Path, help=argparse.SUPPRESS)
+    args = parser.parse_args()
+    if set(args.cases) - set(CASES) or args.rounds < 2 or min(args.shards) < 1:
+        parser.error(f"name cases of {', '.join(CASES)}, at least 2 rounds and at least 1 shard")
+    if args.corpus:
+        one, rounds, hand = (args.cases[0], args.corpus), args.rounds, args.ways == ["hand"]
+        with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
+            place = None if args.no_folder else Path(folder, "run")
+            found = ByHand(*one).run(rounds) if hand else by_raysim(simulation(*one, rounds), place)
+        print(json.dumps(found))  # noqa: T201
+        return
+    print("| case | tokens of the corpus | run | peak GB | tokens a second |")  # noqa: T201
+    print("| --- | ---: | --- | ---: | ---: |")  # noqa: T201
+    for shards in args.shards:
+        with tempfile.TemporaryDirectory(prefix="raysim-") as corpus:
+            write_corpus(Path(corpus), shards)
+            options = [f"--corpus={corpus}", f"--rounds={args.rounds}", *["--no-folder"] * args.no_folder]
+            for case, way in ((case, way) for case in args.cases or CASES for way in args.ways):
+                found = measure([case, f"--ways={way}", *options], "raysim.bench.decoder")
+                workers, steps = CASES[case]
+                # The first round creates the state.
+                rate = workers * steps * BATCH * LENGTH / statistics.median(found["seconds"][1:])
+                line = f"| {case} | {shards * SHARD:,} | {way} | {found['peak'] / 1e9:.3f} | {rate:.0f} |"
+                print(line, flush=True)  # noqa: T201
+
+
+if __name__ == "__main__":
+    main()
