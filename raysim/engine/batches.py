@@ -18,6 +18,7 @@ from torch import Tensor
 
 from raysim.core import streams
 from raysim.core.local import Local
+from raysim.engine.computed_order import shuffled_at
 from raysim.engine.round_plan import Shards
 from raysim.network.batch import Batch
 
@@ -41,6 +42,8 @@ class Examples:
     _y: Tensor | None = None
     in_memory: ClassVar[bool] = True
     """True if ``x`` is where clients train; otherwise batches are read (see ``engine/examples_on_disk.py``)."""
+    vast = False
+    """True if clients may have too many examples to shuffle all of them in each round."""
 
     @property
     def device(self) -> torch.device:
@@ -181,7 +184,13 @@ class Batches:
         if batch and self.width > batch:  # only padding beyond the batch
             place_KCB[..., batch:] = int(self.size_C.max())
         chosen_KCB = place_KCB
-        if batch and local.shuffle and self.steps:
+        if batch and local.shuffle and self.steps and self.examples.vast:
+            epoch_KC1 = torch.as_tensor(step_K11 // per_epoch_1C1)
+            key_KC1 = streams.key(self.key_C[:, None], "order", epoch_KC1).cpu().numpy()
+            within_KCB = np.minimum(torch.as_tensor(place_KCB).cpu().numpy(), each[0] - 1)
+            chosen_KCB = shuffled_at(within_KCB, each[0], key_KC1)
+            chosen_KCB = chosen_KCB if on_cpu else torch.from_numpy(chosen_KCB).to(device)
+        elif batch and local.shuffle and self.steps:
             order_CEM = self._orders(batch, torch.as_tensor(size_1C1[0]))
             order_CEM = order_CEM.numpy() if on_cpu else order_CEM
             client_1C1, epoch_KC1 = count(len(start_C)).reshape(1, -1, 1), step_K11 // per_epoch_1C1

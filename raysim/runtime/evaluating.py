@@ -25,6 +25,7 @@ from raysim.evaluation.batch_statistics import layers_in_order, moments, set_sta
 from raysim.evaluation.client_names import client_names
 from raysim.evaluation.client_numbers import ClientNumbers, by_client, diverged, of_model, tell_undefined
 from raysim.evaluation.label_skew import label_skew
+from raysim.evaluation.metric import needs_outputs
 from raysim.network.function import FEW
 from raysim.network.running_statistics import VARIANCE
 from raysim.network.tensors import as_tensor
@@ -129,8 +130,12 @@ class Evaluator:
 
     def _pooled(self, x_P: Tensor, part: str) -> dict[str, float]:
         """Loss, accuracy and metrics of a model on a whole set."""
-        if not self.asked.metrics:
-            return means(*self.fleet.evaluate(x_P, part))
+        data = self.ready.setup.dataset
+        examples = len(data.y_test) if part == TEST else int(self.held[part].sizes_N.sum())
+        if not needs_outputs(self.asked.metrics, data, examples):
+            row = means(*self.fleet.evaluate(x_P, part))
+            derived: dict[str, Any] = {m.column: m.of_cross_entropy(row["loss"]) for m in self.asked.metrics}
+            return row | derived
         scores, y = self.fleet.scores(x_P, part, True), torch.from_numpy(self._targets(part))
         assert scores.out_n is not None
         metrics = {"loss": float(scores.loss_n.mean(dtype=np.float64))}

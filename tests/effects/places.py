@@ -73,7 +73,7 @@ def loaded(data):
 
 def computed(model):
     """A network's trained parameters, and its outputs in training after all of them have moved."""
-    words = type(model).__name__ in ("CharGRU", "CharLSTM", "Transformer")
+    words = type(model).__name__ in ("CharGRU", "CharLSTM", "Decoder", "Transformer")
     table = type(model).__name__ == "Tabular"
     data = rs.data.Text(_text(), length=8) if words else _images(32)
     data = rs.data.Table(**_table(), encode="integers") if table else data
@@ -137,6 +137,11 @@ def _on_disk():
     return {name: str(_file(f"{name}.npy")) for name in ARRAYS}
 
 
+def _corpus():
+    np.random.default_rng(0).integers(0, 50, 2000).astype(np.uint16).tofile(_file("tokens.bin"))
+    return {"path": str(_file("tokens.bin")), "vocabulary": 50, "length": 8, "test_tokens": 64}
+
+
 def _image_folder():
     from PIL import Image
 
@@ -166,6 +171,7 @@ SMALL = {"examples": 40, "test": 20}
 STARTS = {
     "Arrays": ARRAYS,
     "ComponentDecoupled": SMALL,
+    "Corpus": _corpus,
     "GaussianRegression": SMALL,
     "ImageFolder": _image_folder,
     "Logistic": SMALL | {"clients": 4},

@@ -22,6 +22,7 @@ RIGHTLY_NOTHING = {
 }
 TRIED_ELSEWHERE = {
     "*.path *.folder Arrays.?_* OnDisk.?_* OnDisk.groups OnDisk.x OnDisk.y OnDisk.owner ImageFolder.train "
+    "Corpus.test Corpus.dtype "
     "TorchDataset.train TorchDataset.test TorchDataset.[xy] Trace.clients Table.sheet": "say where the data are",
     "Custom.* Explicit*.* OwnLoss.* OwnMetric.* ModelLoss.*": "hold the user's own object",
     "CIFAR*.* *MNIST.* TFF.* Leaf.* HuggingFace.* Pretrained.*": "need their makers' files; tests/data has these",

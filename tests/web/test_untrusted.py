@@ -162,6 +162,7 @@ def test_no_path_leads_out_of_the_served_folder(root):
     for cls, field, _ in [f for f in FIELDS if located(f[2])]:
         required = {f.name: "data/a.csv" for f in dataclasses.fields(cls) if f.default is dataclasses.MISSING}
         required |= {"dataset": "femnist"} if cls is rs.data.Leaf else {}
+        required |= {"vocabulary": 9} if cls is rs.data.Corpus else {}
         for path in (*outside, *elsewhere):
             with confined(root), pytest.raises(ConfigError, match=f"{field} .*below"):
                 cls(**required | {field: path})
