@@ -13,7 +13,7 @@ import numpy as np
 from typing_extensions import Unpack
 
 from raysim.core.plugin import ConfigError
-from raysim.report.units import axis_label, label, scale
+from raysim.report.units import axis_label, is_loss, label, scale
 from raysim.report.view import Limits, Options, Scale, View
 
 if TYPE_CHECKING:
@@ -34,6 +34,7 @@ _BROKEN: dict[str, Any] = {"linewidth": 1.2, "linestyle": (0, (3, 1.5))}
 _MARKED = 12  # maximum number of points for a line with markers
 _NARROW = 2.6  # minimum panel width in inches, with labels; narrower panels are stacked vertically
 _AUTOMATIC = View()
+_START = 0.1  # share of a run whose losses may lie above the axis
 
 
 def curves(
@@ -184,11 +185,42 @@ def finish_panel(
     panel.set_ylabel(literal(name if view.ylabel is None else str(view.ylabel)))
     ends = np.array([all_values({name: table}, [x]).max(initial=0) for name, table in runs.items()])
     x_spreads = _decades(ends[ends > 0]) > 1  # otherwise the cheapest run would be a line at the edge
-    y_spreads = _decades(ys) > (1 if "loss" in drawn[0] else 2) and y_unit != "%"
+    spreads = lambda ys: (
+        _decades(ys) > (1 if "loss" in drawn[0] or is_loss(drawn[0]) else 2) and y_unit != "%"
+    )
+    y_scale, top = view.yscale or _scale_for(spreads(ys), view.ylim), None
+    if is_loss(drawn[0]) and view.xlim is None and view.ylim is None:
+        top = _top_after_start(runs, x, drawn, y_scale)
+    if top is not None:
+        y_scale = view.yscale or _scale_for(spreads(ys[ys <= top]), None)
     panel.xaxis.set_major_locator(Even(whole=x == "round"))
     _set_axis(panel, "x", x, xs, per_x, view.xscale or _scale_for(x_spreads, view.xlim), view.xlim)
-    _set_axis(panel, "y", drawn[0], ys, per_y, view.yscale or _scale_for(y_spreads, view.ylim), view.ylim)
+    _set_axis(panel, "y", drawn[0], ys, per_y, y_scale, view.ylim)
+    if top is not None:
+        _cut_above(panel, top / per_y, ys.max() / per_y)
     quieten(panel)
+
+
+def _top_after_start(runs: dict[str, DataFrame], x: str, drawn: list[str], scale: Scale) -> float | None:
+    """Return the largest loss after the start of the runs, if the start would take most of the axis; else None."""
+    tables = {name: table for name, table in runs.items() if x in table and "round" in table}
+    later = {name: table[table["round"] >= _START * table["round"].max()] for name, table in tables.items()}
+    every, kept = all_values(tables, drawn), all_values(later, drawn)
+    if max(map(len, later.values()), default=0) < 3 or not len(kept) or (scale == "log" and every.min() <= 0):
+        return None
+    low, top, high = (np.log if scale == "log" else np.asarray)([every.min(), kept.max(), every.max()])
+    return float(kept.max()) if 0 < top - low < (high - low) / 2 else None
+
+
+def _cut_above(panel: Axes, top: float, highest: float) -> None:
+    """End the vertical axis a little above a value, and say how far the lines go on."""
+    place = panel.yaxis.get_transform()
+    bottom = panel.dataLim.minposy if panel.get_yscale() == "log" else panel.dataLim.y0
+    ends = place.transform(np.array([bottom, top]))
+    low, high = place.inverted().transform(ends + np.array([-0.05, 0.1]) * np.ptp(ends))
+    panel.set_ylim(low, high)
+    start = f"{highest:,.0f}" if 100 <= highest < 1e9 else f"{highest:.3g}"
+    panel.set_title(f"the start, up to {start}, is cut off", loc="right", fontsize="small", color="0.4")
 
 
 def _decades(values: np.ndarray) -> float:

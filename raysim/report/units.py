@@ -151,6 +151,11 @@ def is_count(column: str) -> bool:
     return column in ("round", "client_updates", "examples_seen", "tokens_seen")
 
 
+def is_loss(column: str) -> bool:
+    """Return whether a column is a loss or a perplexity, which falls steeply at the start of a run."""
+    return column.endswith(("loss", "perplexity"))
+
+
 def is_total(column: str) -> bool:
     """Return whether a column counts from the start of the run, so that it can be the horizontal axis of curves."""
     return known(column) in TOTALS.columns

@@ -14,7 +14,7 @@ import numpy as np
 from aiohttp import web
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from raysim.report.units import direction_over_rounds, is_count, is_total, label, units
+from raysim.report.units import direction_over_rounds, is_count, is_loss, is_total, label, units
 from raysim.web.index.run_index import RunIndex
 from raysim.web.site import SITE, Site
 
@@ -111,6 +111,7 @@ def described(metric: str) -> dict[str, Any]:
         "mode": direction_over_rounds(metric),
         "units": units(metric),
         "count": is_count(metric),
+        "loss": is_loss(metric),
         "total": is_total(metric),
     }
 

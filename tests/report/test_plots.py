@@ -146,3 +146,35 @@ def test_a_formula_that_is_added_to_a_figure_stays_one():
     figure = overview({"a": metrics([2.0, 1.0])})
     figure.axes[0].set_title(r"$\alpha = 1$")
     assert "α" in text_of(figure)
+
+
+def language_model(end):
+    """A loss that falls from 10.8 to about 4 within a tenth of the run, and then slowly to its end."""
+    table = metrics([10.8, 5.5, *np.linspace(4.0, end, 19)])
+    times = {"simulated_seconds_at_2.5Gbit": 60.0 * table["round"], "sim_seconds": 3600.0 * table["round"]}
+    return table.assign(perplexity=np.exp(table["loss"]), tokens_seen=1e8 * table["round"], **times)
+
+
+@pytest.mark.parametrize("metric", ["loss", "perplexity"])
+def test_the_start_does_not_flatten_the_end(metric):
+    runs = {"a": language_model(3.3), "b": language_model(3.2)}
+    panel = drawn(curves(runs, metric, ["tokens_seen"])).axes[0]
+    (low, high), ends = panel.get_ylim(), [table[metric].iloc[-1] for table in runs.values()]
+    assert low < ends[1] < runs["a"][metric].iloc[2] < high
+    assert ends[0] - ends[1] > 0.05 * (high - low)
+    assert f"up to {'10.8' if metric == 'loss' else '49,021'}" in panel.get_title("right")
+    whole = curves(runs, metric, ["tokens_seen"], ylim=(None, None)).axes[0]
+    assert whole.get_ylim()[1] > runs["a"][metric].iloc[0]
+
+
+def test_a_run_that_does_not_learn_stays_in_the_figure():
+    runs = {"a": language_model(3.3), "stuck": metrics([10.8] * 21)}
+    assert curves(runs, "loss", ["round"]).axes[0].get_ylim()[1] > 10.8
+
+
+def test_tokens_and_long_times_have_units():
+    figure = curves(
+        {"a": language_model(3.3)}, "loss", ["tokens_seen", "sim_seconds", "simulated_seconds_at_2.5Gbit"]
+    )
+    labels = ["tokens, billions", "simulated time, days", "simulated time at 2.5 Gbit/s, h"]
+    assert [panel.get_xlabel() for panel in figure.axes] == labels

@@ -36,6 +36,14 @@ function range(values, log) {
   return [low - room, high + room];
 }
 
+/** The range of a loss, without the first tenth of each curve if that would take most of the axis. */
+function rangeOfLoss(values) {
+  const later = values.map((some) => some.slice(Math.ceil((some.length - 1) / 10)));
+  const least = values.map((some) => some.reduce((a, b) => (b < a ? b : a), Infinity)).filter(Number.isFinite);
+  const [whole, cut] = [range(values, false), range([...later, least], false)];
+  return later.some((some) => some.length > 2) && cut[1] - cut[0] < (whole[1] - whole[0]) / 2 ? cut : whole;
+}
+
 /** Draws curves into an element until `destroy`. */
 export class Chart {
   /**
@@ -60,7 +68,7 @@ export class Chart {
    * Draw curves.
    *
    * @param curves from `lines.js`.
-   * @param x, y metrics of the axes, `{label, units}`.
+   * @param x, y metrics of the axes, `{label, units, loss}`.
    * @param logs whether each axis is logarithmic.
    */
   draw(curves, x, y, logs) {
@@ -77,10 +85,8 @@ export class Chart {
       divisors: axes.map((axis) => axis.divisor),
     }));
     this.axes = axes;
-    this.full = [
-      range(this.curves.map((c) => c.xs), logs[0]),
-      range(this.curves.flatMap((c) => [c.ys, ...(c.raw ? [c.raw] : []), ...(c.band ? [c.band.low, c.band.high] : [])]), logs[1]),
-    ];
+    const ys = this.curves.flatMap((c) => [c.ys, ...(c.raw ? [c.raw] : []), ...(c.band ? [c.band.low, c.band.high] : [])]);
+    this.full = [range(this.curves.map((c) => c.xs), logs[0]), y.loss && !logs[1] ? rangeOfLoss(ys) : range(ys, logs[1])];
     const shape = JSON.stringify([isDark(), logs, axes, this.curves.map((c) => [c.id, c.colour, c.dash, !!c.raw])]);
     if (this.plot && shape === this.shape) {
       this.plot.setData(this.data(), false); // the same lines with new points
