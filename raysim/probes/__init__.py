@@ -7,6 +7,7 @@ from raysim.evaluation.probe import Probe
 from raysim.probes.consensus import Consensus
 from raysim.probes.deviation import GradientDeviation
 from raysim.probes.drift import Drift
+from raysim.probes.noise_scale import NoiseScale
 from raysim.probes.variance import GradientVariance
 
-__all__ = ["Consensus", "Drift", "GradientDeviation", "GradientVariance", "Probe"]
+__all__ = ["Consensus", "Drift", "GradientDeviation", "GradientVariance", "NoiseScale", "Probe"]

@@ -54,6 +54,7 @@ class Group:
 
 RESULT_METRICS = "result.metrics"
 AT_RATE = "simulated_seconds_at_RATE"
+_TOKENS = "if the targets are sequences of tokens"
 
 TOTALS = Group(
     RESULT_METRICS,
@@ -89,7 +90,7 @@ TOTALS = Group(
             "``examples_seen`` times the length of an example's targets. Padding and positions with the label -100 "
             "count too.",
             unit="tokens",
-            when="if the targets are sequences of tokens",
+            when=_TOKENS,
             label="tokens",
             better="min",
         ),
@@ -419,8 +420,9 @@ _TIME = Group(
     ),
 )
 
-_CONSENSUS, _DEVIATION, _VARIANCE = (
-    f"with the probe ``{name}``" for name in ("Consensus", "GradientDeviation", "GradientVariance")
+_CONSENSUS, _DEVIATION, _VARIANCE, _NOISE = (
+    f"with the probe ``{name}``"
+    for name in ("Consensus", "GradientDeviation", "GradientVariance", "NoiseScale")
 )
 _PROBES = Group(
     RESULT_METRICS,
@@ -488,6 +490,31 @@ _PROBES = Group(
             better="min",
         ),
         Column("gradient_cosine", "mean cosine between the gradients of two clients.", when=_VARIANCE),
+        Column(
+            "gradient_noise",
+            "variance of one example's gradient within its client, summed over the parameters, at the server's model "
+            "after the round. Clients are weighted by their examples.",
+            when=_NOISE,
+        ),
+        Column(
+            "gradient_square",
+            "unbiased estimate of the squared length of the cohort's gradient there. It may be negative.",
+            when=_NOISE,
+        ),
+        Column(
+            "noise_scale",
+            "``gradient_noise`` divided by ``gradient_square``, where that is positive.",
+            unit="examples",
+            when=_NOISE,
+            label="gradient noise scale, examples",
+        ),
+        Column(
+            "noise_scale_tokens",
+            "``noise_scale`` times the length of an example's targets.",
+            unit="tokens",
+            when=f"{_NOISE}, {_TOKENS}",
+            label="gradient noise scale, tokens",
+        ),
     ),
 )
 
@@ -683,12 +710,16 @@ _REGIMES = Group(
     (
         Column("variant", "label of the variant."),
         Column("AXIS", "the value of the axis."),
-        Column("lr", "the best step size."),
+        Column(
+            "lr", "the best step size: the server's if clients only send it a gradient, else the local one."
+        ),
         Column("iterations", "local steps of one client.", unit="steps"),
         Column("iterations_sd", "their sample standard deviation over the seeds.", unit="steps"),
         Column("rounds", "communication rounds.", unit="rounds"),
         Column("rounds_sd", "their sample standard deviation over the seeds.", unit="rounds"),
         Column("examples", "examples that all clients together processed.", unit="examples"),
+        Column("tokens", "tokens in these examples.", unit="tokens", when=_TOKENS),
+        Column("batch_tokens", "tokens in one step of all clients of a round.", unit="tokens", when=_TOKENS),
         Column("bits_up", "bits that all clients together sent.", unit="bits"),
         Column("sim_seconds", "simulated time.", unit="s", when="with ``devices``"),
         Column(

@@ -261,11 +261,13 @@ class Coordinator:
 
     def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:
         """Return the probes' measurements before or after an evaluated round."""
-        if not self.is_evaluated(clients.round + 1) or isinstance(clients, Arrivals) or not clients.number:
+        if not self.is_evaluated(clients.round + 1) or not clients.number:
             return {}
         probes = [p for p in self.simulation.probes if p.after == after]
         if not probes:
             return {}
+        if isinstance(clients, Arrivals):  # the few that arrived are the fast ones, and cannot be asked again
+            clients = self.rounds.clients(self.ready.plan(clients.round), self.server, recording=False)
         with self._seeded(clients.round, f"probes {after}"):
             return measure(probes, clients, self.simulation.rule, self.server)
 

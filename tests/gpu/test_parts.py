@@ -1,7 +1,6 @@
 """Every part gives the CPU's numbers on a GPU, and a step asks little of it."""
 
 import pytest
-from raysim.tuning.regimes.noise import NoiseScale
 
 import raysim as rs
 from raysim import spec
@@ -56,10 +55,6 @@ def test_aggregators(aggregator):
 @pytest.mark.parametrize("probe", examples(Probe))
 def test_probes(probe):
     briefly(digits(probes=(probe,)))
-
-
-def test_the_noise_scale_of_regimes():
-    briefly(digits(probes=(NoiseScale(4),)))
 
 
 MEASURED = rs.Evaluation(

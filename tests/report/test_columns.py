@@ -25,6 +25,12 @@ def writers():
     return dataclasses.replace(few, owners=tuple("abcdef"))
 
 
+def text():
+    """A few sequences of tokens."""
+    tokens = torch.arange(120 * 5).reshape(120, 5) % 7
+    return rs.data.Arrays(tokens[:, :-1], tokens[:, 1:], tokens[:9, :-1], tokens[:9, 1:]).load()
+
+
 BASE = rs.Simulation(
     data=writers,
     partition=rs.partitions.ByGroup(),
@@ -32,12 +38,7 @@ BASE = rs.Simulation(
     local=LOCAL,
     rounds=2,
 )
-TOKENS = torch.arange(120 * 5).reshape(120, 5) % 7
-TEXT = {
-    "data": rs.data.Arrays(TOKENS[:, :-1], TOKENS[:, 1:], TOKENS[:9, :-1], TOKENS[:9, 1:]),
-    "partition": rs.partitions.IID(2),
-    "model": rs.models.CharGRU(hidden=4),
-}
+TEXT = {"data": text, "partition": rs.partitions.IID(2), "model": rs.models.CharGRU(hidden=4)}
 FAILING = rs.Devices(speed=rs.devices.Chosen((0,), 0.01, 1.0), dropout=0.3)
 
 
@@ -97,10 +98,8 @@ def tables():
     over = {"local.optimizer.lr": [0.1, 0.2]}
     swept = sweep(timed, over, folder=None, metric="bits_up", at={"accuracy": 0.2}, how="population")
     yield from ((f"sweep.{name}()", getattr(swept, name)()) for name in ("table", "trials", "curves"))
-    one = timed.replaced(data=rs.data.Digits(), partition=rs.partitions.IID(1), stop=(), name="one")
-    block = (
-        "{values: [4, 8], target: 2, max_rounds: 20, seeds: 1, noise: false, steps: {log_grid: [0.5, 2, 2]}}"
-    )
+    one = timed.replaced(data=text, partition=rs.partitions.IID(1), model=TEXT["model"], stop=(), name="one")
+    block = "{values: [4, 8], target: 1.9, max_rounds: 20, seeds: 1, noise: false, steps: {log_grid: [0.5, 2, 2]}}"
     yield "regimes.table()", Regimes.from_yaml(f"{one.to_yaml()}\nregimes: {block}").run().table()
 
 

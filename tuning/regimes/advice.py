@@ -13,6 +13,7 @@ from raysim.report.units import data_size, with_spread
 from raysim.report.written_table import WrittenTable
 
 from .fits import Fit
+from .regimes_config import server_optimizer
 from .result import Finding, RegimesResult
 
 NAMES = {"batch_size": "batch", "clients": "clients", "local_steps": "local steps"}
@@ -30,9 +31,9 @@ _LITTLE = 0.25  # share of the cost that a doubling saves
 def table(regimes: RegimesResult) -> pd.DataFrame:
     """Return a row per variant and value: best step size, and cost of the target as mean and ``_sd`` over seeds.
 
-    Columns: variant, the axis, lr, iterations, rounds, examples (of all clients together), bits_up and, if clients have
-    devices, sim_seconds. Those without ``_sd`` are computed from the rounds. Values are NaN if no step size reached the
-    target with every seed.
+    Columns: variant, the axis, lr, iterations, rounds, examples (of all clients together), bits_up; for a language
+    model, tokens and batch_tokens; if clients have devices, sim_seconds. Those without ``_sd`` are computed from the
+    rounds. Values are NaN if no step size reached the target with every seed.
     """
     rows = []
     for label, finding in regimes.findings.items():
@@ -45,11 +46,16 @@ def _timed(regimes: RegimesResult) -> bool:
     return any(finding.simulation.devices is not None for finding in regimes.findings.values())
 
 
+def _of_tokens(regimes: RegimesResult) -> bool:
+    return any(finding.length for finding in regimes.findings.values())
+
+
 def _costs(regimes: RegimesResult, found: Finding, value: int) -> dict[str, float]:
     names = ("lr", "iterations", "iterations_sd", "rounds", "rounds_sd", "examples", "bits_up")
     timed = ("sim_seconds", "sim_seconds_sd") if _timed(regimes) else ()
+    tokens = ("tokens", "batch_tokens") if _of_tokens(regimes) else ()
     if value not in found.best:
-        return dict.fromkeys([*names, *timed], math.nan)
+        return dict.fromkeys([*names, *tokens, *timed], math.nan)
     lr, rounds, tables = found.best[value]
     iterations, last = regimes.iterations(found, value), tables[0].iloc[-1]
     local = found.simulation.local
@@ -65,6 +71,12 @@ def _costs(regimes: RegimesResult, found: Finding, value: int) -> dict[str, floa
         rounds.mean() * bits,
     )  # fmt: skip
     costs = {name: float(number) for name, number in zip(names, values, strict=True)}
+    if all("examples_seen" in table for table in tables):  # stored runs of earlier releases lack it
+        seen = [np.interp(r, t["round"], t["examples_seen"]) for r, t in zip(rounds, tables, strict=True)]
+        costs["examples"] = float(np.mean(seen))
+    if tokens:
+        length = found.length or math.nan
+        costs |= {"tokens": costs["examples"] * length, "batch_tokens": batch * cohort * length}
     if timed:
         seconds = regimes.sim_seconds(found, value) if found.simulation.devices else np.array([math.nan])
         costs |= {"sim_seconds": float(seconds.mean()), "sim_seconds_sd": _sd(seconds)}
@@ -80,7 +92,9 @@ def printed(regimes: RegimesResult) -> WrittenTable:
     block, several, timed = regimes.block, len(regimes.findings) > 1, _timed(regimes)
     spread = f"mean ± standard deviation of {block.seeds} seeds" if block.seeds > 1 else "one seed"
     title = f"{regimes.name}: to {block.metric.replace('_', ' ')} {block.target:g}, {spread}"
-    heads = [NAMES[block.along], "best step size", "iterations", "rounds", "examples", "uplink"]
+    tokens = _of_tokens(regimes)
+    data = ["tokens a step", "tokens"] if tokens else ["examples"]
+    heads = [NAMES[block.along], "best step size", "iterations", "rounds", *data, "uplink"]
     rows = []
     for row in table(regimes).to_dict("records"):
         finding, value = regimes.findings[row["variant"]], row[block.along]
@@ -90,7 +104,8 @@ def printed(regimes: RegimesResult) -> WrittenTable:
             _rate(finding, value, 3) if value in finding.best else _missed(finding, value, block.seeds),
         ]
         cells += [_with_spread(row[c], row[f"{c}_sd"]) for c in ("iterations", "rounds")]
-        cells += [f"{row['examples']:,.0f}" if math.isfinite(row["examples"]) else "–"]
+        counts = [row["batch_tokens"], row["tokens"]] if tokens else [row["examples"]]
+        cells += [f"{count:,.0f}" if math.isfinite(count) else "–" for count in counts]
         cells += [data_size(row["bits_up"]) if math.isfinite(row["bits_up"]) else "–"]
         cells += [with_spread("sim_seconds", row["sim_seconds"], row["sim_seconds_sd"])] if timed else []
         rows.append(tuple(cells))
@@ -100,7 +115,9 @@ def printed(regimes: RegimesResult) -> WrittenTable:
 
 def _missed(found: Finding, value: int, seeds: int) -> str:
     """The cell of a value without a best step size: "2 of 3 seeds, at 0.1"."""
-    rate, reached = found.partly.get(value, (math.nan, 0))
+    if value not in found.partly:  # the probe was stopped
+        return "not tried"
+    rate, reached = found.partly[value]
     return f"{reached} of {seeds} seeds, at {rate:.3g}" if reached else "not reached"
 
 
@@ -135,9 +152,11 @@ def _sentences(regimes: RegimesResult, found: Finding) -> list[str]:
     if found.fit is not None and found.fit.follows:
         use = _recommended(found.fit, values)
         sentences = [_advice(regimes, found, found.fit, use), _diminishing(regimes, found, found.fit, use)]
-        sentences += [_sizes(found.fit), _end(found.fit, values[-1])]
+        sentences += [_sizes(found.fit, bool(regimes.in_tokens(found))), _end(found.fit, values[-1])]
     else:
         sentences = [_no_regimes(regimes, found, values), _trade(regimes, found, values)]
+    if server_optimizer(regimes.block, found.simulation):
+        sentences.append("Step sizes are the server's.")
     return [s for s in [*sentences, _ends(found), _theory(found), _noise(found)] if s]
 
 
@@ -156,7 +175,9 @@ def _advice(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
     """The value to use, and its cost."""
     axis, cost, first = regimes.block.along, regimes.block.unit, min(found.best)
     start, end = (float(regimes.cost(found, v).mean()) for v in (first, use))
-    sentence = f"Use {_counted(axis, use)} with step size {_rate(found, use)}"
+    each = regimes.in_tokens(found)
+    tokens = f" ({use * each:,} tokens a step)" if each else ""
+    sentence = f"Use {_counted(axis, use)}{tokens} with step size {_rate(found, use)}"
     if use == first:
         later = [v for v in found.best if v > use]
         why = f"the next value tried, {min(later)}, is already beyond linear scaling"
@@ -207,7 +228,7 @@ def _trade(regimes: RegimesResult, found: Finding, values: Sequence[int]) -> str
 
 def _diminishing(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
     """Savings between two critical sizes."""
-    between = [v for v in found.best if max(use, fit.critical[0]) < v <= fit.critical[-1] * 1.05]
+    between = [v for v in found.best if v > use and fit.critical[0] < v * fit.unit <= fit.critical[-1] * 1.05]
     if len(fit.critical) == 1 or not fit.apart or not between:
         return ""
     last = max(between)
@@ -241,22 +262,21 @@ def _ends(found: Finding) -> str:
     )
 
 
-def _sizes(fit: Fit) -> str:
+def _sizes(fit: Fit, in_tokens: bool) -> str:
     """The critical sizes with their intervals."""
+    unit = ", in tokens of one step of all clients," if in_tokens else ""
     between = lambda low, high: f"({format_size(low)} to {format_size(high)})"
     if not fit.apart:
         ends = min(low for low, _ in fit.intervals), max(high for _, high in fit.intervals)
         one = f"about {format_size(fit.critical[0])} {between(*ends)}"
-        return (
-            f"Critical size with {fit.level:.0%} interval: {one}; one or two, the measurements do not tell."
-        )
+        return f"Critical size{unit} with {fit.level:.0%} interval: {one}; one or two, the measurements do not tell."
     names = ["m*"] if len(fit.critical) == 1 else ["m1*", "m2*"]
     parts = [
         f"{name} = {format_size(size)} {between(*ends)}"
         for name, size, ends in zip(names, fit.critical, fit.intervals, strict=True)
     ]
     s = "s" * (len(parts) > 1)
-    return f"Critical size{s} with {fit.level:.0%} interval{s}: {' and '.join(parts)}."
+    return f"Critical size{s}{unit} with {fit.level:.0%} interval{s}: {' and '.join(parts)}."
 
 
 def _end(fit: Fit, last: int) -> str:
@@ -282,8 +302,8 @@ def _theory(found: Finding) -> str:
 def _noise(found: Finding) -> str:
     if not len(found.noise):
         return f"No gradient noise scale: {found.no_noise}" if found.no_noise else ""
-    low, mid, high = (format_size(v) for v in np.quantile(found.noise, (0.1, 0.5, 0.9)))
-    return f"Gradient noise scale along the run: {mid} examples ({low} to {high})."
+    low, mid, high = (format_size(v) for v in np.quantile(found.noise * (found.length or 1), (0.1, 0.5, 0.9)))
+    return f"Gradient noise scale along the run: {mid} {'tokens' if found.length else 'examples'} ({low} to {high})."
 
 
 def format_size(size: float) -> str:

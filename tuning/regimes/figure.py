@@ -65,7 +65,7 @@ def figure(regimes: RegimesResult) -> Figure:
 def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """The cost of the target with fit, theory and noise scale."""
     block, values = regimes.block, sorted(found.best)
-    _axis(panel, block.values)
+    _axis(panel, block.values, regimes.in_tokens(found))
     goal = f"{block.metric.replace('_', ' ')} {block.target:g}".replace(
         "loss", "test loss", block.metric == "loss"
     )
@@ -98,7 +98,7 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
 
 def _noise_scale(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """A dotted line at the median noise scale, on an axis of batch sizes."""
-    median = float(np.median(found.noise))
+    median = float(np.median(found.noise)) / found.cohort  # the axis has one client's batch
     if regimes.block.along == "batch_size" and regimes.block.values[0] < median < regimes.block.values[-1]:
         panel.axvline(
             median, linestyle=":", color=_NOISE, linewidth=1.8, label="gradient noise scale", zorder=2
@@ -109,7 +109,7 @@ def _shade(panel: Axes, fit: fits.Fit, values: tuple[int, ...]) -> None:
     """Regimes as bands, and critical sizes with their intervals."""
     low, high = _limits(values)
     once = len(fit.critical) == 1 or not fit.apart
-    sizes = [min(max(size, low), high) for size in (fit.critical[:1] if once else fit.critical)]
+    sizes = [min(max(size / fit.unit, low), high) for size in (fit.critical[:1] if once else fit.critical)]
     shades, names = (_SHADES[::2], _REGIMES[::2]) if once else (_SHADES, _REGIMES)
     edges = [low, *sizes, high]
     for i, (a, b) in enumerate(itertools.pairwise(edges)):
@@ -120,8 +120,9 @@ def _shade(panel: Axes, fit: fits.Fit, values: tuple[int, ...]) -> None:
     symbols = ["m*"] if len(fit.critical) == 1 else ["m1*, m2*"] if once else ["m1*", "m2*"]
     for i, (size, symbol) in enumerate(zip(fit.critical, symbols, strict=False)):
         bounds = [fit.intervals[i]] if not (once and len(fit.critical) == 2) else list(fit.intervals)
-        ends = min(b[0] for b in bounds), max(b[1] for b in bounds)
-        _mark(panel, size, ends, symbol, _HEIGHT + _ROW * i, (low, high))
+        ends = min(b[0] for b in bounds) / fit.unit, max(b[1] for b in bounds) / fit.unit
+        text = f"{_mathematical(symbol)} = {format_size(size)}"
+        _mark(panel, size / fit.unit, ends, text, _HEIGHT + _ROW * i, (low, high))
 
 
 def _theoretical(panel: Axes, found: Finding, values: tuple[int, ...]) -> None:
@@ -142,7 +143,7 @@ def _mark(
     panel: Axes,
     size: float,
     ends: tuple[float, float],
-    symbol: str,
+    text: str,
     height: float,
     limits: tuple[float, float],
 ) -> None:
@@ -155,7 +156,6 @@ def _mark(
     inside = size if size < limits[1] else limits[1]
     left = inside > math.sqrt(limits[0] * limits[1])
     shift, align = (-6, "right") if left else (6, "left")
-    text = f"{_mathematical(symbol)} = {format_size(size)}"
     at = (low if left else high, height)
     look: dict[str, Any] = {"fontsize": "small", "zorder": 8, "ha": align, "va": "center"}
     box = {"facecolor": "white", "edgecolor": "none", "alpha": 0.6, "pad": 1.0}
@@ -169,8 +169,12 @@ def _mathematical(symbol: str) -> str:
 def _rates(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """The best step sizes, with 1 / L_m if theory has it."""
     values = sorted(found.best)
-    _axis(panel, regimes.block.values)
-    panel.set(xlabel=_AXES[regimes.block.along], ylabel="best step size")
+    tokens = regimes.in_tokens(found)
+    _axis(panel, regimes.block.values, tokens)
+    panel.set(
+        xlabel="tokens in a step of all clients" if tokens else _AXES[regimes.block.along],
+        ylabel="best step size",
+    )
     panel.set_yscale("log")
     if not values:
         return
@@ -184,12 +188,12 @@ def _rates(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     _decades(panel, rates)
 
 
-def _axis(panel: Axes, values: tuple[int, ...]) -> None:
-    """A logarithmic axis with the values as ticks, but at most nine or so."""
+def _axis(panel: Axes, values: tuple[int, ...], tokens: int | None) -> None:
+    """A logarithmic axis with the values, or so many tokens for each, as ticks; at most nine or so."""
     panel.set_xscale("log")
     panel.set_xlim(*_limits(values))
     shown = values[:: 1 + len(values) // 9]
-    panel.set_xticks(shown, [f"{v:g}" for v in shown])
+    panel.set_xticks(shown, [f"{v * tokens:,}" if tokens else f"{v:g}" for v in shown])
     panel.set_xticks([], minor=True)
     panel.grid(color="0.85", linewidth=0.7)
     panel.set_axisbelow(True)

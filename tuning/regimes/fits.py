@@ -43,6 +43,7 @@ class Fit:
         limit: largest scatter with which the measurements follow the curve.
         level: confidence level of the intervals.
         apart: whether the measurements distinguish two sizes; if not, both are the best single one.
+        unit: factor from the sizes that the methods take to the unit of the critical sizes, such as tokens.
     """
 
     critical: tuple[float, ...]
@@ -53,6 +54,7 @@ class Fit:
     limit: float
     level: float
     apart: bool = True
+    unit: int = 1
 
     @property
     def follows(self) -> bool:
@@ -61,7 +63,7 @@ class Fit:
 
     def curve(self, m: np.ndarray | float) -> np.ndarray:
         """Return the fitted s(m)."""
-        return self.scale * scaling(m, self.shape)
+        return self.scale * scaling(m * self.unit, self.shape)
 
     def slope(self, m: float, to: float | None = None) -> float:
         """Return the slope of log s over log m at a size, or between two: -1 if linear, 0 at saturation."""
@@ -81,7 +83,9 @@ def scaling(m: np.ndarray | float, critical: Sequence[float]) -> np.ndarray:
     return np.exp(sum(logs) / len(logs))
 
 
-def fit(m: Sequence[float], cost: Sequence[float | np.ndarray], sizes: int, level: float = 0.95) -> Fit:
+def fit(
+    m: Sequence[float], cost: Sequence[float | np.ndarray], sizes: int, level: float = 0.95, unit: int = 1
+) -> Fit:
     """Fit critical sizes by least squares on logarithms, with intervals by profile likelihood.
 
     With K sizes and p fitted numbers, an interval holds the values of a critical size whose best curve has at most
@@ -100,12 +104,13 @@ def fit(m: Sequence[float], cost: Sequence[float | np.ndarray], sizes: int, leve
         cost: positive cost of each size, or those of its seeds; sizes with a cost that is not finite are left out.
         sizes: 1 or 2.
         level: confidence, in (0, 1).
+        unit: the critical sizes are those of ``unit`` times m, so that they may lie below m = 1.
 
     Raises:
         ConfigError: too few measurements.
     """
     kept = [(size, np.atleast_1d(c)) for size, c in zip(m, cost, strict=True) if np.isfinite(c).all()]
-    x, y = np.array([size for size, _ in kept], np.float64), np.log([c.mean() for _, c in kept])
+    x, y = np.array([size * unit for size, _ in kept], np.float64), np.log([c.mean() for _, c in kept])
     freedom = len(x) - 1 - sizes
     if freedom < 1:
         raise ConfigError(
@@ -128,7 +133,7 @@ def fit(m: Sequence[float], cost: Sequence[float | np.ndarray], sizes: int, leve
     scale = math.exp(float(np.mean(y - _shape(x, logs))))
     scatter = math.sqrt(float(_squares(x, y, logs)) / freedom)
     limit = max(LOOSE, _by_seeds([c for _, c in kept], freedom))
-    return Fit(critical, intervals, shape, scale, scatter, limit, level, apart)
+    return Fit(critical, intervals, shape, scale, scatter, limit, level, apart, unit)
 
 
 def _by_seeds(costs: Sequence[np.ndarray], freedom: int) -> float:

@@ -17,6 +17,8 @@ An experiment's YAML with one more block:
 For each value the best step size is the one with the lowest mean number of rounds to the target over seeds. The regimes
 are then fitted (see ``fits.py``) and shown beside theory, from the training data, and the gradient noise scale.
 
+For a language model, batch sizes are fitted and shown in tokens: those in one step of all clients of a round.
+
 Batches come from shuffled epochs. Theory assumes independent draws, so use a training set several times larger than the
 largest batch.
 """
@@ -35,6 +37,7 @@ import pandas as pd
 
 from raysim import old_names, spec
 from raysim.core.plugin import ConfigError
+from raysim.core.tokens import tokens_per_example
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchored
 from raysim.files.folder_names import expanded, require_folder_name
@@ -48,7 +51,7 @@ from raysim.study.variants import require_few, variant
 from ..records import in_common
 from ..run_cache import RunCache
 from . import advice, fits, noise
-from .regimes_config import RegimesConfig, read, require, require_examples, with_clients
+from .regimes_config import RegimesConfig, read, require, require_examples, server_optimizer, with_clients
 from .result import Finding, RegimesResult
 from .stepsize import Goal, Search
 from .theory import Theory, theory
@@ -59,6 +62,7 @@ if TYPE_CHECKING:
 
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds; later ones follow from the value before
 MARGIN = 1.15
+NOISE_BATCH = 64  # examples in a batch of the noise scale, unless all values are smaller
 
 
 class Regimes:
@@ -206,7 +210,8 @@ class Regimes:
             raise ConfigError(
                 f"Variant {label!r}: {error}" if len(self.variants) > 1 else str(error)
             ) from None
-        return Finding(simulation, shares_N, theory=known)
+        length = tokens_per_example(simulation.load()[0].y_train)
+        return Finding(simulation, shares_N, theory=known, length=length)
 
     def _search(
         self, label: str, found: Finding, cache: RunCache, tell: Callable[[str], object] | None
@@ -237,13 +242,15 @@ class Regimes:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
         if len(values) >= sizes + 2:
-            found.fit = fits.fit(values, [self.result.cost(found, v) for v in values], sizes, block.level)
+            costs = [self.result.cost(found, v) for v in values]
+            found.fit = fits.fit(values, costs, sizes, block.level, self.result.in_tokens(found) or 1)
         if block.noise and values and block.along != "local_steps":
-            lr, rounds, _ = found.best[values[0]]  # with small batches, a round has many
+            lr, rounds, _ = found.best[values[0]]
             seed = found.simulation.seed
             run = self.at(found.simulation, found.theory, values[0], lr, seed, math.ceil(rounds[0]))
             try:
-                found.noise = noise.along(run)
+                largest = min(block.values[-1], NOISE_BATCH) if block.along == "batch_size" else None
+                found.noise = noise.along(run, batch_size=largest)
             except ConfigError as error:
                 found.no_noise = str(error)
 
@@ -262,7 +269,10 @@ class Regimes:
             steps = value
         else:
             simulation = with_clients(simulation, value)
-        optimizer = dataclasses.replace(optimizer, lr=lr)  # type: ignore[type-var]
+        if server_optimizer(block, simulation):
+            simulation = simulation.replaced({"rule.server.lr": lr})
+        else:
+            optimizer = dataclasses.replace(optimizer, lr=lr)  # type: ignore[type-var]
         local = dataclasses.replace(local, optimizer=optimizer, steps=steps, batch_size=batch)
         return simulation.replaced(local=local, seed=seed, rounds=rounds)
 
@@ -273,7 +283,7 @@ class Regimes:
         """1 / L_m if it is known, else the experiment's own step size."""
         if known is not None and known.exact:
             return known.lr(self.block.values[0])
-        lr = simulation.local.optimizer.lr
+        lr = (server_optimizer(self.block, simulation) or simulation.local.optimizer).lr
         assert isinstance(lr, (int, float))
         return float(lr)
 

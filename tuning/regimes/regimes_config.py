@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import dataclasses
+import warnings
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal
 
 import numpy as np
+import torch
 from pydantic import Field
 
 from raysim import spec
+from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError, Count, Plugin, shown
 from raysim.optimizers.mass import MaSS
-from raysim.report.units import Mode, better
+from raysim.optimizers.sgd import SGD
+from raysim.report.units import Mode, better, is_total
 from raysim.simulation import Simulation
 
 from .stepsize import HOW, Grid
 
-_NO_TARGETS = ("round", "train_loss", "client_updates", "bits_up", "bits_down", "seconds", "sim_seconds")
 COSTS = {"iterations": "iterations", "rounds": "rounds", "sim_seconds": "simulated seconds"}
 
 
@@ -27,14 +30,15 @@ class RegimesConfig(Plugin):
 
     Args:
         along: the axis: "batch_size", "clients" or "local_steps".
-        values: values of the axis in increasing order; batches no larger than the smallest client's data.
+        values: values of the axis in increasing order. Batches are examples of one client, at most all that it has.
         target: value of the metric to reach.
         metric: "loss" or "accuracy" on the test set, or a probe's metric. If ``evaluation.validation`` holds examples
             out, it is measured on those.
         mode: "max" if the metric rises to the target, "min" if it falls; None for built-in metrics.
         cost: unit of the cost: "iterations" (local steps of a client), "rounds", or "sim_seconds" (simulated time, for
             experiments with devices); None is "rounds" along local steps, else "iterations".
-        steps: step sizes to try.
+        steps: step sizes to try, for the local optimiser. They are the server's if clients take one step of SGD and the
+            server has an optimiser other than SGD, as in data-parallel training with AdamW.
         seeds: runs of each step size, with seeds that count up from the experiment's.
         max_rounds: maximum rounds of a run.
         examples_per_round: with one client, the number of examples that a round's local steps use (at least one step),
@@ -67,7 +71,7 @@ class RegimesConfig(Plugin):
         """Refuse values that do not increase, and metrics that cannot be targets."""
         if len(self.values) < 2 or any(a >= b for a, b in zip(self.values, self.values[1:], strict=False)):
             raise ConfigError(f"values must increase, and be at least two, got {list(self.values)}.")
-        if self.metric in _NO_TARGETS:
+        if is_total(self.metric) or self.metric == "train_loss":
             raise ConfigError(
                 f"{self.metric} cannot be a target: it is counted, or measured on single batches. Use loss or accuracy "
                 "of the test set, or the metric of a probe."
@@ -118,23 +122,47 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
     return built
 
 
-def _require_step_size(simulation: Simulation) -> None:
-    local = simulation.local
+def server_optimizer(block: RegimesConfig, simulation: Simulation) -> Optimizer | None:
+    """Return the server's optimiser if its step size is the one to search for.
+
+    A single step of SGD only scales the gradient that clients send, and an optimiser such as Adam ignores that scale.
+    """
+    local, server = simulation.local, getattr(simulation.rule, "server", None)
+    gradient = local.steps == 1 and block.along != "local_steps" and isinstance(local.optimizer, SGD)
+    return server if gradient and isinstance(server, Optimizer) and not isinstance(server, SGD) else None
+
+
+def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
+    local, server = simulation.local, server_optimizer(block, simulation)
     if local.is_own and "lr" not in vars(local.optimizer):
         raise ConfigError(
             "The step size is searched for, but only your own code knows it. Use an optimiser with a parameter lr as "
             "local.optimizer, or sweep over your function's parameters."
         )
-    if not isinstance(local.optimizer.lr, (int, float)):
+    if not isinstance((server or local.optimizer).lr, (int, float)):
+        where = "rule.server" if server else "local.optimizer"
         raise ConfigError(
-            "The step size is searched for, so it cannot be a schedule. Write local.optimizer.lr as a number."
+            f"The step size is searched for, so it cannot be a schedule. Write {where}.lr as a number."
+        )
+
+
+def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
+    """Warn if a single client's optimiser begins anew in every round, which here is only a span between evaluations."""
+    local, alone = simulation.local, getattr(simulation.partition, "clients", None) == 1
+    if not alone or block.along != "batch_size" or local.keep_state or local.is_own:
+        return
+    if local.optimizer.init(torch.zeros(1, 1)):
+        warnings.warn(
+            f"{type(local.optimizer).__name__} loses its state after every round, which ordinary training on one "
+            "machine does not. Write local.keep_state: true.",
+            stacklevel=2,
         )
 
 
 def require(block: RegimesConfig, simulation: Simulation) -> None:
     """Refuse an experiment that does not fit the block."""
     local, clients = simulation.local, getattr(simulation.partition, "clients", None)
-    _require_step_size(simulation)
+    _require_step_size(block, simulation)
     if local.steps is None:
         raise ConfigError(
             "Iterations are counted in local steps: write local.steps in place of local.epochs."
@@ -170,6 +198,7 @@ def require(block: RegimesConfig, simulation: Simulation) -> None:
         raise ConfigError(
             "MaSS loses its state after every round, and with few local steps equals SGD. Write local.keep_state: true."
         )
+    _warn_of_lost_state(block, simulation)
     for value in block.values if block.along == "clients" else ():
         with_clients(simulation, value)  # refuses a larger cohort
 

@@ -31,6 +31,7 @@ class Finding:
         no_noise: the reason why the noise scales could not be measured.
         partly: for each value at which no step size reached the target with every seed: the step size with the most
             successful seeds, and their number.
+        length: tokens in an example; None if the targets are not sequences of tokens.
     """
 
     simulation: Simulation
@@ -43,6 +44,12 @@ class Finding:
     noise: np.ndarray = field(default_factory=lambda: np.empty(0))
     no_noise: str = ""
     partly: dict[int, tuple[float, int]] = field(default_factory=dict)
+    length: int | None = None
+
+    @property
+    def cohort(self) -> int:
+        """Clients in a round, at the largest number of clients."""
+        return self.simulation.cohort_size(len(self.shares_N))
 
 
 @dataclass
@@ -63,6 +70,10 @@ class RegimesResult:
         """Return the number of critical sizes to fit."""
         two = isinstance(found.simulation.local.optimizer, MaSS) and self.block.along == "batch_size"
         return self.block.sizes or (2 if two else 1)
+
+    def in_tokens(self, found: Finding) -> int | None:
+        """Return the tokens in a step of all clients at batch size 1; None if the axis is not one of tokens."""
+        return found.length * found.cohort if found.length and self.block.along == "batch_size" else None
 
     def steps_per_round(self, found: Finding, value: int) -> int:
         """Return the local steps of a round at a value."""

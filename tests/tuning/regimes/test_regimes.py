@@ -194,7 +194,8 @@ def test_full_batches_count_the_examples_of_a_share(monkeypatch):
 def test_why_there_is_no_noise_scale_is_said(monkeypatch):
     needed = lambda s: 50.0 if s.local.batch_size == 200 else math.inf
     changes = ["regimes.values=[50,100,200]", "regimes.noise=true", "regimes.max_rounds=300"]
+    monkeypatch.setattr(rs.probes.NoiseScale, "measure", lambda *_: {})
     found, text = said(monkeypatch, needed, *changes)
     assert not len(found.findings["law"].noise)
     assert "No gradient noise scale: " in text
-    assert "no client has more examples than a batch" in text
+    assert "too small compared with its noise" in text
