@@ -204,7 +204,9 @@ def finish_panel(
 def _top_after_start(runs: dict[str, DataFrame], x: str, drawn: list[str], scale: Scale) -> float | None:
     """Return the largest loss after the start of the runs, if the start would take most of the axis; else None."""
     tables = {name: table for name, table in runs.items() if x in table and "round" in table}
-    later = {name: table[table["round"] >= _START * table["round"].max()] for name, table in tables.items()}
+    later = {
+        name: table.loc[table["round"] >= _START * table["round"].max()] for name, table in tables.items()
+    }
     every, kept = all_values(tables, drawn), all_values(later, drawn)
     if max(map(len, later.values()), default=0) < 3 or not len(kept) or (scale == "log" and every.min() <= 0):
         return None

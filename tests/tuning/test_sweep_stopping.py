@@ -51,9 +51,7 @@ def test_a_run_that_ends_early_is_complete(tmp_path):
     assert (table[["stopped", "diverged", "failed"]] == 0).all(axis=None)
     assert "runs ended after different rounds" in shown(found.printed())
     assert any("test accuracy reached 80.0 % after round" in line for line in told)
-    assert any(
-        "write metric: bits_up, client_updates or sim_seconds, and at: {accuracy: 0.8}" in t for t in told
-    )
+    assert any("tokens_seen or sim_seconds, and at: {accuracy: 0.8}" in t for t in told)
     pd.testing.assert_frame_equal(
         tuning.sweep(sim, {LR: [0.1, 0.5]}, folder=tmp_path / "s", resume=True).table(), table
     )

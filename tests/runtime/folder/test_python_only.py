@@ -137,9 +137,13 @@ def test_a_run_stopped_between_evaluations_has_totals(tmp_path, capsys, monkeypa
         stop_after(patch, 90)
         result = sim.run(tmp_path / "run")
     reference = sim.replaced(rounds=90).run(None).metrics.iloc[-1]
-    expected = {"round": 90, **{n: reference[n] for n in ("bits_up", "bits_down", "client_updates")}}
+    expected = {
+        "round": 90,
+        **{n: reference[n] for n in ("bits_up", "bits_down", "client_updates", "examples_seen")},
+    }
     facts = json.loads((tmp_path / "run" / "run.json").read_text())
     assert result.totals == expected == rs.Result.read(tmp_path / "run", sim).totals
+    del expected["examples_seen"]  # only checkpoints have it
     assert {n: facts[n] for n in expected} == expected
     Console(width=120).print(closing(result))
     text = " ".join(capsys.readouterr().out.split())
