@@ -22,7 +22,8 @@ devices:
   bandwidths: [1.0e+7, 3.0e+7, 1.0e+8, 3.0e+8, 1.0e+9, 3.0e+9, 1.0e+10, 3.0e+10, 1.0e+11]
 
 study:
-  seeds: 3
+  seeds: 2
+  target: {loss: 2.0}
   variants:
     data-parallel AdamW:
       rule:
@@ -70,3 +71,4 @@ study:
     schedule-free, averaged:
       rule: {name: Averaging, weighting: uniform}
       local.optimizer: {name: ScheduleFreeAdamW, lr: {name: WarmUp, steps: 60, then: 0.01}, beta2: 0.95, weight_decay: 0.1}
+  plot: {metric: loss, against: [tokens_seen, bandwidth]}

@@ -146,7 +146,7 @@ def _fit_arrivals(simulation: Experiment) -> None:
     parts = {
         "waiting": simulation.waiting,
         "downlink": simulation.downlink,
-        "probes": simulation.probes,
+        "probes": tuple(probe for probe in simulation.probes if not (probe.after and probe.any_clients)),
         "uplink": next((t for t in simulation.uplink if t.covers), None),
     }
     for name, part in parts.items():

@@ -256,4 +256,5 @@ def test_probes(part):
                 assert got.get(name, 0) == 0 if "relative" not in name else name not in got
             else:
                 power = name in ("deviation", "lipschitz", "deviation_loss")
+                power = 2 if name in ("gradient_noise", "gradient_square") else power
                 assert got[name] / scale**power == pytest.approx(value, rel=1e-4), name

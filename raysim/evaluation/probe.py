@@ -20,6 +20,9 @@ class Probe(Plugin):
     after: ClassVar[bool] = False
     """Measure after the round. If False, before it; the probe may then replay the round's local training."""
 
+    any_clients: ClassVar[bool] = False
+    """True if any clients will do after the round. Asynchronous rules then allow the probe, on a random cohort."""
+
     def measure(self, clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
         """Return numbers by name for the metrics. Every exchange must have ``measure=True``."""
         raise NotImplementedError

@@ -53,7 +53,7 @@ class Group:
 
 
 RESULT_METRICS = "result.metrics"
-AT_RATE = "simulated_seconds_at_RATE"
+AT_RATE = "sim_seconds_at_RATE"
 _TOKENS = "if the targets are sequences of tokens"
 
 TOTALS = Group(
@@ -129,7 +129,7 @@ TOTALS = Group(
             AT_RATE,
             "simulated time of the same run if every link had the bandwidth RATE.",
             unit="s",
-            when="if ``devices`` asks for other bandwidths",
+            when="with ``Devices.bandwidths``",
             better="min",
         ),
     ),
@@ -369,7 +369,7 @@ _TIME = Group(
             "computing",
             "share of the simulated time so far that clients spent computing, from 0 to 1.",
             unit="fraction",
-            when="with ``devices``",
+            when="with ``devices``, if the rule waits for its cohort",
             label="share of time computing",
             better="max",
         ),
@@ -744,7 +744,7 @@ KNOWN = METRICS | {_WALL.name: _WALL}
 
 PLACEHOLDERS = {
     "K": "the number ``TopKAccuracy.k``, as in ``top5_accuracy``.",
-    "RATE": "bits per second, as in ``simulated_seconds_at_10Mbit`` and ``simulated_seconds_at_2.5Gbit``.",
+    "RATE": "bits per second, as in ``sim_seconds_at_10Mbit`` and ``sim_seconds_at_2.5Gbit``.",
     "METRIC": "``loss``, ``accuracy``, or the column of a metric in ``evaluation.metrics``.",
     "MODEL": "``server`` for the server's model; ``own`` for the model or layers that a client keeps; ``tuned`` for "
     "the server's model after the client's local training; ``client`` for the last of these three that is measured, "

@@ -34,6 +34,8 @@ class DESLOC(Rule):
     paper, with all averages taken after a step. The paper clips gradients; use ``Local.clip_norm`` for that.
 
     The first moment is the state that an optimiser calls ``mean`` or ``velocity``, and the second is ``square``.
+    Where a worker has had no gradient, as for a token that it has not seen, it then divides the others' first moment
+    by its own second moment of zero, and takes a huge step. With such data, raise Adam's ``eps`` or use equal periods.
 
     Paper: Iacob, Sani, Safaryan, Giampouras, Horváth, Jovanovic, Kurmanji, Aleksandrov, Shen, Qiu, Lane, DES-LOC:
     Desynced Low Communication Adaptive Optimizers for Training Foundation Models, 2025,

@@ -20,7 +20,7 @@ from torch import Tensor
 from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.clock.kinds import NoMoreRounds
-from raysim.clock.round_clock import seconds_of
+from raysim.clock.round_clock import times_of
 from raysim.core.own_code import NOT_ON_ROWS
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Server
@@ -348,7 +348,7 @@ class Coordinator:
         return {"round": server.round, **self._sim_seconds(server), **tally.row()}
 
     def _sim_seconds(self, server: Server | None = None) -> dict[str, float]:
-        return {"sim_seconds": seconds_of((server or self.server).state)} if self.ready.times else {}
+        return times_of((server or self.server).state, self.ready.times) if self.ready.times else {}
 
     def _checkpoint(self) -> None:
         self.server = self.evaluator.with_layers(self.server)

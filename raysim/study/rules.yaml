@@ -7,8 +7,8 @@
 # seed (7). mu, alpha, beta, momentum, consensus, the server's Adam and Leader's pulls are the best of two or three values
 # in the same way; periods, compression and settings not listed here were not tuned.
 #
-# GradAlign, GradientTracking, ExactDiffusion, MajorityVote, SharedStep and AsyncSGD take one gradient at a time and so
-# make less progress; MajorityVote's bound was chosen from 0.03, 0.1 and 0.3. No client is hostile: `raysim compare
+# GradAlign, GradientTracking, ExactDiffusion, MajorityVote, SharedStep, AsyncSGD and DeMo take one gradient at a time and
+# so make less progress; MajorityVote's bound was chosen from 0.03, 0.1 and 0.3. No client is hostile: `raysim compare
 # --attacks` tests Robust under attack. DiLoCo's workers run AdamW. Leader assumes workers with the same data and
 # follows the one whose data is easiest, which fails here: see examples/leader.yaml for its intended use.
 #
@@ -88,5 +88,12 @@ study:
     AsyncDiLoCo: {rule: {name: AsyncDiLoCo, buffer: 8}, rounds: 1920, evaluate_every: 64}
     AsyncEASGD: {rule: {name: AsyncEASGD, alpha: 0.6}, local.optimizer.lr: 0.6, rounds: 1920, evaluate_every: 64}
     AsyncDownpour: {rule: AsyncDownpour, local.optimizer.lr: 0.003, rounds: 1920, evaluate_every: 64}
+    StreamingDiLoCo:
+      rule: {name: StreamingDiLoCo, delay: 1, mix: 0.5}
+      local: {optimizer: {name: AdamW, lr: 0.01}, epochs: null, steps: 10, keep_state: true}
+    NoLoCo: {rule: NoLoCo}
+    DESLOC: {rule: DESLOC, local: {optimizer: {name: AdamW, lr: 0.03, eps: 1.0e-3}, keep_state: true}}
+    SparseLoCo: {rule: SparseLoCo, local.optimizer.lr: 0.03}
+    DeMo: {rule: DeMo, local: {optimizer: {lr: 0.03}, epochs: null, steps: 1}}
   plot: {metric: loss, against: [client_updates, sim_seconds]}
   columns: [client_accuracy_mean, client_accuracy_worst]

@@ -313,7 +313,7 @@ class Study:
         """
         if self.grid is None:
             pairs = [(p.metric, x) for p in panels or self.panels for x in p.against]
-            return summary.figure(self._ended(), pairs, list(self.variants), **options)
+            return summary.figure(self._ended(), pairs, list(self.variants), self.target, **options)
         view = View.of(options)
         if view != View(title=view.title):
             raise ConfigError(
@@ -335,7 +335,8 @@ class Study:
 
         Args:
             metric: a column of the metrics.
-            against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds".
+            against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds". "bandwidth" draws
+                the time to the study's target at each of ``Devices.bandwidths``.
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
                 xlabel, ylabel and title; labels, with a name for each line.
 

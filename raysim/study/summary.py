@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -11,7 +11,9 @@ import numpy as np
 import pandas as pd
 from typing_extensions import Unpack
 
+from raysim.core.plugin import ConfigError
 from raysim.report import plots
+from raysim.report.bandwidth import BANDWIDTH, draw_times
 from raysim.report.plots import literal
 from raysim.report.tables import Runs, diverged, require_column, summarised
 from raysim.report.units import axis_label, direction, duration, scale, shown
@@ -36,7 +38,11 @@ def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
 
 
 def figure(
-    runs: Runs, pairs: Sequence[tuple[str, str]], variants: Sequence[str] = (), **options: Unpack[Options]
+    runs: Runs,
+    pairs: Sequence[tuple[str, str]],
+    variants: Sequence[str] = (),
+    target: Mapping[str, float] | None = None,
+    **options: Unpack[Options],
 ) -> Figure:
     """Draw a curve for each variant: the mean over seeds, with a band from the smallest to the largest value.
 
@@ -44,8 +50,9 @@ def figure(
 
     Args:
         runs: metrics by variant.
-        pairs: vertical and horizontal column of each panel.
+        pairs: vertical and horizontal column of each panel; against "bandwidth", it shows the time to the target.
         variants: all of the study's, if some have no runs; a variant's place decides its colour.
+        target: the study's.
         options: scales, limits and labels (see ``View``).
 
     Returns:
@@ -54,11 +61,17 @@ def figure(
     Raises:
         ConfigError: no run has such a column, or an option does not fit.
     """
-    for column in {c for pair in pairs for c in pair}:
+    curves = [pair for pair in pairs if pair[1] != BANDWIDTH]
+    if len(curves) < len(pairs) and not target:
+        raise ConfigError(
+            "Against bandwidth, a study draws the time to its target. Give it one, such as study.target={loss: 2.0}."
+        )
+    for column in {c for pair in curves for c in pair}:
         require_column(runs, column)
     view = View.of(options)
-    view.require_fit(pairs)
+    view.require_fit(curves)
     names, order = view.names(list(runs)), list(dict.fromkeys([*variants, *runs]))
+    looks = [plots.line_style(order.index(v)) | {"label": name} for name, v in zip(names, runs, strict=True)]
     means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
     height = 3.9 + 0.09 * len(runs)  # room for the legend
     from raysim.report.notebook_figure import Figure  # imported late, because it takes half a second
@@ -66,8 +79,10 @@ def figure(
     out = Figure(figsize=(1.2 + 4.6 * len(pairs), height), layout="constrained")
     panels = list(out.subplots(1, len(pairs), squeeze=False)[0])
     for panel, (metric, against) in zip(panels, pairs, strict=True):
-        for name, (variant, tables) in zip(names, runs.items(), strict=True):
-            look = plots.line_style(order.index(variant)) | {"label": name}
+        if target and against == BANDWIDTH:
+            draw_times(panel, runs, target, looks)
+            continue
+        for look, (variant, tables) in zip(looks, runs.items(), strict=True):
             plots.draw_line(panel, means[variant], against, metric, means, look)
             if len(tables) > 1:
                 _band(panel, tables, metric, against, means, look["color"])

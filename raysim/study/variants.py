@@ -77,7 +77,7 @@ class Panel(Plugin):
 
     Args:
         metric: column on the vertical axis.
-        against: columns on the horizontal axes, with a panel for each.
+        against: columns on the horizontal axes, with a panel for each; "bandwidth" for the time to the target.
     """
 
     metric: str = "loss"

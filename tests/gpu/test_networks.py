@@ -147,7 +147,6 @@ BUILT_IN = {
     "CharLSTM": (M.CharLSTM(hidden=8), NEXT),
     "Custom": (M.Custom(lambda: nn.Linear(6, 3)), data()),
     "Decoder": (M.Decoder(), NEXT),
-    "Decoder": (M.Decoder(), NEXT),
     "DeepReLU": (M.DeepReLU(), data()),
     "DenseNet": (M.DenseNet(growth=4, blocks=(1, 1), groups=2), IMAGES),
     "DenseNet121": (M.DenseNet121(), IMAGES),

@@ -59,7 +59,7 @@ def experiments():
     for rule in every(Rule):
         yield {"rule": rule, "local": local_for(rule)}
     for optimizer in every(Optimizer):
-        yield {"local": rs.Local(optimizer, steps=2, batch_size=8)}
+        yield {"local": rs.Local(optimizer, steps=2, batch_size=8), "model": rs.models.MLP(hidden=(4,))}
     for transform in (*every(Attack), *every(Privacy), *every(Compressor)):
         yield {"uplink": (transform,)}
     yield {"uplink": (rs.privacy.GaussianMechanism(epsilon=5.0),)}
@@ -70,7 +70,7 @@ def experiments():
     timed = {"record": "clients", "rounds": 6}
     yield timed | {"devices": FAILING, "waiting": rs.devices.Deadline(10.0, at_least=6)}
     yield timed | {"devices": FAILING, "rule": rs.rules.FedBuff(buffer=2)}
-    yield timed | {"devices": rs.Devices(), "rule": rs.rules.Gossip(rs.topologies.Ring())}
+    yield timed | {"devices": rs.Devices(bandwidths=[1e6]), "rule": rs.rules.Gossip(rs.topologies.Ring())}
 
     yield {"local": rs.Local(train=lambda model, loader: None)}
     metrics = [cls() for cls in spec.classes(Metric).values() if cls is not rs.metrics.OwnMetric]

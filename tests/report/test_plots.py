@@ -151,7 +151,7 @@ def test_a_formula_that_is_added_to_a_figure_stays_one():
 def language_model(end):
     """A loss that falls from 10.8 to about 4 within a tenth of the run, and then slowly to its end."""
     table = metrics([10.8, 5.5, *np.linspace(4.0, end, 19)])
-    times = {"simulated_seconds_at_2.5Gbit": 60.0 * table["round"], "sim_seconds": 3600.0 * table["round"]}
+    times = {"sim_seconds_at_2.5Gbit": 60.0 * table["round"], "sim_seconds": 3600.0 * table["round"]}
     return table.assign(perplexity=np.exp(table["loss"]), tokens_seen=1e8 * table["round"], **times)
 
 
@@ -174,7 +174,7 @@ def test_a_run_that_does_not_learn_stays_in_the_figure():
 
 def test_tokens_and_long_times_have_units():
     figure = curves(
-        {"a": language_model(3.3)}, "loss", ["tokens_seen", "sim_seconds", "simulated_seconds_at_2.5Gbit"]
+        {"a": language_model(3.3)}, "loss", ["tokens_seen", "sim_seconds", "sim_seconds_at_2.5Gbit"]
     )
     labels = ["tokens, billions", "simulated time, days", "simulated time at 2.5 Gbit/s, h"]
     assert [panel.get_xlabel() for panel in figure.axes] == labels

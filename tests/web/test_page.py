@@ -319,12 +319,12 @@ def test_pictures_of_a_sweep_and_of_a_run_are_shown(tmp_path, served):
 
 
 def test_a_language_model_is_drawn_against_tokens_without_its_start(tmp_path, served):
-    more = lambda r: {"tokens_seen": 10**6 * r, "simulated_seconds_at_10Mbit": 7200.0 * r}
+    more = lambda r: {"tokens_seen": 10**6 * r, "sim_seconds_at_10Mbit": 7200.0 * r}
     MadeRun(tmp_path / "text").add([row(r, 4 - r / 100 if r else 10.8, **more(r)) for r in range(51)]).end()
     page = served("#charts=loss").page
     until(page, lambda: drawn(page) == ["text"])
     assert "tokens" in heads(page)
-    for axis, title in (("tokens_seen", "tokens, millions"), ("simulated_seconds_at_10Mbit", "Mbit/s, days")):
+    for axis, title in (("tokens_seen", "tokens, millions"), ("sim_seconds_at_10Mbit", "Mbit/s, days")):
         page.locator("select[name=against]").select_option(axis)
         until(page, lambda title=title: title in saved(page, "svg"))
     assert 3.8 < max(map(float, re.findall(r'text-anchor="end"[^>]*>([\d.]+)<', saved(page, "svg")))) < 4.2
