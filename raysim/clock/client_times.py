@@ -97,7 +97,7 @@ class ClientTimes:
     @functools.cached_property
     def others(self) -> list[ClientTimes]:
         """The same devices with each of ``Devices.bandwidths`` on all links."""
-        others = [copy.copy(self) for _ in self.devices.bandwidths]
+        others: list[ClientTimes] = [copy.copy(self) for _ in self.devices.bandwidths]
         for other, bandwidth in zip(others, self.devices.bandwidths, strict=True):
             other.up_N = other.down_N = self._numbers("up", bandwidth)
             other.others = []

@@ -93,7 +93,7 @@ study:
       local: {optimizer: {name: AdamW, lr: 0.01}, epochs: null, steps: 10, keep_state: true}
     NoLoCo: {rule: NoLoCo}
     DESLOC: {rule: DESLOC, local: {optimizer: {name: AdamW, lr: 0.03, eps: 1.0e-3}, keep_state: true}}
-    SparseLoCo: {rule: SparseLoCo, local.optimizer.lr: 0.03}
+    SparseLoCo: {rule: SparseLoCo, local.optimizer.lr: 0.01}
     DeMo: {rule: DeMo, local: {optimizer: {lr: 0.03}, epochs: null, steps: 1}}
   plot: {metric: loss, against: [client_updates, sim_seconds]}
   columns: [client_accuracy_mean, client_accuracy_worst]
