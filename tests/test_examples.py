@@ -4,6 +4,7 @@ import math
 import runpy
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 import raysim as rs
@@ -37,7 +38,9 @@ def test_there_are_examples():
 
 
 @pytest.mark.parametrize("file", STUDIES, ids=lambda file: file.stem)
-def test_a_study_runs_and_has_its_columns_and_figure(file):
+def test_a_study_runs_and_has_its_columns_and_figure(file, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("tinyshakespeare.txt").write_text("To be, or not to be, that is the question. " * 200)
     study = Study.from_yaml(file.read_text(), name=file.stem)
     assert all(sim.placement.actors == 0 for sim in study.variants.values())
     table = short(study)
@@ -46,6 +49,34 @@ def test_a_study_runs_and_has_its_columns_and_figure(file):
     assert set(study.columns) <= set(table.columns)
     assert study.figure().axes
     assert (EXAMPLES / f"{file.stem}.png").exists()
+
+
+def test_the_large_study_of_language_models_has_the_small_ones_methods_and_equal_tokens(tmp_path):
+    small, large = (
+        file.read_text()
+        for file in (
+            EXAMPLES / "low_communication.yaml",
+            EXAMPLES / "papers_at_scale/low_communication_150m.yaml",
+        )
+    )
+    studies = [Study.from_yaml(text, name="lm").variants for text in (small, large)]
+    assert list(studies[0]) == list(studies[1])
+    for variants, steps in zip(studies, (720, 5760), strict=True):
+        assert {sim.rounds * sim.local.steps for sim in variants.values()} == {steps}
+    (np.arange(40_000) % 61).astype(np.uint16).tofile(tmp_path / "train.bin")
+    data = [f"data.path={tmp_path}", "data.vocabulary=64", "data.length=8", "data.test_tokens=64"]
+    shrunk = [
+        "model.width=16",
+        "model.depth=1",
+        "local.batch_size=1",
+        "local.accumulate=2",
+        "partition.clients=2",
+    ]
+    study = Study.from_yaml(large, [*data, *shrunk], "lm")
+    here = {"placement": rs.Placement(), "execution": rs.Execution(), "rounds": 1}
+    study.variants = {label: sim.replaced(**here) for label, sim in study.variants.items()}
+    assert study.run(None).table()["loss"].map(math.isfinite).all()
+    assert len(study.figure().axes) == 2
 
 
 @pytest.mark.parametrize("file", SWEEPS, ids=lambda file: file.stem)
