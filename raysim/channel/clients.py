@@ -103,7 +103,7 @@ class Clients(Ledger):
     # ---- an exchange: the server's half ----------------------------------------------------------------------
 
     def exchange(
-        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True, wait: bool = True
+        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
     ) -> list[Partial]:
         """Send a request to the cohort, and count what it costs. ``answer.run_block`` is the clients' half.
 
@@ -111,7 +111,6 @@ class Clients(Ledger):
             exchange: the rule's client function and its values, as the server has them.
             compressor: the rule's own compressor, if any.
             sends: whether clients send the rows; if not, the simulator only looks at them.
-            wait: see ``mean``.
 
         Returns:
             A list of one answer, which covers all clients.
@@ -133,7 +132,9 @@ class Clients(Ledger):
                 self.bits_up, self.bits_C = up, up_C  # nothing goes to a server
                 sent = self._passed(self._collective(answer, exchange))
             if self.clock:
-                self.clock.exchange(self.received - before, answer.work, sent, self._drawn(answer), wait)
+                self.clock.exchange(
+                    self.received - before, answer.work, sent, self._drawn(answer), exchange.wait
+                )
         return [answer]
 
     def _continue_reports(self, answer: Partial) -> None:
@@ -291,9 +292,8 @@ class Clients(Ledger):
     ) -> Any:
         """Weighted sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
         plan = replace(self.plan, weight_C=weight_C)
-        total = self.exchange(Exchange(function, shared, plan, "mean", measure), compressor, wait=wait)[
-            0
-        ].parts
+        request = Exchange(function, shared, plan, "mean", measure, wait=wait)
+        total = self.exchange(request, compressor)[0].parts
         return _unwrap(total if measure else self._uplink.received(total, weight_C, uniform))
 
     def sum(

@@ -64,6 +64,7 @@ class Exchange:
         uplink: the transforms of the rows, in their order.
         record: what hosts keep of the rows for ``Simulation.record`` (see ``recorded.py``).
         sums: the function may be given the clients' weights, and then returns the sum of its rows.
+        wait: see ``Clients.mean``.
     """
 
     function: Callable[..., Any]
@@ -77,6 +78,7 @@ class Exchange:
     uplink: tuple[Stage, ...] = ()
     record: Literal["norms", "rows"] | None = None
     sums: bool = False
+    wait: bool = True
 
     @property
     def values(self) -> tuple[Any, ...]:

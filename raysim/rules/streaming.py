@@ -101,7 +101,9 @@ class StreamingDiLoCo(Rule):
         """For each fragment: workers send its change, and receive its new value."""
         begin(clients, server)
         x_P, lr = vectors.copy(server.x_P), at_round(self.lr, server.round)
-        velocity_P = vectors.copy(server.state["velocity"]) if server.round else vectors.zeros(x_P)
+        velocity_P = (
+            vectors.copy(server.state["velocity"]) if "velocity" in server.state else vectors.zeros(x_P)
+        )
         for turn, fragment in enumerate(dealt(clients.columns, self.fragments)):
             x_K = _taken(x_P, fragment)
             known = Message(x_K, bits=0)  # workers have had it since its last turn

@@ -68,7 +68,7 @@ class BeginningClients(Clients):
         self._uplink.ids_C = senders.ids_C  # attacks that watch other clients would train the whole cohort
 
     def exchange(
-        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True, wait: bool = True
+        self, exchange: Exchange, compressor: Compressor | None = None, sends: bool = True
     ) -> list[Partial]:
         """Abort the round if clients would send something; otherwise answer for the whole cohort."""
         before = self.received

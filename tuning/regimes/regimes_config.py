@@ -178,7 +178,7 @@ def require(block: RegimesConfig, simulation: Simulation) -> None:
             "cost: sim_seconds needs clients with devices. Add some, such as devices: {step_seconds: 0.01, speed: "
             "LogNormal}."
         )
-    per_step = devices is not None and devices.example_seconds is None
+    per_step = devices is not None and devices.example_seconds is None and devices.flops is None
     if block.cost == "sim_seconds" and block.along == "batch_size" and per_step:
         raise ConfigError(
             "cost: sim_seconds along batch_size needs devices.example_seconds, such as 0.001: with step_seconds, a "
