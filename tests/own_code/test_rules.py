@@ -9,7 +9,8 @@ import pytest
 import torch
 
 import raysim as rs
-from tests.experiments import same
+from tests import laws
+from tests.experiments import arrays, same
 from tests.laws import assert_same_everywhere, ragged
 from tests.own_code.usual import experiment, groups, remembering, sgd
 from tests.rules.test_laws import EXAMPLES as RULES
@@ -28,6 +29,8 @@ StochasticGradientPush ChocoSGD"""
 @pytest.mark.parametrize(("name", "rule"), [(name, rule) for name, many in RULES.items() for rule in many])
 def test_a_rule_gives_the_same_result_or_refuses(name, rule):
     fields = {"epochs": 1, "batch_size": 64} if not rule.local_needs else {"steps": 1}
+    # Blank pixels have equal gradients, and rounding decides which of them are among the largest.
+    ragged = functools.partial(laws.ragged, data=arrays(300)) if name == "SparseLoCo" else laws.ragged
     try:
         expected = ragged(rule, rs.Local(rs.optimizers.SGD(0.1), **fields), rounds=3).run(None)
     except rs.ConfigError:

@@ -1,5 +1,7 @@
 """Votes of clients whose gradient is zero: abstention, its bits, and coordinates without votes."""
 
+import re
+
 import numpy as np
 import pytest
 import torch
@@ -24,8 +26,12 @@ SIGNS = [
     c.Feedback(c.Sign(scale="layer")),
 ]
 
-STILL = [x for x in ALL if not isinstance(innermost(x), (c.DPSign, c.StochasticSign))]
-"""Compressors that know a zero, or whose memory does; the others toss a coin for it."""
+STILL = [
+    x
+    for x in ALL
+    if not isinstance(innermost(x), (c.DPSign, c.StochasticSign)) and not re.search(r"(Bins|DCT)\(", repr(x))
+]
+"""Compressors that know a zero, or whose memory does. The others toss a coin for it, or blend it with other numbers."""
 
 
 def images(n=300, live=8, seed=0):

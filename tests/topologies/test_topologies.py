@@ -59,6 +59,13 @@ def test_random_graphs_are_doubly_stochastic_and_connected(topology, n):
     np.testing.assert_array_equal(W.toarray(), W.toarray().T)
 
 
+@pytest.mark.parametrize("n", [1, 2, 3, 8, 33, 10_000])
+def test_random_pairs_are_doubly_stochastic_and_leave_one_alone_at_most(n):
+    W = T.RandomPairs().mixing(n, 7)
+    check(W, n)
+    assert (W.diagonal() == 1).sum() == n % 2
+
+
 @pytest.mark.parametrize("out", [1, 3])
 def test_random_push_has_stochastic_columns(out):
     """Each client sends to the given number of others, new ones in every round."""
@@ -76,7 +83,7 @@ def test_random_push_has_stochastic_columns(out):
 
 
 def test_every_topology_is_tested():
-    tested = {type(t) for t in PLAIN + RANDOM} | {T.ExplicitMixing, T.RandomPush}
+    tested = {type(t) for t in PLAIN + RANDOM} | {T.ExplicitMixing, T.RandomPush, T.RandomPairs}
     assert tested == set(spec.classes(Topology).values())
 
 

@@ -106,7 +106,7 @@ def test_an_experiment_without_the_block_is_told_how_to_get_one():
 def test_the_command(monkeypatch):
     """Two variants: a table, words, a figure with a column each, and a file of the table."""
     laws(monkeypatch, lambda s: parabola(s.local.optimizer.lr, 0.1, 20 * (1 + 8 / s.local.batch_size)))
-    variants = "regimes.variants={slow: {}, fast: {local.optimizer.momentum: 0.5}}"
+    variants = "regimes.variants={slow: {}, fast: {local.optimizer.momentum: 0.5, local.keep_state: true}}"
     said = commanded(
         variants, "regimes.seeds=1", "--out", "a.png", "--table", "a.csv", "--quiet", catch_exceptions=False
     )
