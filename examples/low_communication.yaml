@@ -1,6 +1,6 @@
 # Language models over slow links: ten methods at equal tokens, and the time to a loss from 10 Mbit/s to 100 Gbit/s.
 #
-#   raysim compare examples/low_communication.yaml                     low_communication.png, in about half an hour
+#   raysim compare examples/low_communication.yaml --ylim 1.55,2.5     low_communication.png, in 36 minutes of one core
 #   raysim compare examples/low_communication.yaml data.path=my.txt --seeds 1
 #
 # It needs Tiny Shakespeare as tinyshakespeare.txt: data/tinyshakespeare/input.txt in github.com/karpathy/char-rnn.

@@ -1,6 +1,5 @@
 # The study of low_communication.yaml with 150 million parameters and 3 billion tokens, on eight GPUs.
 #
-#   raysim plan examples/papers_at_scale/low_communication_150m.yaml
 #   raysim compare examples/papers_at_scale/low_communication_150m.yaml data.path=FOLDER_OF_SHARDS
 #
 # It needs a corpus in GPT-2's tokens, such as FineWeb in the shards of llm.c. A run takes about 3e18 operations, and
