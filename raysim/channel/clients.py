@@ -447,7 +447,10 @@ class Clients(Ledger):
         state = replace(server.state, uplink=self._uplink.state, downlink=self._downlink.copies)
         if self.clock:
             self.clock.end()
-            self.notes |= self.clock.notes()
+            notes = self.clock.notes()
+            if "computing" in self.notes or "computing" in self.reports:  # a rule's own column keeps its name
+                del notes["computing"]
+            self.notes |= notes
             state = replace(state, clock=self.clock.state)
         return Server(server.x_P, server.round, state, server.statistics)
 

@@ -21,8 +21,6 @@ COLUMNS: frozenset[str] = frozenset(
         "accuracy",
         "train_loss",
         "client_updates",
-        "examples_seen",
-        "tokens_seen",
         "bits_up",
         "bits_down",
         "seconds",

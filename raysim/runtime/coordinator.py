@@ -335,7 +335,10 @@ class Coordinator:
             round: the row's round; None for the server's current round.
         """
         row: dict[str, Any] = {"round": self.server.round if round is None else round, **numbers}
-        row |= self._sim_seconds() | (clients.measured() if clients else self.measured) | self.tally.row()
+        row |= self._sim_seconds() | (clients.measured() if clients else self.measured)
+        # Programs for earlier releases may report columns of their own under these two names.
+        own = row.keys() & {"examples_seen", "tokens_seen"}
+        row |= {name: total for name, total in self.tally.row().items() if name not in own}
         self.ending.see(row)
         if clients and clients.number and stops_of(self.simulation):
             self.ending.require_measured(row)

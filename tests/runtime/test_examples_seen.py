@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+import torch
 
 import raysim as rs
 from raysim.tuning import sweep
@@ -151,3 +152,29 @@ def test_studies_and_sweeps_count_tokens_until_a_target():
     over = {"local.optimizer.lr": [0.05, 0.5]}
     swept = sweep(simulation, over, folder=None, metric="tokens_seen", at=target, how="population")
     assert swept.table()["tokens_seen"].tolist() == [33 * LENGTH, 66 * LENGTH]
+
+
+@pytest.mark.parametrize("name", ["examples_seen", "tokens_seen", "computing"])
+@pytest.mark.parametrize("source", ["rule", "probe"])
+def test_a_column_of_the_users_keeps_its_values(name, source):
+    class Noting(rs.rules.Averaging):
+        def round(self, clients, server):
+            clients.note(name, 7)
+            return super().round(clients, server)
+
+    class Seven(rs.probes.Probe):
+        def measure(self, clients, rule, server):
+            return {name: 7.0}
+
+    tokens = torch.arange(40).reshape(8, 5) % 7
+    own = {"rule": Noting()} if source == "rule" else {"probes": [Seven()]}
+    sim = rs.Simulation(
+        data=rs.data.Arrays(tokens, tokens, tokens, tokens),
+        partition=rs.partitions.IID(2),
+        model=rs.models.CharGRU(hidden=4),
+        local=rs.Local(rs.optimizers.SGD(0.1), steps=1),
+        devices=rs.Devices(),
+        rounds=1,
+        **own,
+    )
+    assert sim.run(None).metrics[name].iloc[-1] == 7

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal
 
 import numpy as np
-import torch
 from pydantic import Field
 
 from raysim import spec
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError, Count, Plugin, shown
+from raysim.engine.formulas import keeps_state
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
 from raysim.report.units import Mode, better, is_total
@@ -122,14 +122,17 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
     return built
 
 
-def server_optimizer(block: RegimesConfig, simulation: Simulation) -> Optimizer | None:
-    """Return the server's optimiser if its step size is the one to search for.
-
-    A single step of SGD only scales the gradient that clients send, and an optimiser such as Adam ignores that scale.
-    """
+def _ignores_local_lr(block: RegimesConfig, simulation: Simulation) -> bool:
+    """Return whether clients take one step of SGD, which only scales a gradient, for a server such as Adam."""
     local, server = simulation.local, getattr(simulation.rule, "server", None)
     gradient = local.steps == 1 and block.along != "local_steps" and isinstance(local.optimizer, SGD)
-    return server if gradient and isinstance(server, Optimizer) and not isinstance(server, SGD) else None
+    return gradient and isinstance(server, Optimizer) and not isinstance(server, SGD)
+
+
+def server_optimizer(block: RegimesConfig, simulation: Simulation) -> Optimizer | None:
+    """Return the server's optimiser if its step size is the one to search for, which a schedule cannot be."""
+    server: Any = getattr(simulation.rule, "server", None)
+    return server if _ignores_local_lr(block, simulation) and isinstance(server.lr, (int, float)) else None
 
 
 def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
@@ -140,18 +143,23 @@ def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
             "local.optimizer, or sweep over your function's parameters."
         )
     if not isinstance((server or local.optimizer).lr, (int, float)):
-        where = "rule.server" if server else "local.optimizer"
         raise ConfigError(
-            f"The step size is searched for, so it cannot be a schedule. Write {where}.lr as a number."
+            "The step size is searched for, so it cannot be a schedule. Write local.optimizer.lr as a number."
+        )
+    if server is None and _ignores_local_lr(block, simulation):
+        warnings.warn(
+            "rule.server.lr is a schedule, so the search varies the clients' step size, which the server's optimiser "
+            "largely ignores. Write rule.server.lr as a number to search over that instead.",
+            stacklevel=2,
         )
 
 
 def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
-    """Warn if a single client's optimiser begins anew in every round, which here is only a span between evaluations."""
+    """Warn if a single client's optimiser is reset in every round, although rounds only separate evaluations."""
     local, alone = simulation.local, getattr(simulation.partition, "clients", None) == 1
     if not alone or block.along != "batch_size" or local.keep_state or local.is_own:
         return
-    if local.optimizer.init(torch.zeros(1, 1)):
+    if keeps_state(local.optimizer):
         warnings.warn(
             f"{type(local.optimizer).__name__} loses its state after every round, which ordinary training on one "
             "machine does not. Write local.keep_state: true.",
