@@ -33,7 +33,7 @@ from raysim.engine.personal_layers import fit_layers
 from raysim.experiment import Experiment
 from raysim.models import DenseNet, DenseNet121, ResNet
 from raysim.optimizers import Armijo, PolyakStep
-from raysim.rules import DESLOC, AsyncDiLoCo, FedAsync, Leader, MajorityVote
+from raysim.rules import DESLOC, AsyncDiLoCo, FedAsync, Gossip, GossipAGA, Leader, MajorityVote
 from raysim.rules.recipe_checks import fit_recipe
 
 MOST_CLIENTS = 100_000_000
@@ -207,7 +207,9 @@ def _unread(part: Plugin, simulation: Experiment) -> Iterator[tuple[str, str]]:
             f"clients of {type(rule).__name__} send and receive nothing",
         )
     elif isinstance(part, Devices) and _only_gossips(rule):
-        yield "server_up overlap", f"clients of {type(rule).__name__} send to their neighbours alone"
+        yield "server_up overlap", f"clients of {type(rule).__name__} send only to their neighbours"
+    elif isinstance(part, Devices) and isinstance(rule, (Gossip, GossipAGA)):
+        yield "overlap", f"clients of {type(rule).__name__} send only after their last step"
     elif isinstance(part, FedAsync) and part.weighting != "hinge":
         yield "a b" if part.weighting == "constant" else "b", f"weighting is {part.weighting!r}"
     elif isinstance(part, AsyncDiLoCo) and not part.dynamic:

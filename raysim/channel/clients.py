@@ -34,6 +34,7 @@ from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import ROWS_LIMIT, Exchange, Fleet, Partial, ask, require_gatherable, sums_itself
 from raysim.channel.ledger import Ledger, sent_bits
 from raysim.channel.message_names import MessageNames
+from raysim.channel.over_senders import OverSenders
 from raysim.channel.recorded import COMPARED, compared
 from raysim.channel.sending import honest_rows
 from raysim.channel.server_statistics import ServerStatistics
@@ -327,6 +328,10 @@ class Clients(Ledger):
         Raises:
             ConfigError: they would take more than 4.3 GB on one machine.
         """
+        if isinstance(compressor, OverSenders):
+            raise ConfigError(
+                "OverSenders is for Clients.mean and Clients.sum. Give Clients.rows its inner compressor."
+            )
         require_gatherable(self.number, width or self._P)
         return _unwrap(
             self.exchange(Exchange(function, shared, self.plan, "rows", measure), compressor)[0].parts

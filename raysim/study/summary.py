@@ -70,6 +70,10 @@ def figure(
         require_column(runs, column)
     view = View.of(options)
     view.require_fit(curves)
+    if not curves and view != View(title=view.title, labels=view.labels):
+        raise ConfigError(
+            "A panel against bandwidth takes a title and labels, but no scales, limits or axis labels."
+        )
     names, order = view.names(list(runs)), list(dict.fromkeys([*variants, *runs]))
     looks = [plots.line_style(order.index(v)) | {"label": name} for name, v in zip(names, runs, strict=True)]
     means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}

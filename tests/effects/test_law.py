@@ -80,6 +80,11 @@ WITH_DROPOUT = rs.models.Custom(nn.Sequential(nn.Flatten(), nn.Dropout(), nn.Lin
         ),
         (rs.rules.LocalOnly(), {"devices": rs.Devices(up=1e6)}, "Devices.up"),
         (rs.rules.Gossip(rs.topologies.Ring()), {"devices": rs.Devices(server_up=1e6)}, "Devices.server_up"),
+        (
+            rs.rules.Gossip(rs.topologies.Ring(), period=2),
+            {"devices": rs.Devices(collectives=True, overlap=0.5)},
+            "Devices.overlap",
+        ),
         (rs.rules.FedAsync(b=2.0), {}, "FedAsync.b is 2"),
         (rs.rules.Leader(groups=2, global_every=3), {}, "Leader.global_every"),
     ],

@@ -42,3 +42,8 @@ def test_a_target_that_nobody_reaches_is_drawn_too(tmp_path):
 def test_what_is_missing_is_named(target, bandwidths, words):
     with pytest.raises(rs.ConfigError, match=words):
         study(target, bandwidths).plot("loss", "bandwidth")
+
+
+def test_options_that_it_would_ignore_are_refused():
+    with pytest.raises(rs.ConfigError, match="no scales, limits"):
+        study({"loss": 1.5}).plot("loss", "bandwidth", ylim=(1, 2))

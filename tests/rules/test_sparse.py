@@ -140,3 +140,13 @@ def test_signs_do_not_hide_a_divergence():
 def test_refusals(make, words):
     with pytest.raises(rs.ConfigError, match=words):
         make().run(None)
+
+
+def test_single_rows_have_no_mean_over_senders():
+    class Gathering(rs.rules.Averaging):
+        def round(self, clients, server):
+            compressor = rs.parts.OverSenders(rs.compressors.TopK(0.5))
+            return clients.rows(lambda cohort, x_P: cohort.update(x_P), server.x_P, compressor=compressor)
+
+    with pytest.raises(rs.ConfigError, match="OverSenders is for"):
+        digits(rule=Gathering()).run(None)
