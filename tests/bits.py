@@ -27,7 +27,7 @@ from tests.reference.features import FEATURES, IMPOSSIBLE, experiment
 from tests.reference.test_pairs import CHOICES
 from tests.rules.test_laws import EXAMPLES as RULES
 
-NEWER = ["examples_seen", "tokens_seen"]
+NEWER = ["examples_seen", "tokens_seen", "computing"]
 """Columns that the version before may lack."""
 o, c, a = rs.optimizers, rs.compressors, rs.attacks
 OPTIMIZERS = [

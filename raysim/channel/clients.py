@@ -98,7 +98,7 @@ class Clients(Ledger):
         self._names = MessageNames()
         self._downlink = Downlink(channel, plan, self.total, state)
         self._uplink = Uplink(channel, plan, self.total, state, self)
-        self._bits_mixed = self._exchanges = self._steps_trained = 0
+        self._bits_mixed = self._exchanges = 0
         self._on_ring = clock is not None and clock.times.devices.collectives
 
     # ---- an exchange: the server's half ----------------------------------------------------------------------
@@ -124,14 +124,13 @@ class Clients(Ledger):
         if not exchange.measure:
             self._exchanges += 1
             self._continue_reports(answer)
-            up, up_C = self.bits_up, self.bits_C.copy() if self._on_ring else self.bits_C
-            self.count([answer], sends)  # bits, reports and work
-            sent: float | np.ndarray | Collective | None = sent_bits(answer) if sends else None
+            self.count([answer], sends and not self._on_ring)  # reports, work, and bits to the server
+            sent: float | np.ndarray | Collective | None = None
             if sends:
                 self._uplink.count(answer)
-            if sends and self._on_ring:
-                self.bits_up, self.bits_C = up, up_C  # nothing goes to a server
-                sent = self._passed(self._collective(answer, exchange))
+                sent = (
+                    self._passed(self._collective(answer, exchange)) if self._on_ring else sent_bits(answer)
+                )
             if self.clock:
                 self.clock.exchange(
                     self.received - before, answer.work, sent, self._drawn(answer), exchange.wait
@@ -140,12 +139,10 @@ class Clients(Ledger):
 
     def _continue_reports(self, answer: Partial) -> None:
         """Make the reports of some of a round's steps cover the earlier ones too."""
-        now, before, reports = answer.work.trained, self._steps_trained, answer.reports
-        self._steps_trained += now
-        if now and before:
-            reports["train_loss"] = (before * self.reports["train_loss"] + now * reports["train_loss"]) / (
-                before + now
-            )
+        now, reports = answer.work.trained, answer.reports
+        if now and (before := sum(work.trained for work in self.works)):
+            total_C = before * self.reports["train_loss"] + now * reports["train_loss"]
+            reports["train_loss"] = total_C / (before + now)
             if STEPS in reports:
                 reports[STEPS] = reports[STEPS] + self.reports[STEPS]
 

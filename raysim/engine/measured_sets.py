@@ -22,9 +22,8 @@ TEST, VALIDATION, CLIENTS_TEST, UNSEEN = "test", "validation", "clients' test", 
 """Names of the sets: the data set's test set, and those in ``Shards.held``."""
 
 CHUNK = 1000  # most examples evaluated at once; results are summed in the order of chunks
-SCORES = (
-    1 << 26
-)  # bytes of a corpus's scores in a chunk; more would make evaluation the peak of a run's memory
+SCORES = 1 << 26
+"""Bytes of a corpus's scores in a chunk; more would make evaluation the peak of a run's memory."""
 
 
 class MeasuredSets:

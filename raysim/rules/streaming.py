@@ -159,10 +159,10 @@ def send(cohort: Cohort, rule: StreamingDiLoCo, turn: int, fragment: Fragment, x
     change_CK = _taken(y_CP, fragment).neg_().add_(x_K)
     if rule.compressor is None:
         return change_CK
-    sender = Sender.of(cohort, f"fragment {turn}")
     ends = itertools.accumulate((shape.numel() for shape in cohort.shapes), initial=0)
     shapes = dict(zip(itertools.pairwise(ends), cohort.shapes, strict=True))
-    sender.shapes = [shapes.get((p.start, p.stop), torch.Size([p.stop - p.start])) for p in fragment]
+    own_shapes = [shapes.get((p.start, p.stop), torch.Size([p.stop - p.start])) for p in fragment]
+    sender = Sender.of(cohort, "fragment").within(str(turn), own_shapes)
     sent_CK, bits = rule.compressor.apply(change_CK, sender)
     cohort.bits_C = torch.as_tensor(bits, dtype=torch.float64).expand(len(cohort))
     return sent_CK

@@ -188,10 +188,8 @@ class Sums:
             self.reports.setdefault(name, []).append(value_C)
         if result.bits_C is not None:
             self.bits.append(result.bits_C)
-        self.moved, self.work = (
-            result.moved,
-            self.work or result.work,
-        )  # the first clients take the most steps
+        self.moved = result.moved
+        self.work = self.work or result.work  # the first clients take the most steps
 
     def _add_weighted(self, parts: tuple[Tensor, ...], a: int, b: int, first: int, last: int) -> None:
         if not self.sums:

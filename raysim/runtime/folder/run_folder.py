@@ -376,9 +376,8 @@ class RunFolder(RunRecord):
             "origin": self._origin,
             "metrics": self._metrics.lines(),
         }
-        if (
-            run.ready.large
-        ):  # writing copies vectors, on top of the memory that training keeps for its next step
+        # Writing copies vectors, on top of the memory that training keeps for its next step.
+        if run.ready.large:
             give_back()
         save_rows, keep = run.fleet.save_rows, run.simulation.keep_checkpoints
         if self.upload:
