@@ -109,7 +109,7 @@ class ByHand:
         return statistics.mean(self._loss(self.test, some).item() for some in starts)
 
     def _loss(self, file: Path, starts: np.ndarray) -> Tensor:
-        mapped = np.memmap(file, np.uint16, "r")  # anew each time, or the pages read would add up
+        mapped = np.memmap(file, np.uint16, "r")  # mapped per batch, so that read pages do not pile up
         rows = torch.from_numpy(mapped[starts[:, None] + np.arange(LENGTH + 1)].astype(np.int64))
         return nn.functional.cross_entropy(self.net(rows[:, :-1]).flatten(0, 1), rows[:, 1:].flatten())
 

@@ -122,7 +122,7 @@ class Clock:
         return None
 
     def on_ring(self, begin, work, sent, wait, gathers):
-        """Hop by hop, each client passes a piece of the sum, or somebody's message, to the next."""
+        """In each hop, every client forwards a partial sum or a whole message to its successor."""
         self.ready |= {c: begin[c] + work[c] for c in work}
         if sent is None:
             return
