@@ -145,7 +145,7 @@ def test_refusals(make, words):
 def test_single_rows_have_no_mean_over_senders():
     class Gathering(rs.rules.Averaging):
         def round(self, clients, server):
-            compressor = rs.parts.OverSenders(rs.compressors.TopK(0.5))
+            compressor = OverSenders(rs.compressors.TopK(0.5))
             return clients.rows(lambda cohort, x_P: cohort.update(x_P), server.x_P, compressor=compressor)
 
     with pytest.raises(rs.ConfigError, match="OverSenders is for"):
