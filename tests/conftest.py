@@ -39,6 +39,8 @@ os.environ |= {
     "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0",
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_worker_niceness": "0",  # at Ray's 15, workers wait for every other process of the tests
+    "AWS_EC2_METADATA_DISABLED": "true",  # s3fs would ask a cloud for keys; without any it sends nothing
+    "AWS_ACCESS_KEY_ID": "",
     "WANDB_ERROR_REPORTING": "false",
     "TRACKIO_DIR": str(_HOME / "trackio"),  # which it reads once, when it is imported
 }
@@ -57,6 +59,7 @@ settings.register_profile("seeded", derandomize=True, deadline=None)
 settings.load_profile("seeded")
 
 
+pytest_plugins = ["tests.sampling"]
 collect_ignore = ["gpu"]  # unless it is named: see its conftest.py
 
 

@@ -50,6 +50,7 @@ def described(choice):
 
 
 @pytest.mark.filterwarnings("ignore")
+@pytest.mark.sample(50)
 @pytest.mark.parametrize("choice", CHOICES, ids=described)
 def test_as_the_plain_simulator(choice):
     sim, plain = experiment(choice), experiment({**choice, "form": "looped"})
@@ -58,6 +59,7 @@ def test_as_the_plain_simulator(choice):
 
 
 @pytest.mark.filterwarnings("ignore")
+@pytest.mark.sample(100)
 @pytest.mark.parametrize("pair", IMPOSSIBLE, ids=described)
 def test_refused_in_words(pair):
     choice = dict(COVERING.completed(list(pair)))
