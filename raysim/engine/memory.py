@@ -7,9 +7,9 @@ import math
 import os
 import re
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING
 
+from raysim.core import job_memory
 from raysim.core.plugin import ConfigError, Plugin
 
 if TYPE_CHECKING:  # queued jobs import this module, and must use little memory
@@ -20,8 +20,6 @@ if TYPE_CHECKING:  # queued jobs import this module, and must use little memory
     from raysim.core.local import Local
 
 OUTPUTS = 1 << 29  # bytes of outputs computed at once; losses and gradients take the same again
-_LIMITS = [Path("/sys/fs/cgroup", name) for name in ("memory.max", "memory/memory.limit_in_bytes")]
-"""Files with the memory limit of a Linux container."""
 _TOO_LARGE = re.compile(
     r"can't allocate|not enough memory|out of memory|overflow|array is too big|unable to allocate|"
     r"maximum (supported|allowed) dimension|negative dimension|invalid (buffer|storage) size",
@@ -30,15 +28,21 @@ _TOO_LARGE = re.compile(
 """Messages of torch and numpy for sizes that exceed memory, in errors of several types."""
 
 
-def physical() -> float:
-    """Bytes of this machine's memory, or of its container's limit; infinite if unknown."""
-    sizes = [math.inf]
+def installed() -> float:
+    """Bytes of this machine's memory; infinite if unknown."""
     with contextlib.suppress(AttributeError, ValueError, OSError):
-        sizes.append(float(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")))
-    for limit in _LIMITS:
-        with contextlib.suppress(ValueError, OSError):  # "max" where there is none
-            sizes.append(float(int(limit.read_text())))
-    return min(sizes)
+        return float(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"))
+    return math.inf
+
+
+def physical() -> float:
+    """Bytes of memory that this process may use: the machine's, or the limit of its container or job."""
+    return min(installed(), job_memory.limit())
+
+
+def owner() -> str:
+    """Return what has the memory of ``physical``, for messages."""
+    return "this job" if job_memory.limit() < installed() and "SLURM_JOB_ID" in os.environ else "this machine"
 
 
 def require(what: str, needed: float, advice: str) -> None:
@@ -54,7 +58,7 @@ def require(what: str, needed: float, advice: str) -> None:
     """
     if needed > physical():
         raise ConfigError(
-            f"{what} would need at least {_size(needed)} of memory, but this machine has {_size(physical())}. {advice}"
+            f"{what} would need at least {_size(needed)} of memory, but {owner()} has {_size(physical())}. {advice}"
         )
 
 
