@@ -23,7 +23,7 @@ from raysim.core.interfaces import Data, Dataset, Model, Partition
 from raysim.core.local import Local
 from raysim.core.losses import GivenLoss
 from raysim.core.placement import Placement
-from raysim.core.plugin import ConfigError, Count, CountOrZero, Plugin
+from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
 from raysim.data import loading, own_items, test_sets
 from raysim.data.own_function import OwnData, as_data
 from raysim.data.partitions import ByGroup
@@ -38,6 +38,7 @@ from raysim.evaluation.held_out import hold_out, learnt_from, training_clients
 from raysim.evaluation.metric import fit_metrics
 from raysim.evaluation.probe import Probe
 from raysim.files.folder_names import require_folder_name
+from raysim.files.on_driver import on_driver
 from raysim.loggers.logger import Logger
 from raysim.models import building
 from raysim.models.custom import as_model
@@ -93,7 +94,7 @@ class Simulation(Plugin):
         seed: random seed of the partition, the initial model, cohorts and batches.
         evaluate_every: rounds between evaluations on the test set. The first and last round are always evaluated.
         evaluation: examples to hold out of the clients' data, and the models to evaluate on them.
-        checkpoint_every: rounds between checkpoints; 0 writes one at the end only.
+        checkpoint_every: rounds between checkpoints; 0 writes them by time and at the end only.
         probes: extra measurements on evaluated rounds.
         loggers: tools that receive configuration, metrics and figures while a run, study or sweep is running.
         execution: settings for computing the local training.
@@ -104,6 +105,9 @@ class Simulation(Plugin):
         record: "clients" records the participants of each round and what each one sent, for ``result.cohort(round)``.
             This does not affect the results. Sweeps ignore it.
         selection: how the clients of each round are chosen. In Python also a function (pool) -> clients.
+        checkpoint_seconds: wall-clock seconds after which a checkpoint is written in any case; 0 for never. If
+            writing is slow, the pauses grow so that it takes at most 5 % of the time. These checkpoints do not count in
+            ``keep_checkpoints``.
     """
 
     data: Data
@@ -132,6 +136,7 @@ class Simulation(Plugin):
     keep_checkpoints: Annotated[int, Field(ge=2)] | Literal["all"] = 2
     record: Literal["clients"] | None = None
     selection: Selection = _UNIFORM
+    checkpoint_seconds: NonNegative = 600.0
 
     def __post_init__(self) -> None:
         """Convert the user's own data, partitioner, network and selection to parts, then check every field."""
@@ -190,7 +195,7 @@ class Simulation(Plugin):
             ConfigError: a client has no examples, or the rule cannot run with these clients.
             DataError: files are missing or damaged.
         """
-        read = read or self._read()
+        read = read or _read(self.data)
         dataset = loading.with_loss(
             dataclasses.replace(read, items=None), self.loss, type(self.data).__name__
         )
@@ -220,20 +225,6 @@ class Simulation(Plugin):
         if items:
             dataset = dataclasses.replace(dataset, items=own_items.served(items, order, dataset, clean))
         return dataset, shards
-
-    def _read(self) -> Dataset:
-        if type(self.data).__module__.startswith("raysim.") and not isinstance(self.data, OwnData):
-            return loading.read(self.data)
-        return global_generators.repeatable(
-            lambda: loading.read(self.data),
-            lambda data: (
-                a
-                for a in (data.x_train, data.y_train, data.x_test, data.y_test)
-                if not isinstance(a, LazyArray)
-            ),
-            f"The data {type(self.data).__name__}",
-            "Draw from np.random.default_rng(0), or from a torch.Generator with a seed.",
-        )
 
     @torch_defaults()
     def split(self, dataset: Dataset) -> Sequence[np.ndarray]:
@@ -345,3 +336,17 @@ class Simulation(Plugin):
         ):
             return dataclasses.replace(self, **fields)
         return spec.changed(self, {**(changes or {}), **fields})
+
+
+@on_driver
+def _read(data: Data) -> Dataset:
+    if type(data).__module__.startswith("raysim.") and not isinstance(data, OwnData):
+        return loading.read(data)
+    return global_generators.repeatable(
+        lambda: loading.read(data),
+        lambda read: (
+            a for a in (read.x_train, read.y_train, read.x_test, read.y_test) if not isinstance(a, LazyArray)
+        ),
+        f"The data {type(data).__name__}",
+        "Draw from np.random.default_rng(0), or from a torch.Generator with a seed.",
+    )

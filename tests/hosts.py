@@ -34,6 +34,7 @@ class DirectPool(ActorPool):
         self.lines, self.near = [None] * number, [True] * number
         self.nodes, self.heavy, self.evaluated = [""] * number, False, None
         self.kernels, self.form = [], setup.form
+        self.absent = {}
         self.actors = [Direct(setup) for _ in range(number)]
 
     def get(self, refs, timeout=None):

@@ -121,6 +121,7 @@ _NO_MATTER = {
     "rounds",
     "evaluate_every",
     "checkpoint_every",
+    "checkpoint_seconds",
     "keep_checkpoints",
     "record",
     "name",

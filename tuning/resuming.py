@@ -21,7 +21,7 @@ from .records import Run
 from .spaces import Listed, label
 from .sweep_folder import DATA, SHORTER
 
-_FREE = ("name", "placement", "loggers", "checkpoint_every", "keep_checkpoints", "record", "seed")
+_FREE = (*origin.FREE, "checkpoint_every", "seed")
 """Fields of the experiment that do not affect any run; each run has its own seed."""
 
 _RANKING = ("scheduler", "metric", "mode", "at")
@@ -29,7 +29,7 @@ _RANKING = ("scheduler", "metric", "mode", "at")
 
 
 def fitting(
-    there: str, text: str, definition: SweepDefinition, runs: list[Run], folder: Path
+    there: str, text: str, definition: SweepDefinition, runs: list[Run], folder: Path | str
 ) -> list[Run] | None:
     """Return the runs of a recorded sweep that another sweep can reuse; None if both are the same sweep.
 
@@ -103,7 +103,7 @@ def _first_of_block(old: SweepDefinition | None, definition: SweepDefinition) ->
 
 
 def _require_same(
-    there: str, text: str, old: SweepDefinition | None, definition: SweepDefinition, folder: Path
+    there: str, text: str, old: SweepDefinition | None, definition: SweepDefinition, folder: Path | str
 ) -> str:
     """Refuse a different experiment, data files or code. Return a description of the added rounds, or ""."""
     varied = {path for sweep in (old, definition) if sweep for path in sweep.spaces}
@@ -233,7 +233,7 @@ class VariedFiles:
                 self._known[key] = None
         return self._known[key]
 
-    def require_same(self, runs: list[Run], folder: Path) -> None:
+    def require_same(self, runs: list[Run], folder: Path | str) -> None:
         """Refuse to resume if the data files of a finished run have changed.
 
         Args:

@@ -32,10 +32,31 @@ def run(
         typer.Option(help="Folder of your own modules, if they are not next to the experiment."),
     ] = None,
     quiet: Quiet = False,
+    continue_: Annotated[
+        bool,
+        typer.Option(
+            "--continue",
+            help="Resume the run if the folder holds it, else start it; for scripts that are run again. The default "
+            "folder is runs/NAME.",
+        ),
+    ] = False,
 ) -> None:
     """Run an experiment."""
+    from raysim.runtime import launch
+    from raysim.stored import reading, storage
+
     simulation = read(experiment, overrides, code=code and expanded(code))
-    _finish(simulation.run("auto" if folder is None else folder, progress=not quiet), quiet)
+    if not continue_:
+        _finish(simulation.run("auto" if folder is None else folder, progress=not quiet), quiet)
+        return
+    place = storage.located(Path("runs", simulation.name) if folder is None else folder)
+    result = launch.run_or_resume(simulation, place, progress=not quiet)
+    if result is not None:
+        _finish(result, quiet)
+        return
+    status = reading.read_status(place)["status"]
+    typer.echo(str(place) if quiet else f"The run in {place} has {status}; there is nothing to continue.")
+    raise typer.Exit(DIVERGED if status == "diverged" else 0)
 
 
 @lasting()

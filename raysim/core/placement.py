@@ -11,6 +11,8 @@ from raysim.core.plugin import ConfigError, Plugin
 
 IN_JOB = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Environment variable that Ray sets in jobs; their runs use the job's cluster."""
+SUBMITTED = "RAYSIM_GROUP"
+"""Environment variable that is set in all processes of a job of ``raysim submit``."""
 MOST_ACTORS = 100_000
 
 Seconds = Annotated[float, Field(gt=0, le=1e9)]
@@ -50,7 +52,8 @@ class Placement(Plugin):
         address: Ray cluster to connect to ("auto" or host:port). None uses the running Ray or starts one here, which
             listens on 127.0.0.1 only. To let other machines join, use ``ray start --head`` and give its address.
         timeout: maximum time to wait for the actors in one exchange, in seconds.
-        wait: maximum time to wait for CPUs and GPUs that other work on the cluster uses, in seconds.
+        wait: maximum time to wait for CPUs and GPUs that other work on the cluster uses, in seconds. After the
+            loss of a node, the run waits this long for another, and then continues on its remaining actors.
     """
 
     actors: Annotated[int, Field(ge=0, le=MOST_ACTORS)] = 0

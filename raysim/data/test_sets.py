@@ -29,6 +29,7 @@ from raysim.engine.file_array import AnyArray, FileArray
 from raysim.evaluation.class_names import class_names, class_numbers, has_classes
 from raysim.evaluation.test_set import TestSet
 from raysim.files.file_paths import existing
+from raysim.files.on_driver import on_driver
 from raysim.network.packed_inputs import unpack
 
 Pair = tuple[AnyArray, np.ndarray]
@@ -70,10 +71,15 @@ def added(
 
 def _examples(asked: TestSet, data: Data, like: Dataset) -> Pair:
     """Return a set's examples as the network reads them."""
+    if asked.data is None and asked.path is None and asked.x is None:
+        return like.x_test, like.y_test
+    return _of_source(asked, data, like)
+
+
+@on_driver
+def _of_source(asked: TestSet, data: Data, like: Dataset) -> Pair:
     if asked.data is not None:
         return _of_data(asked.data, data, like)
-    if asked.path is None and asked.x is None:
-        return like.x_test, like.y_test
     pandas = sys.modules.get("pandas")
     is_frame = pandas is not None and isinstance(asked.x, pandas.DataFrame) and asked.y is None
     is_archive = asked.path is not None and asked.path.lower().endswith(".npz")

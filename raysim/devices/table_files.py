@@ -12,7 +12,7 @@ import numpy as np
 
 from raysim.core.plugin import ConfigError, shown
 from raysim.devices.units import split
-from raysim.files.file_paths import existing
+from raysim.files.on_driver import drivers_file
 from raysim.files.tables.names import TOTAL, folded, position_of, warn_of_letter_case
 
 if TYPE_CHECKING:
@@ -53,12 +53,12 @@ def table_of(path: str, clients: str = "client") -> Table:
         DataError: there is no such file, or it cannot be read.
         ConfigError: the column is missing, or some row names no device.
     """
-    return _read(existing(path, ADVICE), clients, stamp(path))
+    return _read(drivers_file(path, ADVICE), clients, stamp(path))
 
 
 def stamp(path: str) -> tuple[int, int]:
     """Return a file's modification time and size. If either changes, the file is read again."""
-    facts = existing(path, ADVICE).stat()
+    facts = drivers_file(path, ADVICE).stat()
     return facts.st_mtime_ns, facts.st_size
 
 

@@ -20,6 +20,7 @@ from typing import Annotated, Any, TypeGuard, TypeVar
 from pydantic import BeforeValidator
 from pydantic_core import core_schema
 
+from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError, DataError, Plugin, field_types
 from raysim.files.folder_names import expanded
 
@@ -133,7 +134,7 @@ def anchored(plugin: P, folder: Path) -> P:
 
 def absolute(plugin: P) -> P:
     """Return a copy whose relative paths are absolute, from the current folder."""
-    return _mapped(plugin, lambda path, *_: str(Path(path).absolute()))
+    return _mapped(plugin, lambda path, *_: _absolute(path))
 
 
 def whole(path: str, where: str, folder: Path | None = None) -> str:
@@ -146,7 +147,12 @@ def whole(path: str, where: str, folder: Path | None = None) -> str:
     """
     if not _relative(path):
         return path
-    return str(Path(path if folder is None else _beside(folder, path, where, False)).absolute())
+    return _absolute(path if folder is None else _beside(folder, path, where, False))
+
+
+def _absolute(path: str) -> str:
+    """In a submitted job paths stay relative: its uploaded folder is in another place in each attempt."""
+    return path if SUBMITTED in os.environ else str(Path(path).absolute())
 
 
 def _relative(path: str) -> bool:

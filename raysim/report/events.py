@@ -114,10 +114,15 @@ class RoundDone(Event):
 
 @dataclass(frozen=True, eq=False)
 class Saved(Event):
-    """A checkpoint was written."""
+    """A checkpoint was written; ``timed`` if only because ``checkpoint_seconds`` had passed."""
 
     kind: ClassVar[str] = "checkpoint"
     round: int
+    timed: bool = False
+
+    def facts(self) -> dict[str, Any]:
+        """Return the round, which is all that logs record of a checkpoint."""
+        return {"round": self.round}
 
 
 @dataclass(frozen=True, eq=False)

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import numpy as np
 
 from raysim.channel.exchange import ROWS_LIMIT
-from raysim.core.interfaces import Dataset
+from raysim.core.interfaces import Data, Dataset
 from raysim.core.plugin import ConfigError, DataError, shown
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.client_names import client_names
 from raysim.evaluation.held_out import who_trains
+from raysim.files.on_driver import on_driver
 from raysim.files.tables.names import tidy
 from raysim.rules.leader import groups_of
 
@@ -57,7 +59,7 @@ def client_groups(sim: Simulation, dataset: Dataset, shards: Shards, P: int) -> 
 
 def _from_column(sim: Simulation, dataset: Dataset, shards: Shards, field: str, column: str) -> np.ndarray:
     try:
-        of_owner = {tidy(name): value for name, value in sim.data.by_owner(column).items()}
+        of_owner = {tidy(name): value for name, value in _by_owner(sim.data, column).items()}
     except (ConfigError, DataError) as error:
         raise type(error)(f"{field} is the column {shown(column)}: {error}") from None
     names_N = client_names(dataset, shards)
@@ -67,3 +69,8 @@ def _from_column(sim: Simulation, dataset: Dataset, shards: Shards, field: str, 
             "the examples of several owners. Use the partition ByGroup, or a number of groups."
         )
     return np.array([of_owner[tidy(name)] for name in names_N], object)
+
+
+@on_driver
+def _by_owner(data: Data, column: str) -> Mapping[str, str]:
+    return data.by_owner(column)

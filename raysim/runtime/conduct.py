@@ -17,6 +17,7 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.report.events import Ready, Timed, Waiting
 from raysim.runtime import footprint
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
+from raysim.runtime.actors.no_hosts import NoHosts
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device_advice import advice, computes
 from raysim.runtime.events import EventLog, Watch
@@ -138,7 +139,12 @@ def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:
         return LocalFleet(ready.setup, ready.device)
     from raysim.runtime.actors.ray_fleet import RayFleet  # imports Ray
 
-    return RayFleet.start(ready.setup, place, lambda text: log.on_event(Waiting(text)), reserved)
+    def waiting(text: str) -> None:
+        if log.stopping:
+            raise NoHosts("The run was stopped while it waited for client actors.")
+        log.on_event(Waiting(text))
+
+    return RayFleet.start(ready.setup, place, waiting, reserved)
 
 
 def _memory(ready: Prepared, fleet: Any) -> int:

@@ -34,7 +34,9 @@ from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, Rou
 from raysim.rule import Rule
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
 from raysim.runtime.actors.local_fleet import HostLost, RunFleet
+from raysim.runtime.actors.no_hosts import NoHosts
 from raysim.runtime.asynchronous import AsynchronousRounds
+from raysim.runtime.checkpoint_timer import CheckpointTimer
 from raysim.runtime.cohort_table import cohort_table, losses
 from raysim.runtime.evaluating import Evaluator, require_apart
 from raysim.runtime.events import EventLog
@@ -104,6 +106,7 @@ class Coordinator:
         self.ending = Ending(ready.simulation)
         self.keeps_rows = False  # whether clients keep rows, which are lost with their hosts
         self._lost = self._gone_back = 0
+        self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
         self._own_code = global_generators.has_own_code(ready.simulation)
         waiting = Rounds if ready.times is None else TimedRounds
         self._rule = with_layers(ready.simulation.rule, ready.layout.shared_parameters)
@@ -299,9 +302,12 @@ class Coordinator:
             self._evaluate(clients)
         measured = clients.measured() | self._spent()
         self.tell(RoundDone(round, self.tally.client_updates, self.tally.seconds, measured))
-        due = sim.checkpoint_every and round % sim.checkpoint_every == 0
-        if due and round < sim.rounds and not self.ending.reason:  # run() writes the last one
+        if round >= sim.rounds or self.ending.reason:  # run() writes the last one
+            return
+        if sim.checkpoint_every and round % sim.checkpoint_every == 0:
             self._checkpoint()
+        elif self._timer.due and not self.log.stopping:
+            self._checkpoint(timed=True)
 
     def diverge(self, clients: Clients | Arrivals) -> Outcome:
         """End the run after a round that produced non-finite numbers, keeping the server from before it."""
@@ -363,10 +369,11 @@ class Coordinator:
         times = times_of(state, ready.times) if ready.times else {}
         return times if ready.channel.group_N is None else times | top_bits(state)
 
-    def _checkpoint(self) -> None:
+    def _checkpoint(self, timed: bool = False) -> None:
         self.server = self.evaluator.with_layers(self.server)
         if self.record.needs_checkpoint(self.server):
-            self.tell(Saved(self.server.round))
+            with self._timer.writing():
+                self.tell(Saved(self.server.round, timed))
             self._gone_back = 0
 
     # ---- going back ------------------------------------------------------------------------------------------
@@ -400,7 +407,9 @@ class Coordinator:
     def _repeat(self, error: HostLost) -> None:
         """Repeat a round that lost a host, from the last checkpoint if clients' rows were lost with it."""
         self._lost += 1
-        if self._lost > RETRIES:
+        if self._lost > RETRIES or isinstance(error, NoHosts):
+            if self.server.round and not self.keeps_rows and not self.fleet.keeps_rows:
+                self._checkpoint()  # the server has all of the run's state
             raise error
         self.tell(Warned(f"{error} Round {self.server.round} is repeated."))
         if self.keeps_rows:
@@ -409,7 +418,7 @@ class Coordinator:
     def _go_back(self, error: HostLost) -> None:
         """Return to the last checkpoint after losing a host between rounds."""
         self._gone_back += 1
-        if self._gone_back > RETRIES:
+        if self._gone_back > RETRIES or isinstance(error, NoHosts):
             raise error
         self.tell(Warned(f"{error} Returning to the last checkpoint."))
         self.restore()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import signal
 import threading
 import warnings
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from raysim.report.events import STOP, Event, Listener, Warned
@@ -19,8 +19,10 @@ if TYPE_CHECKING:
 Watch = Callable[[Event], object]
 """A function that is called with each event; it may return ``STOP``."""
 
-ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-"""Signals that end a process: Ctrl-C, a request to terminate, a closed terminal."""
+BATCH_SIGNALS = (signal.SIGTERM, signal.SIGUSR1)
+"""Signals that batch systems send to all processes of a job: at its time limit, and as a warning before."""
+ENDING_SIGNALS = (signal.SIGINT, signal.SIGHUP, *BATCH_SIGNALS)
+"""Signals that end a process, with Ctrl-C and a closed terminal."""
 
 
 class EventLog(Listener):
@@ -142,24 +144,30 @@ class Hook(Listener):
 
 
 @contextmanager
-def interruptible(stop: Callable[[], Any]) -> Iterator[None]:
-    """Within the context the first Ctrl-C, SIGTERM or SIGHUP calls ``stop``, and the next one has its usual effect.
+def interruptible(stop: Callable[[], Any], numbers: Sequence[int] = ENDING_SIGNALS) -> Iterator[None]:
+    """Within the context the first of these signals calls ``stop``, and the next one has its usual effect.
 
-    SIGTERM and SIGHUP keep their handlers if this process ignores them (``nohup``) or handles them itself.
+    SIGUSR1 is only a warning, so the SIGTERM that follows it does not interrupt a checkpoint. Signals other than Ctrl-C
+    keep their handlers if this process ignores them (``nohup``) or handles them itself.
     """
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    before = {number: signal.getsignal(number) for number in ENDING_SIGNALS}
+    before = {number: signal.getsignal(number) for number in numbers}
     before = {number: handler for number, handler in before.items() if _replaceable(number, handler)}
+    stopped = False
 
-    def usual(*_: Any) -> None:
+    def usual() -> None:
         for number, handler in before.items():
             signal.signal(number, handler)
 
-    def once(*_: Any) -> None:
-        usual()
-        stop()
+    def once(number: int, _: Any) -> None:
+        nonlocal stopped
+        if number != signal.SIGUSR1:
+            usual()
+        if not stopped:
+            stopped = True
+            stop()
 
     for number in before:
         signal.signal(number, once)
@@ -167,6 +175,31 @@ def interruptible(stop: Callable[[], Any]) -> Iterator[None]:
         yield
     finally:
         usual()
+
+
+def like_ctrl_c() -> AbstractContextManager[None]:
+    """Return a context in which the signals of batch systems act like Ctrl-C, for work that consists of many runs."""
+    return interruptible(_press_ctrl_c, BATCH_SIGNALS)
+
+
+def _press_ctrl_c() -> None:
+    handler = signal.getsignal(signal.SIGINT)
+    if not callable(handler):  # shells ignore it for commands in the background
+        raise KeyboardInterrupt
+    handler(signal.SIGINT, None)
+
+
+@contextmanager
+def handlers_kept() -> Iterator[None]:
+    """Restore this process's handlers afterwards: Ray installs its own for SIGTERM."""
+    before = {number: signal.getsignal(number) for number in ENDING_SIGNALS}
+    try:
+        yield
+    finally:
+        if threading.current_thread() is threading.main_thread():
+            for number, handler in before.items():
+                if callable(handler):
+                    signal.signal(number, handler)
 
 
 def _replaceable(number: int, handler: Any) -> bool:

@@ -24,7 +24,7 @@ from raysim.report.progress import Progress
 from raysim.result import Result
 from raysim.runtime.conduct import conduct
 from raysim.runtime.events import EventLog, Hook, Listeners, Watch, Watcher, interruptible
-from raysim.runtime.folder import run_folder
+from raysim.runtime.folder import resuming, run_folder
 from raysim.runtime.logged_runs import Loggers, RunLogging
 from raysim.runtime.outcome import Outcome
 from raysim.simulation import Simulation
@@ -172,6 +172,24 @@ def resume(
             f"{error} If the data have moved, or the run began on another machine, write their new path into "
             f"{place}/experiment.yaml."
         ) from None
+
+
+def run_or_resume(simulation: Simulation, folder: str | Path, *, progress: bool = False) -> Result | None:
+    """Start an experiment in a folder, or resume it if it has begun there; return None if it has ended there.
+
+    Raises:
+        ConfigError: the folder holds another experiment.
+    """
+    place = storage.located(folder)
+    if storage.content(place, "run.json") is None:
+        return drive(simulation, place, progress=progress)
+    status = reading.read_status(place)
+    complete = status["status"] == "finished" and simulation.rounds <= status["round"]
+    if complete or status["status"] == "diverged":
+        simulation = same_experiment.experiment(place, placed(simulation))
+        resuming.require_same_files(place, simulation, {})
+        return None
+    return resume(place, simulation, progress=progress)
 
 
 def _require_unfinished(place: Path | str, status: dict[str, Any], simulation: Simulation | None) -> None:

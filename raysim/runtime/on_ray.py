@@ -3,11 +3,14 @@
 With client actors the coordinator needs no CPU of its own and runs on this process's node, where the run's folder is.
 Without them it trains the clients itself and reserves CPUs (and a GPU, if the placement has one): on this node if the
 folder is a path, anywhere in the cluster if it is a URL. Ray removes all actors when this process ends.
+
+If the coordinator dies, another one continues from the last checkpoint.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,16 +22,19 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, Place
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
-from raysim.report.events import Waiting
+from raysim.report.events import Event, Saved, Waiting, Warned
 from raysim.runtime.actors import actor_pool, waiting_actors
 from raysim.runtime.actors.coordinator_actor import CoordinatorActor
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.actors.transport import carried
 from raysim.runtime.actors.waiting_actors import Started
 from raysim.runtime.cluster import placement_groups, reserving
+from raysim.runtime.coordinator import RETRIES
 from raysim.runtime.events import STOP, Watch, interruptible
+from raysim.runtime.folder import abandoned
 from raysim.runtime.outcome import Outcome
-from raysim.stored import checkpoint
+from raysim.stored import checkpoint, storage
+from raysim.stored.manifest import STATUS
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -51,41 +57,127 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
 
     Raises:
         ConfigError: the cluster does not have the resources that the run needs.
-        CoordinatorLost: the coordinator died.
+        CoordinatorLost: the coordinator died repeatedly, or there is no node for another.
     """
     _require_shared(place)
     placement = simulation.placement
-    tell = lambda text: watch(Waiting(text))
-    folder = place.resolve() if isinstance(place, Path) else place
+    follower = _Follower(simulation, place, again, watch)
     placement_groups.connect(placement)
-    started = waiting_actors.take(placement) or _started(placement, place, tell)
-    coordinator, theirs = started.coordinator, None
-    if placement.actors:
-        theirs = replace(started.reserved, own=False, again=started.may_wait)
+    started = waiting_actors.take(placement) or _started(
+        placement, _reserved(placement, place, follower.tell)
+    )
     try:
-        _await_start(coordinator, tell)
-        ray.get(coordinator.prepare.remote(carried(simulation), folder, again, theirs))
-        outcome = _watched(coordinator, place, watch)
-    except BaseException as error:
+        while (outcome := follower.attempt(started)) is None:
+            started.kill()
+            started = _started(placement, started.reserved)
+    except BaseException:
         started.end()
-        if isinstance(error, RayError) and (reason := placement_groups.start_failure(error)):
-            raise ConfigError(f"The coordinator cannot start: {reason}") from None
-        if not isinstance(error, (RayActorError, OutOfMemoryError)):
-            raise
-        raise CoordinatorLost(_lost(place, error)) from None
+        raise
     waiting_actors.wait(started)
     return outcome
 
 
-def _started(placement: Placement, place: Path | str | None, tell: reserving.Tell) -> Started:
-    """Reserve resources for a coordinator and its client actors, and start them.
+class _Follower:
+    """Follows a run through the lives of its coordinators; arguments as for ``run``."""
 
-    This process reserves them, since a coordinator that is killed would not release its own.
-    """
+    def __init__(self, simulation: Simulation, place: Path | str | None, again: bool, watch: Watch) -> None:
+        self.simulation = simulation
+        self.place = place
+        self.again = again
+        self.watch = watch
+        self.stopping = False
+        self.losses = 0  # since the last checkpoint
+
+    def tell(self, text: str) -> None:
+        """Say what the run waits for."""
+        self.watch(Waiting(text))
+
+    def attempt(self, started: Started) -> Outcome | None:
+        """Return the run's outcome; None if this coordinator died, and another one should continue."""
+        place = self.place
+        folder = place.resolve() if isinstance(place, Path) else place
+        theirs = None
+        if started.placement.actors:
+            theirs = replace(started.reserved, own=False, again=started.may_wait)
+        try:
+            self._await_start(started)
+            ray.get(started.coordinator.prepare.remote(carried(self.simulation), folder, self.again, theirs))
+            return self._watched(started.coordinator)
+        except RayError as error:
+            if why := placement_groups.start_failure(error):
+                raise ConfigError(f"The coordinator cannot start: {why}") from None
+            if not isinstance(error, (RayActorError, OutOfMemoryError)):
+                raise
+            self._lost(error)
+            return None
+
+    def _lost(self, error: RayError) -> None:
+        """Prepare the next attempt, or give up."""
+        what = f"The coordinator of the run died, possibly with its node ({type(error).__name__})."
+        abandoned.record_end(self.place, "stopped" if self.stopping else "failed", what)
+        self.losses += 1
+        if self.stopping or self.losses > RETRIES:
+            raise CoordinatorLost(f"{what} {checkpoint.resume_advice(self.place)}") from None
+        self.again |= self.place is not None and storage.content(self.place, STATUS) is not None
+        self.watch(Warned(f"{what} Another one continues from the last checkpoint."))
+
+    def _await_start(self, started: Started) -> None:
+        """Wait until the actor answers, which takes long on a busy machine, or if it needs a new node."""
+        placement = started.placement
+        group = None if placement.actors else started.reserved.group
+        for_node = reserving.Wait([placement_groups.process_bundle(placement)], placement.wait, self.tell)
+        first = started.coordinator.ready.remote()
+        waited = 0
+        while not ray.wait([first], timeout=1)[0]:
+            if group and not reserving.is_placed(group):
+                try:
+                    for_node.check()
+                except ConfigError as error:
+                    raise CoordinatorLost(f"{error} {checkpoint.resume_advice(self.place)}") from None
+                continue
+            waited += 1
+            if waited >= placement_groups.START:
+                raise RuntimeError(
+                    f"The coordinator has not started within {waited} s. See `ray status` and the node's logs."
+                )
+            if waited % reserving.EACH < 1:
+                self.tell("waiting for the coordinator to start")
+        try:
+            ray.get(first)
+        except RayTaskError as error:
+            raise error.cause from None
+
+    def _watched(self, coordinator: Any) -> Outcome:
+        """Forward events until the run ends; return its outcome, or raise its error."""
+
+        def stop() -> None:
+            self.stopping = True
+            coordinator.stop.remote()
+
+        ended = coordinator.run.remote()
+        with interruptible(stop):
+            try:
+                for event in _events(coordinator, ended):
+                    if isinstance(event, Saved):
+                        self.losses = 0
+                    if self.watch(event) is STOP:
+                        stop()
+                return ray.get(ended)
+            except RayTaskError as error:
+                raise _own(error, self.place) from None
+
+
+def _reserved(
+    placement: Placement, place: Path | str | None, tell: reserving.Tell
+) -> placement_groups.Reserved:
+    """Reserve a run's resources. This process does so, since they must outlast a coordinator that is killed."""
     if placement.actors:
-        reserved = placement_groups.reserve(placement, tell)
-    else:
-        reserved = placement_groups.Reserved(placement_groups.reserve_process(placement, place, tell))
+        return placement_groups.reserve(placement, tell)
+    return placement_groups.Reserved(placement_groups.reserve_process(placement, place, tell))
+
+
+def _started(placement: Placement, reserved: placement_groups.Reserved) -> Started:
+    """Start a coordinator and its client actors."""
     begun = time.time()
     try:
         coordinator = ray.remote(**_options(placement, reserved))(CoordinatorActor).remote()
@@ -122,27 +214,19 @@ def _options(placement: Placement, reserved: placement_groups.Reserved) -> dict[
     }
 
 
-def _watched(coordinator: Any, place: Path | str | None, watch: Watch) -> Outcome:
-    """Forward events until the run ends; return its outcome, or raise its error."""
-    ended = coordinator.run.remote()
+def _events(coordinator: Any, ended: Any) -> Iterator[Event]:
+    """Yield a coordinator's events, until the call that runs it has ended."""
     seen, pending, last = 0, None, False
-    with interruptible(lambda: coordinator.stop.remote()):
-        try:
-            while True:
-                done, _ = ray.wait([ended], timeout=PERIOD)
-                if pending is None:
-                    pending, last = coordinator.events_since.remote(seen), bool(done)
-                if not ray.wait([pending], timeout=PERIOD)[0]:
-                    continue  # the machine is busy
-                for event in ray.get(pending):
-                    seen += 1
-                    if watch(event) is STOP:
-                        coordinator.stop.remote()
-                pending = None
-                if last:
-                    return ray.get(ended)
-        except RayTaskError as error:
-            raise _own(error, place) from None
+    while pending is not None or not last:
+        done, _ = ray.wait([ended], timeout=PERIOD)
+        if pending is None:
+            pending = coordinator.events_since.remote(seen)
+            last = bool(done)
+        if ray.wait([pending], timeout=PERIOD)[0]:  # otherwise the machine is busy
+            events = ray.get(pending)
+            seen += len(events)
+            pending = None
+            yield from events
 
 
 def _own(error: RayTaskError, place: Path | str | None) -> BaseException:
@@ -151,24 +235,3 @@ def _own(error: RayTaskError, place: Path | str | None) -> BaseException:
     if not isinstance(cause, RayError):
         return cause
     return HostLost(f"The cluster caused the run to fail: {reason(cause)}. {checkpoint.resume_advice(place)}")
-
-
-def _await_start(coordinator: Any, tell: reserving.Tell) -> None:
-    """Wait until the actor answers, which takes long on a busy machine."""
-    first, waited = coordinator.ready.remote(), 0.0
-    while not ray.wait([first], timeout=reserving.EACH)[0]:
-        waited += reserving.EACH
-        if waited >= placement_groups.START:
-            raise RuntimeError(
-                f"The coordinator has not started within {waited:.0f} s. See `ray status` and the node's logs."
-            )
-        tell("waiting for the coordinator to start")
-    try:
-        ray.get(first)
-    except RayTaskError as error:
-        raise error.cause from None
-
-
-def _lost(place: Path | str | None, error: Exception) -> str:
-    what = f"The coordinator of the run died, possibly with its node ({type(error).__name__})."
-    return f"{what} {checkpoint.resume_advice(place)}"

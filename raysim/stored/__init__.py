@@ -6,6 +6,7 @@ client_models.py    reads one client's own model from a checkpoint
 reading.py          reads a folder for results, figures and commands
 checkpoint.py       writes, uploads, finds and reads checkpoints
 row_files.py        writes and reads the rows that clients keep, without copying all of them
+mirror.py           keeps a working folder and a URL alike, for sweeps and probes
 owner.py            decides who may write and delete: one process, and only raysim's own files
 manifest.py         records what a run has written, and checks files against that record
 storage.py          reads and writes files on a disk or behind a URL, and uploads a working folder

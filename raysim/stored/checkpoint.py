@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import contextlib
 import io
+import itertools
 import json
 import os
 import secrets
 import shutil
 import warnings
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -41,6 +42,7 @@ from raysim.stored.manifest import (
     checkpoint_files,
     file_digest,
     parse_checkpoint,
+    parse_json,
     sealed,
     verify,
 )
@@ -133,10 +135,7 @@ def save(
         ) from None
     finally:
         shutil.rmtree(partial, ignore_errors=True)
-    if keep != "all":
-        disk = storage.Disk(root)
-        kept = [int(name) for name in _names(disk) if int(name) <= server.round][:keep]
-        _delete_old(disk, server.round, kept)
+    _delete_old(storage.Disk(root), manifest, keep)
     return Checkpoint(final, manifest)
 
 
@@ -176,17 +175,14 @@ def _remedy(error: Exception, server: Server) -> str:
     return f"Free some space (this one needs about {megabytes} MB and the clients' rows)"
 
 
-def upload(last: Checkpoint, target: storage.Upload, earlier: list[int], keep: Keep) -> list[int]:
+def upload(last: Checkpoint, target: storage.Upload, earlier: Checkpoint | None, keep: Keep) -> None:
     """Upload the metrics so far and a checkpoint, and delete the oldest checkpoints behind the URL.
 
     Args:
         last: the checkpoint, in the working folder.
         target: the working folder and its destination.
-        earlier: rounds of the checkpoints that are uploaded already, the oldest first.
+        earlier: the checkpoint that was uploaded before, for messages.
         keep: number of checkpoints that remain.
-
-    Returns:
-        The rounds of the checkpoints that remain.
 
     Raises:
         CheckpointError: the storage refused. The message says what is intact, and where.
@@ -206,28 +202,42 @@ def upload(last: Checkpoint, target: storage.Upload, earlier: list[int], keep: K
         target.pending.add(name)
         with contextlib.suppress(StorageError):
             target.require_owner(0.0)  # a new owner deletes what is half written
-        stored = f"has that of round {earlier[-1]}" if earlier else "has none"
+        stored = f"has that of round {earlier.manifest['round']}" if earlier else "has none"
         raise CheckpointError(
             f"The checkpoint of round {round} could not be written to {remote.url}/{name}: {error}. It is intact in "
             f"{target.path} on {os.uname().nodename}; {remote.url} {stored}. When the storage works again, continue "
             f"from there: {command('resume', remote.url)}; or on that machine alone: {command('resume', target.path)}"
         ) from None
-    if keep == "all":
-        return [*earlier, round]
-    kept = [*earlier, round][-keep:]
     try:
-        _delete_old(remote, round, kept)
+        _delete_old(remote, last.manifest, keep)
     except StorageError as error:
         warnings.warn(f"Old checkpoints at {remote.url} cannot be deleted: {error}.", stacklevel=2)
-    return kept
 
 
-def _delete_old(root: storage.Folder, round: int, kept: Collection[int]) -> None:
-    """Delete the checkpoints before a round, complete or not, except those of the kept rounds."""
-    for name in root.names("checkpoints"):
-        if _is_round(name) and int(name) < round and int(name) not in kept:
-            with _ignoring_disk_errors():
-                owner.remove_checkpoint(root, f"checkpoints/{name}")
+def _delete_old(root: storage.Folder, newest: dict[str, Any], keep: Keep) -> None:
+    """Delete the checkpoints that the one with this manifest makes needless, and incomplete ones before it.
+
+    Timed checkpoints fall on rounds that depend on the machine. So they never displace those that the user asked for:
+    the last two remain until another kind of checkpoint follows.
+    """
+    round = newest["round"]
+    earlier = lambda: (name for name in _names(root) if int(name) < round)
+    needless = list(itertools.takewhile(lambda name: _is_timed(root, name), earlier()))
+    if newest.get("timed"):
+        needless = needless[1:]
+    elif keep != "all":
+        kept = set(itertools.islice(earlier(), len(needless), len(needless) + keep - 1))
+        rounds = filter(_is_round, root.names("checkpoints"))
+        needless = [name for name in rounds if int(name) < round and name not in kept]
+    for name in needless:
+        with _ignoring_disk_errors():
+            owner.remove_checkpoint(root, f"checkpoints/{name}")
+
+
+def _is_timed(root: storage.Folder, name: str) -> bool:
+    with _ignoring_disk_errors(), contextlib.suppress(Damaged, ConfigError):
+        return bool(parse_json(root.read(f"checkpoints/{name}/manifest.json") or b"").get("timed"))
+    return False
 
 
 def set_aside(folders: Iterable[Path], remote: storage.Storage | None) -> None:
@@ -235,16 +245,27 @@ def set_aside(folders: Iterable[Path], remote: storage.Storage | None) -> None:
 
     Args:
         folders: of the checkpoints on this machine.
-        remote: the storage that they were downloaded from. It cannot rename folders, so the manifest is renamed.
+        remote: the storage that they were downloaded from. It cannot rename, so they are copied and deleted.
     """
     for folder in folders:
-        name = f"checkpoints/{folder.name}/manifest"
+        unused = f"{folder.name}.{secrets.token_hex(4)}.unused"
         if remote:
             with contextlib.suppress(StorageError):
-                remote.put(folder / "manifest.json", f"{name}.unused")
-                remote.remove(f"{name}.json")
+                _move(remote, folder, unused)
         with contextlib.suppress(OSError):
-            os.replace(folder, folder.with_name(f"{folder.name}.{secrets.token_hex(4)}.unused"))
+            os.replace(folder, folder.with_name(unused))
+
+
+def _move(remote: storage.Storage, downloaded: Path, new_name: str) -> None:
+    old = f"checkpoints/{downloaded.name}"
+    names = [name for name, is_file in remote.entries(old).items() if is_file]
+    for name in names:
+        file = downloaded / name
+        if file.exists() or remote.get(f"{old}/{name}", file):
+            remote.put(file, f"checkpoints/{new_name}/{name}")
+    for name in sorted(names, key=lambda name: name != "manifest.json"):
+        remote.remove(f"{old}/{name}")
+    remote.remove_empty(old)
 
 
 # ---- finding ---------------------------------------------------------------------------------------------------------

@@ -55,7 +55,7 @@ from raysim.user_code.fingerprint import but_for_module_names, fingerprint, modu
 from raysim.user_code.header import code_lines, missing
 from raysim.user_code.import_paths import folder_of, is_own, path_of
 
-FREE = ("placement", "name", "keep_checkpoints", "loggers", "record")
+FREE = ("placement", "name", "keep_checkpoints", "loggers", "record", "checkpoint_seconds")
 """Fields that change no number."""
 HIDDEN = "in Python only"
 """Recorded in place of what no file can hold."""

@@ -238,13 +238,22 @@ class Storage:
         }
 
     def remove(self, name: str) -> None:
-        """Delete a file, or a folder with all that is in it, if it exists."""
-        tried(lambda: self._or_none(lambda: self.fs.rm(self._path(name), recursive=True)))
+        """Delete a file, if it exists."""
+        # Not fs.rm, which takes [, * and ? in a path for a pattern, and so deletes the files of other runs.
+        tried(lambda: self._or_none(lambda: self.fs.rm_file(self._path(name))))
 
     def remove_empty(self, name: str) -> None:
         """Delete an empty folder. Object stores have none."""
         if self.directories:
-            self.remove(name)
+            with contextlib.suppress(OSError):  # a user may have put a file there a moment ago
+                self.fs.rmdir(self._path(name))
+
+    def files(self, name: str = "") -> list[str]:
+        """Return all files at or below a name, as paths from this folder."""
+        found = tried(lambda: self._or_none(lambda: self.fs.find(self._path(name)))) or []
+        names = (path.removeprefix(self.root).lstrip("/") for path in found)
+        # Object stores allow any name, also one that would lead out of a folder on a disk.
+        return [name for name in names if not {"..", ""} & set(name.split("/"))]
 
     def _or_none(self, ask: Callable[[], T]) -> T | None:
         self.fs.invalidate_cache()  # other processes write here too

@@ -21,6 +21,7 @@ from raysim.report.plots import literal
 from raysim.report.tables import final_values, summarised
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
+from raysim.runtime.events import like_ctrl_c
 from raysim.runtime.logged_runs import grouped
 from raysim.simulation import Simulation
 from raysim.stored.storage import located
@@ -187,7 +188,7 @@ class Study:
             self._go_on_as_begun(root, fresh, tell)
             run_folders.require_room(root, {name: simulation for _, name, simulation in self.experiments()})
         configuration = {"study.variants": ", ".join(self.variants), "study.seeds": self.seeds}
-        with grouped(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers:
+        with like_ctrl_c(), grouped(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers:
             for label, name, simulation in self.experiments():
                 place = None if root is None else run_folders.inside(root, name)
                 one = simulation if place else simulation.replaced(name=name)

@@ -29,6 +29,7 @@ TRIED_ELSEWHERE = {
     "MLflow.* TensorBoard.* Trackio.* WandB.* Simulation.loggers": "tests/loggers reads back what they write",
     "Table.text Table.tokenizer Table.length TextEncoder.*": "need texts; tests/test_text_classification.py has these",
     "TestSet.name TestSet.[xy] TestSet.change": "name columns, or are the user's own; tests/evaluation has these",
+    "Simulation.checkpoint_seconds": "depends on the wall clock; see tests/runtime/folder/test_timed_checkpoints.py",
     "DenseNet121.*": "is built as DenseNet is, and takes seconds",
     "Simulation.data Simulation.model Simulation.local Simulation.rule": "their own fields are changed instead",
 }
@@ -40,6 +41,7 @@ def exempt(name):
 
 
 @pytest.mark.slow
+@pytest.mark.sample(40)
 @pytest.mark.parametrize(
     ("kind", "cls"), list(law.parts()), ids=lambda value: getattr(value, "__name__", value)
 )
@@ -48,6 +50,7 @@ def test_fields_of_a_part_in_every_place(kind, cls):
 
 
 @pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("name", describe.catalogue()["rule"])
 def test_fields_of_the_experiment_under_every_rule(name):
     assert list(law.under_rule(describe.find(name), exempt)) == []

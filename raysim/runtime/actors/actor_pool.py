@@ -31,6 +31,7 @@ from raysim.engine.round_plan import RoundPlan
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.client_actor import ClientActor
 from raysim.runtime.actors.local_fleet import HostLost
+from raysim.runtime.actors.no_hosts import NoHosts
 from raysim.runtime.actors.transport import Line
 from raysim.runtime.cluster import placement_groups, reserving
 
@@ -66,9 +67,11 @@ class ActorPool:
         self.nodes = [""] * placement.actors
         """The id of each actor's node."""
         self.kernels: list[dict[str, str]] = []
+        self.absent: dict[int, Any] = {}
+        """Actors that wait for a node while the run continues without them, each with its call of ``set_up``."""
         try:
             self.actors = list(self.reserved.actors or start_all(placement, self.reserved))
-            self._await(list(range(placement.actors)))
+            self._start()
         except BaseException:
             self.end()
             raise
@@ -112,22 +115,73 @@ class ActorPool:
 
     # ---- starting and replacing ---
 
+    def _start(self) -> None:
+        try:
+            self._await(self.present)
+        except LOST as error:
+            warnings.warn(self.replace_dead(error), stacklevel=2)
+
+    @property
+    def present(self) -> list[int]:
+        """The actors that work."""
+        return [i for i in range(len(self.actors)) if i not in self.absent]
+
     def _await(self, indices: list[int]) -> None:
-        """Give these actors the experiment once they have started, and connect to those on this machine."""
-        if not indices:
-            return
-        calls = [self.actors[i].set_up.remote(*self._arguments()) for i in indices]
+        """Give these actors the experiment once they have started.
+
+        Those without a node stay absent after ``Placement.wait``, if others are there to do their work.
+
+        Raises:
+            NoHosts: all nodes are lost, and none came in time.
+        """
+        self.absent |= {i: self.actors[i].set_up.remote(*self._arguments()) for i in indices}
         seconds = placement_groups.patience(self.placement)
         if isinstance(self.setup.dataset.x_train, FileArray):
             seconds += self.placement.timeout  # the node may have to load its data first
-        until = time.monotonic() + seconds
-        while len(ray.wait(calls, num_returns=len(calls), timeout=reserving.EACH)[0]) < len(calls):
-            if time.monotonic() > until:
+        begin = time.monotonic()
+        due = reserving.EACH
+        for_node = reserving.Wait(placement_groups.bundles(self.placement), self.placement.wait, self.tell)
+        while self.admit(reserving.LOOK):
+            waited = time.monotonic() - begin
+            if self.absent.keys() <= placement_groups.without_node(self.placement, self.reserved):
+                if self.present and waited >= self.placement.wait:
+                    return
+                self._keep_waiting(for_node)
+            elif waited > seconds:
                 raise RuntimeError(
                     f"The client actors did not start within {seconds:.0f} s. See `ray status` and the nodes' logs."
                 )
-            self.tell(f"waiting for client actors to start; at most {until - time.monotonic():.0f} s")
+            elif waited > due:
+                due = waited + reserving.EACH
+                self.tell(f"waiting for client actors to start; at most {seconds - waited:.0f} s")
+
+    def _keep_waiting(self, for_node: reserving.Wait) -> None:
+        try:
+            for_node.check()
+        except ConfigError as error:
+            if not self.present:
+                raise NoHosts(f"All client actors died. {error}") from None
+
+    def admit(self, seconds: float = 0.0) -> set[int]:
+        """Let the absent actors work that are set up within so many seconds; return those that stay absent."""
+        if self.absent:
+            ready, _ = ray.wait(list(self.absent.values()), num_returns=len(self.absent), timeout=seconds)
+            calls = {i: self.absent.pop(i) for i in list(self.absent) if self.absent[i] in ready}
+            try:
+                self._join(list(calls), list(calls.values()))
+            except LOST:
+                for i in calls:  # so that they are replaced: some have joined only in part
+                    ray.kill(self.actors[i])
+                raise
+        return set(self.absent)
+
+    def _join(self, indices: list[int], calls: list[Any]) -> None:
+        """Learn where these actors are, and connect to those on this machine."""
+        if not indices:
+            return
         self._hear(calls)
+        if self.form != self.setup.form:
+            self._set_form(indices)
         places = self.get([self.actors[i].node.remote() for i in indices])
         here = ray.get_runtime_context().get_node_id()
         self.kernels += [kernels for _, kernels in places]
@@ -161,9 +215,8 @@ class ActorPool:
             replaced.update(dead)
             try:
                 self._await(dead)
-                self._set_form(dead)
                 # The round is repeated: if it is the first, it must not start from the rows of the interrupted attempt.
-                self.get([actor.load_rows.remote([]) for actor in self.actors])
+                self.get([self.actors[i].load_rows.remote([]) for i in self.present])
                 break
             except LOST:  # Ray started an actor on a node that it does not yet know to be lost
                 if time.monotonic() > until:
@@ -175,20 +228,25 @@ class ActorPool:
         if not names:
             return f"Client actors were unreachable for a moment ({kind})."
         several = len(replaced) > 1
+        if self.absent:
+            return (
+                f"Client actor{'s' * several} {names} died ({kind}). The run continues on {len(self.present)} of "
+                f"{len(self.actors)} actors until the cluster has room for all again."
+            )
         return (
             f"Client actor{'s' * several} {names} died ({kind}) and {'were' if several else 'was'} replaced."
         )
 
     def dead_actors(self) -> list[int]:
         """Return the actors that have died or do not answer; busy ones get the same time limit together."""
-        calls = [actor.pid.remote() for actor in self.actors]
-        answered, _ = ray.wait(calls, num_returns=len(calls), timeout=placement_groups.START)
-        return [i for i, call in enumerate(calls) if call not in answered or not is_alive(call)]
+        calls = {i: self.actors[i].pid.remote() for i in self.present}
+        answered, _ = ray.wait(list(calls.values()), num_returns=len(calls), timeout=placement_groups.START)
+        return [i for i, call in calls.items() if call not in answered or not is_alive(call)]
 
     def set_form(self, form: str) -> None:
         """Change the execution form, also of replacements."""
         self.form = form
-        self._set_form(list(range(len(self.actors))))
+        self._set_form(self.present)
 
     def _set_form(self, indices: list[int]) -> None:
         self.get([self.actors[i].call.remote("set_form", self.form) for i in indices])
@@ -216,10 +274,10 @@ class ActorPool:
 
     @property
     def by_node(self) -> list[int]:
-        """The actors, with those of a node next to each other."""
+        """The actors that work, with those of a node next to each other."""
         first: dict[str, int] = {}
         places = [first.setdefault(node, i) for i, node in enumerate(self.nodes)]
-        return sorted(range(len(places)), key=places.__getitem__)
+        return sorted(self.present, key=places.__getitem__)
 
     def exchange(
         self, exchange: Exchange, parts: list[tuple[int, RoundPlan]]

@@ -31,6 +31,7 @@ from raysim.engine.threads import put_back, use
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.runtime import telemetry
 from raysim.runtime.actors import transport
+from raysim.runtime.cluster import local_ray
 from raysim.stored import checkpoint
 
 PAGE = 4096  # bytes
@@ -77,6 +78,7 @@ class ClientActor:
         self.line: transport.LineListener | None = None
         self.threads: tuple[int, int] | None = None
         reuse_memory()
+        local_ray.shield_only_this_process()
         if setup is not None:
             self.set_up(setup, threads, fraction, *arrays)
 

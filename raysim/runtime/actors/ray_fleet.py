@@ -82,13 +82,14 @@ class RayFleet:
         Results do not depend on the assignment, because sums run over the blocks in a fixed order. The actors of a node
         get neighbouring blocks, whose sums they can add.
         """
-        runs = blocks_by_actor(plan, self.setup.local, self.setup.shards, len(self.actors))
+        runs = blocks_by_actor(plan, self.setup.local, self.setup.shards, len(self.pool.present))
         return [(i, plan.part(a, b)) for i, (a, b) in zip(self.pool.by_node, runs, strict=True) if b > a]
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """See ``Fleet``."""
-        parts = self.assigned(exchange.plan)
         try:
+            self.pool.admit()
+            parts = self.assigned(exchange.plan)
             if self.keeps_rows:
                 self._move_rows(parts)
             answers = self.pool.exchange(exchange, parts)
@@ -164,12 +165,12 @@ class RayFleet:
 
     def _by_chunks(self, method: str, x_P: Tensor, part: str, *more: Any) -> list[Any]:
         """Call a method of the actors on the chunks of a set. Return the results in the order of the chunks."""
-        shares = np.array_split(
-            np.array(chunks(self.setup.dataset, self.setup.shards, part)), len(self.actors)
-        )
+        every = np.array(chunks(self.setup.dataset, self.setup.shards, part))
         x = self.pool.evaluated = sent(x_P, self.pool.evaluated)
         for attempt in range(3):
-            busy = [(a, s.tolist()) for a, s in zip(self.actors, shares, strict=True) if len(s)]
+            present = self.pool.present
+            shares = zip(present, np.array_split(every, len(present)), strict=True)
+            busy = [(self.actors[i], s.tolist()) for i, s in shares if len(s)]
             try:
                 per_actor = self.pool.get(
                     [a.call_and_tell.remote(method, x, s, part, *more) for a, s in busy]
@@ -186,7 +187,8 @@ class RayFleet:
     def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
         """See ``LocalFleet``. The first actor times them."""
         try:
-            timed = lambda form: self.pool.get(self.actors[0].call.remote("time_form", form, plan.part(0, 1)))
+            first = self.actors[self.pool.present[0]]
+            timed = lambda form: self.pool.get(first.call.remote("time_form", form, plan.part(0, 1)))
             seconds = {form: timed(form) for form in forms}
             self.pool.set_form(min(seconds, key=seconds.__getitem__))
         except LOST as error:
@@ -199,19 +201,21 @@ class RayFleet:
         """See ``RunFleet``. Actors on this node write their own files; other rows come through the object store."""
         if not self.keeps_rows:
             return 0
-        files = [folder.resolve() / f"rows-{i}.aside" for i in range(len(self.actors))]
-        calls = [
-            a.save_rows.remote(file) if near else a.rows_packed.remote()
-            for a, file, near in zip(self.actors, files, self.pool.near, strict=True)
-        ]
+        files = {i: folder.resolve() / f"rows-{i}.aside" for i in self.pool.present}
+        calls = {
+            i: self.actors[i].save_rows.remote(file)
+            if self.pool.near[i]
+            else self.actors[i].rows_packed.remote()
+            for i, file in files.items()
+        }
         try:
-            for i, file in enumerate(files):  # one at a time: this node may not have memory for all of them
-                answer, calls[i] = self.pool.get(calls[i]), None
+            for i, file in files.items():  # one at a time: this node may not have memory for all of them
+                answer = self.pool.get(calls.pop(i))
                 if not self.pool.near[i] and len(answer):
                     file.write_bytes(answer)
         except LOST as error:
             raise self._lost(error) from None
-        written = [file for file in files if file.exists()]
+        written = [file for file in files.values() if file.exists()]
         for number, file in enumerate(written):
             file.rename(file.with_name(f"rows-{number}.safetensors"))
         return len(written)
@@ -219,9 +223,10 @@ class RayFleet:
     def load_rows(self, files: list[Path]) -> None:
         """See ``RunFleet``. Files go to the actors in turn."""
         for attempt in range(3):
+            present = self.pool.present
             try:
                 owned = self.pool.get(
-                    [self._load(i, files[i :: len(self.actors)]) for i in range(len(self.actors))]
+                    [self._load(i, files[k :: len(present)]) for k, i in enumerate(present)]
                 )
                 break
             except LOST as error:
@@ -231,7 +236,7 @@ class RayFleet:
         else:
             raise AssertionError
         self.owner_N[:] = -1
-        for i, ids in enumerate(owned):
+        for i, ids in zip(present, owned, strict=True):
             if (self.owner_N[ids] >= 0).any():
                 raise CheckpointError(
                     "The checkpoint has two rows for the same client. Delete it to resume from an earlier one."

@@ -314,9 +314,13 @@ class LineListener:
     def __init__(self, answer: Callable[[bytes], Any]) -> None:
         key = secrets.token_bytes(KEY)
         self.memory: SharedMemory | None = None
-        self._answer, self._listener = answer, Listener(family="AF_UNIX", authkey=key)
+        self._answer = answer
+        try:
+            self._listener = Listener(family="AF_UNIX", authkey=key)
+        except OSError:  # TMPDIR is too long for the path of a socket; Linux also has sockets without a file
+            self._listener = Listener(f"\0raysim-{secrets.token_hex(8)}", "AF_UNIX", authkey=key)
         self._threads = torch.get_num_threads()
-        self.address = Address(str(self._listener.address), key)
+        self.address = Address(os.fsdecode(self._listener.address), key)  # type: ignore[arg-type]
         threading.Thread(target=self._work, name="raysim-calls", daemon=True).start()
 
     def _work(self) -> None:
@@ -369,18 +373,20 @@ def pickled(value: Any) -> bytes:
 ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduced  # type: ignore[index]
 
 
-def carried(value: Any, tensors: Iterable[Tensor] = (), read_only: bool = False) -> Any:
+def carried(value: Any, tensors: Iterable[Tensor] = (), read_only: bool = False, always: bool = False) -> Any:
     """Wrap an experiment for Ray so that another process finds the same user modules as this one.
 
     Args:
         value: the experiment, or its outcome.
         tensors: some that it holds. If they are large together, they travel as arrays: pickling copies them thrice.
         read_only: the receiver never writes to these, so it may use them in its node's object store.
+        always: the value is of another kind, which may hold the user's data sets.
     """
     apart = {_place(t): t.detach() for t in tensors if _is_plain(t)}
     if sum(t.nbytes for t in apart.values()) < vectors.LARGE:
         apart = {}
-    return _Carried(value, apart, read_only) if import_paths.added or apart or _has_items(value) else value
+    needed = always or import_paths.added or apart or _has_items(value)
+    return _Carried(value, apart, read_only) if needed else value
 
 
 def _has_items(value: Any) -> bool:

@@ -50,11 +50,16 @@ class Started:
         return self.reserved.group is None
 
     def end(self) -> None:
+        """End the coordinator and its client actors, and free their resources."""
+        self.kill()
+        with contextlib.suppress(ValueError):
+            self.reserved.release()
+
+    def kill(self) -> None:
         """End the coordinator and its client actors."""
         with contextlib.suppress(RayError, ValueError):  # ValueError: the Ray instance has been shut down
             for actor in (self.coordinator, *self.reserved.actors):
                 ray.kill(actor)
-            self.reserved.release()
 
     def fits(self, placement: Placement) -> bool:
         """Return True if these actors can be reused, because new ones would be identical."""

@@ -6,8 +6,10 @@ import contextlib
 import itertools
 import math
 import os
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import ray
@@ -16,6 +18,7 @@ import yaml
 from raysim.runtime.cluster import node_facts
 
 KUBERAY = "RAY_USAGE_STATS_KUBERAY_IN_USE"  # set in KubeRay's pods
+LOG_TAIL = 1 << 18  # bytes of the autoscaler's log that are read
 
 Bundle = dict[str, float]
 """Amounts by resource, such as {"CPU": 1, "GPU": 0.5}, that one node must provide."""
@@ -79,7 +82,47 @@ def growth() -> Growth | None:
     if limits is None:
         return ANYTHING if _kuberay_scales() else None
     workers = [(kind["resources"], kind["max"]) for kind in limits["types"].values()]
+    if workers and not any(resources for resources, _ in workers):
+        return _of_listed(sum(number for _, number in workers))
     return Growth(workers, math.inf if limits["max"] is None else limits["max"], limits["head"])
+
+
+def _of_listed(workers: int) -> Growth | None:
+    """Machines from a list report their resources only when they have joined; after that the cluster is complete."""
+    return ANYTHING if len(nodes()) <= workers else None
+
+
+def launches() -> tuple[bool, str]:
+    """Return whether the autoscaler is starting machines, and why its latest attempt failed; "" if none did."""
+    from ray.autoscaler.v2.sdk import get_cluster_status
+
+    try:
+        status = get_cluster_status(ray.get_runtime_context().gcs_address)
+    except Exception:  # depends on the autoscaler's version, and only a message needs it
+        return False, ""
+    starting = bool(status.pending_launches or status.pending_nodes)
+    if not status.failed_launches:
+        return starting, ""
+    failed = max(status.failed_launches, key=lambda launch: launch.failed_ts_s or 0)
+    kind = failed.ray_node_type_name
+    details = _logged_failure(kind) or failed.details or "see monitor.log on the head"
+    return starting, f"{kind} did not start: {' '.join(details.split())[:400]}"
+
+
+def _logged_failure(kind: str) -> str:
+    """Return the cloud's last answer for a type of node, if this is the head. Ray's status leaves it out."""
+    from ray._private import worker
+
+    node: Any = worker._global_node
+    with (
+        contextlib.suppress(OSError, AttributeError),
+        open(Path(node.get_logs_dir_path(), "monitor.log"), "rb") as log,
+    ):
+        log.seek(max(0, log.seek(0, os.SEEK_END) - LOG_TAIL))
+        lines = log.read().decode(errors="replace")
+        answers = re.findall(rf"Failed to launch \d+ nodes of type {re.escape(kind)}: (.+)", lines)
+        return answers[-1] if answers else ""
+    return ""
 
 
 def _limits() -> dict[str, Any] | None:

@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
+import atexit
 import logging
 import os
+import shutil
+import signal
+import sys
+import tempfile
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import ray
-from ray._private import ray_constants, services
+from ray._private import ray_constants, services, utils, worker
 
 from raysim.core.cores import cores
+from raysim.engine import memory
+from raysim.runtime.events import BATCH_SIGNALS
 
 DIRECT = "RAY_max_direct_call_object_size"
 """Ray's limit in bytes for arguments and results that travel with a call. With a model of 200 KB a call takes half the
 time that way as through the object store, so a Ray started here gets 1 MB instead of 100 KB."""
+
+LONGEST_TMPDIR = 35
+"""Bytes. The path of a socket may have 103 on macOS and 107 on Linux, and Ray adds up to 68."""
 
 _started: list[str] = []
 
@@ -36,10 +47,10 @@ def start(cpus: int = 1) -> None:
     # Ray would also count Apple's GPU, and NVIDIA's beside a torch that cannot use them.
     gpus = torch.cuda.device_count() if torch.cuda.is_available() else 0
     quiet = {"log_to_driver": False, "logging_level": logging.ERROR}
-    with _on_this_machine_only():
-        ray.init(
-            address="local", num_cpus=max(cpus, cores()), num_gpus=gpus, include_dashboard=False, **quiet
-        )
+    resources = {"num_cpus": max(cpus, cores()), "num_gpus": gpus, "object_store_memory": object_store()}
+    with _on_this_machine_only(), without_api_server(), shielded():
+        ray.init(address="local", include_dashboard=False, **resources, **_folders(), **quiet)
+    _end_by_sigkill()
     _started.append(ray.get_runtime_context().gcs_address)
 
 
@@ -48,19 +59,88 @@ def started_here() -> bool:
     return ray.is_initialized() and ray.get_runtime_context().gcs_address in _started
 
 
+def object_store() -> int | None:
+    """Return the bytes of Ray's object store in a job with a memory limit, which Ray does not see; else None."""
+    if memory.physical() >= memory.installed():
+        return None
+    share = int(ray_constants.DEFAULT_OBJECT_STORE_MEMORY_PROPORTION * memory.physical())
+    # Ray refuses a large store that does not fit into shared memory.
+    shared = max(ray_constants.REQUIRE_SHM_SIZE_THRESHOLD, int(0.95 * utils.get_shared_memory_bytes()))
+    return max(ray_constants.OBJECT_STORE_MINIMUM_MEMORY_BYTES, min(share, shared))
+
+
+def _usual_folder() -> str:
+    return os.environ.get("RAY_TMPDIR") or (sys.platform == "linux" and os.environ.get("TMPDIR")) or "/tmp"
+
+
+def _folders() -> dict[str, Any]:
+    """Return Ray's options for a folder of its own, in a Slurm job or if the usual one is too long for sockets."""
+    usual = _usual_folder()
+    if len(os.fsencode(usual)) <= LONGEST_TMPDIR and "SLURM_JOB_ID" not in os.environ:
+        return {}
+    # Spilled objects may be large, and belong on the job's scratch disk.
+    return {"_temp_dir": own_folder(), "object_spilling_directory": own_folder(tempfile.gettempdir())}
+
+
+def own_folder(parent: str = "/tmp") -> str:
+    """Create a folder that only this user can read, and that is deleted when this process ends."""
+    folder = tempfile.mkdtemp(prefix="raysim-", dir=parent)
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    return folder
+
+
+@contextmanager
+def shielded() -> Iterator[None]:
+    """Block the signals of batch systems for the processes that start within this context, and for their children.
+
+    A run needs its actors for its last checkpoint. Ray shields its processes from Ctrl-C in the same way.
+    """
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, BATCH_SIGNALS)
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def shield_only_this_process() -> None:
+    """In a shielded worker, let the user's code terminate the processes that it starts, such as those of a pool."""
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    if signal.SIGTERM in blocked and threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
+        os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
+
+
+def _end_by_sigkill() -> None:
+    """Spare ``ray.shutdown`` the second that it would wait for each shielded process."""
+    node: Any = worker._global_node
+    for kind in node.all_processes.values():
+        for started in kind:
+            started.process.terminate = started.process.kill
+
+
 @contextmanager
 def _on_this_machine_only() -> Iterator[None]:
-    """Keep a Ray that starts within this context to this machine; Ray has no arguments for that.
-
-    It listens on 127.0.0.1 only, unless the environment decides otherwise. And it starts no API server: without a
-    dashboard that process only gathers usage statistics, for which it asks the metadata services of three clouds even
-    when statistics are turned off.
-    """
+    """A Ray that starts within this context listens on 127.0.0.1 only, unless the environment decides otherwise."""
     constants: Any = ray_constants
-    before = getattr(constants, "ENABLE_RAY_CLUSTER", True), services.start_api_server
-    constants.ENABLE_RAY_CLUSTER = before[0] and "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER" in os.environ
+    before = getattr(constants, "ENABLE_RAY_CLUSTER", True)
+    constants.ENABLE_RAY_CLUSTER = before and "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER" in os.environ
+    try:
+        yield
+    finally:
+        constants.ENABLE_RAY_CLUSTER = before
+
+
+@contextmanager
+def without_api_server() -> Iterator[None]:
+    """A head that starts within this context has no API server; Ray has no argument for that.
+
+    Without a dashboard that process only gathers usage statistics, for which it asks the metadata services of three
+    clouds even when statistics are turned off.
+    """
+    before = services.start_api_server
     services.start_api_server = lambda *_, **__: (None, None)  # as when it fails to start
     try:
         yield
     finally:
-        constants.ENABLE_RAY_CLUSTER, services.start_api_server = before
+        services.start_api_server = before

@@ -99,7 +99,9 @@ def _limits(file: Path) -> dict[str, Any]:
 
     config = yaml.safe_load(file.read_text())
     kinds, most = dict(config.get("available_node_types") or {}), config.get("max_workers")
-    head = kinds.pop(config.get("head_node_type"), None) or {}
+    head = kinds.get(config.get("head_node_type")) or {}
+    if not head.get("max_workers"):  # on a list of machines, head and workers have the same type
+        kinds.pop(config.get("head_node_type"), None)
     types = {
         name: {
             "min": kind.get("min_workers", 0),

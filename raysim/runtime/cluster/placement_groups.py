@@ -25,6 +25,7 @@ from raysim.core.plugin import ConfigError
 from raysim.engine import memory
 from raysim.runtime.cluster import capacity, local_ray, reserving, seats
 from raysim.runtime.cluster.seats import Seat
+from raysim.runtime.events import handlers_kept
 
 ACTOR = 0.15e9  # minimum private memory of an idle actor, in bytes
 KNOCK = 10.0  # seconds to wait for a cluster's first response
@@ -35,6 +36,7 @@ START = 300.0  # seconds for actors to start: each imports torch, and small mach
 # ---- joining ---
 
 
+@handlers_kept()
 def connect(placement: Placement) -> None:
     """Join the cluster at ``placement.address``, keep the one already joined, or start Ray on this machine.
 
@@ -237,6 +239,11 @@ def reserve(placement: Placement, tell: reserving.Tell) -> Reserved:
         ) from None
 
 
+def process_bundle(placement: Placement) -> capacity.Bundle:
+    """Return what a run without client actors needs."""
+    return {"CPU": placement.process_cpus, **({"GPU": 1} if placement.device == "cuda" else {})}
+
+
 def reserve_process(placement: Placement, place: Path | str | None, tell: reserving.Tell) -> PlacementGroup:
     """Reserve room for a run without client actors: its threads, and a GPU if it asks for one.
 
@@ -248,9 +255,7 @@ def reserve_process(placement: Placement, place: Path | str | None, tell: reserv
     Raises:
         ConfigError: the cluster can never provide it, or nothing became free in time.
     """
-    needs: capacity.Bundle = {"CPU": placement.process_cpus}
-    if placement.device == "cuda":
-        needs["GPU"] = 1
+    needs = process_bundle(placement)
     here = ray.get_runtime_context().get_node_id() if isinstance(place, Path) else None
 
     def refuse(growth: str) -> str:
@@ -300,10 +305,23 @@ def patience(placement: Placement) -> float:
     return START + max(placement.wait, reserving.GROW if capacity.growth() else 0.0)
 
 
+def without_node(placement: Placement, reserved: Reserved) -> set[int]:
+    """Return the client actors whose reserved room was on a node that is lost, and has not found another."""
+    if reserved.group is None:
+        return set()
+    node_of = ray.util.placement_group_table(reserved.group).get("bundles_to_node_id", {})
+    lost = {bundle for bundle, node in node_of.items() if not node}
+    return {i for i in range(placement.actors) if _seat(placement, reserved, i).bundle in lost}
+
+
+def _seat(placement: Placement, reserved: Reserved, i: int) -> Seat:
+    share = per_gpu(placement) if placement.gpus_per_actor else 1
+    return reserved.seats[i] if reserved.seats else Seat(reserved.first + i // share)
+
+
 def options(placement: Placement, reserved: Reserved, i: int) -> dict[str, Any]:
     """Return the Ray options of client actor ``i``."""
-    share = per_gpu(placement) if placement.gpus_per_actor else 1
-    seat = reserved.seats[i] if reserved.seats else Seat(reserved.first + i // share)
+    seat = _seat(placement, reserved, i)
     threads = str(placement.threads or max(1, int(placement.cpus_per_actor)))
     variables = {"OMP_NUM_THREADS": threads, "MKL_NUM_THREADS": threads, **portable.variables()}
     if seat.bundle is None:

@@ -12,6 +12,7 @@ ticket, both ask Ray at once, as they would without a queue.
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -22,6 +23,7 @@ import ray
 from ray._raylet import JobID
 from ray.util.placement_group import PlacementGroup, PlacementGroupID, placement_group_table
 
+from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster import capacity
 from raysim.runtime.cluster.capacity import Bundle, shown, unused
@@ -30,13 +32,17 @@ GROW = 1800.0  # seconds for an autoscaler to add machines: clouds take minutes,
 QUIET, EACH = 2.0, 60.0  # seconds before the first message about waiting, and between messages
 LOOK = 1.0  # seconds between polls of earlier tickets
 
-GROUP = "RAYSIM_GROUP"
+GROUP = SUBMITTED
 """Environment variable with the name of a submitted run's placement group: the job waits for it before torch is
 imported, and the run's coordinator, another process, finds it by that name."""
 
 QUEUE = "raysim-turn"  # prefix of the tickets' names
 SLIVER = {"node:__internal_head__": 0.0001}
 """A ticket's reservation: Ray's smallest amount of a resource that every head has 1 of and nothing else uses."""
+
+_MACHINES = "the autoscaler to add machines"
+_LOST_NODE = "a lost node to be replaced"
+_OTHER_WORK = "other work to end"
 
 Tell = Callable[[str], object]
 
@@ -50,7 +56,7 @@ def reserve(
     other runs should not wait for that.
 
     Args:
-        bundles: the bundles, to be spread over nodes.
+        bundles: the bundles. They go to as few nodes as possible, since each node fetches the model in every round.
         wait: seconds to wait for resources that are in use.
         tell: called with progress messages.
         refuse: builds the error message for an impossible request from a description of the cluster's limits.
@@ -61,16 +67,13 @@ def reserve(
     """
     fits = lambda: capacity.holds(capacity.nodes(on), bundles)
     grows = not fits()
-    if grows:
-        most = None if on else capacity.growth()
-        if most is None or not most.holds(bundles):
-            raise ConfigError(refuse(f" and {most}" if most else ""))
+    require_possible(bundles, refuse, on)
     where: dict[str, Any] = {"bundle_label_selector": [{"ray.io/node-id": on}] * len(bundles)} if on else {}
     group, name = _reserved_by_job(), os.environ.get(GROUP, "")
     queues = group is None and not grows and name
     kind = "GPU" if bundles[0].get("GPU") else "CPU"
     with in_turn(name, kind, tell, own_number()) if queues else nullcontext() as leave:
-        group = group or ray.util.placement_group(bundles, strategy="SPREAD", name=name, **where)
+        group = group or ray.util.placement_group(bundles, strategy="PACK", name=name, **where)
 
         def tell_or_leave(text: str) -> None:
             tell(text)
@@ -78,11 +81,26 @@ def reserve(
                 leave()
 
         try:
-            _await_group(group, bundles, max(wait, GROW) if grows else wait, grows, tell_or_leave)
+            waiting = Wait(bundles, wait, tell_or_leave)
+            while not group.wait(1):  # Ray accepts whole seconds only
+                waiting.check()
         except BaseException:
             ray.util.remove_placement_group(group)
             raise
     return group
+
+
+def require_possible(bundles: list[Bundle], refuse: Callable[[str], str], on: str | None = None) -> None:
+    """Raise ConfigError unless the cluster has nodes for these bundles, or can add some; arguments of ``reserve``."""
+    if not capacity.holds(capacity.nodes(on), bundles):
+        most = None if on else capacity.growth()
+        if most is None or not most.holds(bundles):
+            raise ConfigError(refuse(f" and {most}" if most else ""))
+
+
+def is_placed(group: PlacementGroup) -> bool:
+    """Return whether all bundles of a group are on live nodes. Ray looks for other nodes for those that it loses."""
+    return placement_group_table(group).get("state") == "CREATED"
 
 
 def _reserved_by_job() -> PlacementGroup | None:
@@ -92,29 +110,86 @@ def _reserved_by_job() -> PlacementGroup | None:
     return None
 
 
-def _await_group(group: PlacementGroup, bundles: list[Bundle], wait: float, grows: bool, tell: Tell) -> None:
-    begin, due = time.monotonic(), QUIET
-    while not group.wait(1):  # Ray accepts whole seconds only
-        waited = time.monotonic() - begin
-        if waited >= wait:
-            raise ConfigError(_timeout(bundles, wait, grows))
-        if waited >= due:
-            reason = "the autoscaler to add machines" if grows else "other work to end"
-            needs = f"needs {shown(bundles)}, {unused()}"
-            tell(f"waiting for {reason} ({needs}); at most {wait - waited:.0f} s")
-            due = waited + EACH
+class Wait:
+    """A wait for resources, which says what it waits for, and ends after a time that depends on that.
 
+    Args:
+        bundles: the resources.
+        seconds: ``Placement.wait``. An autoscaler gets at least ``GROW``, and a submitted job waits for other work
+            however long that takes.
+        tell: called with progress messages.
+        who: what needs the resources, for the error.
+    """
 
-def _timeout(bundles: list[Bundle], wait: float, grows: bool) -> str:
-    if grows:
+    def __init__(self, bundles: list[Bundle], seconds: float, tell: Tell, who: str = "The run") -> None:
+        self.bundles = bundles
+        self.seconds = seconds
+        self.tell = tell
+        self.who = who
+        self._told = False
+        self.reset()
+
+    def reset(self) -> None:
+        """Begin again, because the resources are there."""
+        if self._told:
+            self.tell(f"got {shown(self.bundles)}")
+        self._told = False
+        self._begin = time.monotonic()
+        self._due = self._begin + QUIET
+        self._reason = self._failure = ""
+
+    def check(self) -> None:
+        """Call this about once a second while the resources are missing.
+
+        Raises:
+            ConfigError: the time is up.
+        """
+        starting, failure = capacity.launches()
+        reason, limit = self._cause(starting)
+        now = time.monotonic()
+        if self._reason and reason != self._reason:
+            self._begin = now
+            self._due = now + QUIET
+        self._reason = reason
+        if failure and not self._failure:
+            self._due = now
+        self._failure = failure or self._failure  # Ray forgets it when it tries again
+        left = self._begin + limit - now
+        if left <= 0:
+            raise ConfigError(self._timeout(limit))
+        if now >= self._due:
+            self._due = now + EACH
+            self._told = True
+            text = f"waiting for {reason} (needs {shown(self.bundles)}, {unused()})"
+            text += f"; {self._failure}" if self._failure and reason == _MACHINES else ""
+            self.tell(text + (f"; at most {left:.0f} s" if left < math.inf else ""))
+
+    def _cause(self, starting: bool) -> tuple[str, float]:
+        """Return what is missing, and the seconds to wait for it."""
+        submitted = GROUP in os.environ
+        long = max(self.seconds, GROW)
+        if not capacity.holds(capacity.nodes(), self.bundles):
+            if capacity.growth():
+                return _MACHINES, long
+            return _LOST_NODE, long if submitted else self.seconds
+        if submitted:
+            return _OTHER_WORK, math.inf
+        # An autoscaler that keeps trying is between two attempts most of the time.
+        return (_MACHINES, long) if starting or self._reason == _MACHINES else (_OTHER_WORK, self.seconds)
+
+    def _timeout(self, seconds: float) -> str:
+        needs = shown(self.bundles)
+        if self._reason == _MACHINES:
+            why = self._failure or (
+                "See `ray status` for the cloud's answer, such as a quota or a machine type that is not available"
+            )
+            return f"The cluster can grow to {needs}, but did not within {seconds:.0f} s ({unused()}). {why}."
+        if self._reason == _LOST_NODE:
+            return f"{self.who} needs {needs}, but the cluster has lost nodes, and got none within {seconds:.0f} s."
         return (
-            f"The cluster can grow to {shown(bundles)}, but did not within {wait:.0f} s ({unused()}). See `ray status` "
-            "for the cloud's answer, such as a quota or a machine type that is not available."
+            f"{self.who} needs {needs}. The cluster has that much, but it was in use for {seconds:.0f} s "
+            f"({unused()}). Wait for other work to end, or increase placement.wait."
         )
-    return (
-        f"The run needs {shown(bundles)}. The cluster has that much, but it was in use for {wait:.0f} s ({unused()}). "
-        "Wait for other work to end, or increase placement.wait."
-    )
 
 
 # ---- the queue ---

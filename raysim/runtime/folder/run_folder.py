@@ -208,7 +208,6 @@ class RunFolder(RunRecord):
         self._client_tables = 0  # tables in clients.parquet
         self._cohort_rows = 0  # rows in cohorts.parquet
         self._unusable: list[Path] = []  # checkpoints after the one to continue from
-        self._uploaded: list[int] = []  # rounds of the checkpoints behind the URL
         _create(self.path)
 
     # ---- beginning and resuming --------------------------------------------------------------------------------------
@@ -225,7 +224,6 @@ class RunFolder(RunRecord):
         if self.resume:
             folders = checkpoint.folders(self.root, self.path)
             self.last, self._unusable = resuming.choose_checkpoint(folders, self.path, simulation, self.place)
-            self._uploaded = [self.last.manifest["round"]] if self.last else []
             for name, digests in manifest.listed_files(self.path).items():
                 current = manifest.file_digest(storage.content(self.path, name) or b"")
                 self._files[name] = [current] if current in digests else digests
@@ -335,7 +333,7 @@ class RunFolder(RunRecord):
         elif isinstance(event, RoundDone) and sum(map(len, run.cohorts)) >= PART:
             self._write_cohorts(run)
         elif isinstance(event, Saved):
-            self._write_checkpoint(run)
+            self._write_checkpoint(run, event.timed)
         elif isinstance(event, Ended):
             with run.log.warnings_added():
                 self._write_clients(run)
@@ -356,7 +354,7 @@ class RunFolder(RunRecord):
         """Return whether a checkpoint of this server is still to be written."""
         return not (self.last and self.last.manifest["round"] == server.round)
 
-    def _write_checkpoint(self, run: Run) -> None:
+    def _write_checkpoint(self, run: Run, timed: bool) -> None:
         self._write_clients(run)  # first, since the checkpoint refers to them
         self._write_cohorts(run)
         with self._writing(METRICS) as file, contextlib.suppress(FileNotFoundError):
@@ -375,6 +373,7 @@ class RunFolder(RunRecord):
             "reason": run.ending.reason,
             "origin": self._origin,
             "metrics": self._metrics.lines(),
+            **({"timed": True} if timed else {}),
         }
         # Writing copies vectors, on top of the memory that training keeps for its next step.
         if run.ready.large:
@@ -382,7 +381,7 @@ class RunFolder(RunRecord):
         save_rows, keep = run.fleet.save_rows, run.simulation.keep_checkpoints
         if self.upload:
             last = checkpoint.save(self.path, run.server, save_rows, facts, self.place)
-            self._uploaded = checkpoint.upload(last, self.upload, self._uploaded, keep)
+            checkpoint.upload(last, self.upload, self.last, keep)
         else:
             last = checkpoint.save(
                 self.path, run.server, save_rows, facts, self.place, self.owner.require, keep

@@ -3,7 +3,7 @@
 import {metric, server} from "./runs.js";
 
 // Fields that do not affect results: runs that differ only in these are repetitions.
-const FREE = /^(seed$|name$|placement\.|loggers|checkpoint_every$|keep_checkpoints$|record$)/;
+const FREE = /^(seed$|name$|placement\.|loggers|checkpoint_(every|seconds)$|keep_checkpoints$|record$)/;
 
 /** Fields that differ between runs, those with fewer values first. */
 export function differing(runs) {

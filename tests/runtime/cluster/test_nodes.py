@@ -9,13 +9,16 @@ import subprocess
 import sys
 import tempfile
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 import raysim as rs
 from raysim.channel.exchange import sums_sent
+from raysim.stored import checkpoint
 from tests.experiments import digits, same
+from tests.processes import until
 from tests.runtime.cluster import nodes
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
@@ -125,13 +128,6 @@ def await_checkpoint(cluster, driver, folder, number):
     assert driver.poll() is None, (driver.stdout.read(), Path(cluster.errors.name).read_text()[-4000:])
 
 
-def until(true, seconds=300):
-    deadline = time.monotonic() + seconds
-    while not true():
-        assert time.monotonic() < deadline, "it has not come"
-        time.sleep(0.05)
-
-
 def written(tmp_path, **fields):
     """An experiment whose clients keep rows, and its file."""
     sim = digits(local=KEPT, checkpoint_every=1, **fields)
@@ -180,21 +176,23 @@ def test_a_killed_driver_leaves_no_actors_and_its_run_is_resumed(cluster, tmp_pa
     assert same(short.replaced(placement=rs.Placement()).run(None), rs.Result.read(folder))
 
 
-def test_a_run_is_resumed_after_the_node_of_its_coordinator_is_lost(cluster, tmp_path):
-    sim, file = written(tmp_path, rounds=3000, placement=on(0))
+def test_a_coordinator_moves_when_its_node_is_lost_and_gives_up_without_any(cluster, tmp_path):
+    sim, file = written(tmp_path, rounds=30_000, placement=replace(on(0), wait=3))
     url = f"file://{tmp_path}/there"
     driver = cluster.drive("run", url, file)
-    await_checkpoint(cluster, driver, tmp_path / "there", 3)
-    assert cluster.ask("left")["actors"] == ["CoordinatorActor"]
-    lost = cluster.ask("where")["node"]
-    cluster.ask("kill", lost)
+    for _ in range(2):
+        await_checkpoint(cluster, driver, tmp_path / "there", (checkpoint.last_round(url) or 0) + 3)
+        assert cluster.ask("left")["actors"] == ["CoordinatorActor"]
+        cluster.ask("kill", cluster.ask("where")["node"])
+        time.sleep(3)  # a worker outlives its raylet for a moment
     end = said(driver.stdout)
     assert end["status"] == "CoordinatorLost"
-    assert f"continue from there: raysim resume {url}" in end["text"]
-    assert "has the checkpoint of round" in end["text"]
+    assert "the cluster has lost nodes, and got none within 3 s" in end["text"]
+    last = checkpoint.last_round(url)
+    assert f"has the checkpoint of round {last}; continue from there: raysim resume {url}" in end["text"]
+    assert rs.Result.read(url).status == "failed"
     driver.wait(120)
     driver.stdout.close()
-    last = max(int(f.name) for f in (tmp_path / "there/checkpoints").glob("*[0-9]"))
     short = sim.replaced(rounds=last + 3, placement=rs.Placement())
     assert rs.resume(url, short).status == "finished"  # here: the test above resumes on the cluster
     assert same(short.run(None), rs.Result.read(url))

@@ -1,0 +1,35 @@
+"""Decides when a checkpoint is due by the wall clock."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+SHARE = 0.05
+"""Largest share of a run's time that timed checkpoints take."""
+
+
+class CheckpointTimer:
+    """Measures the time since the last checkpoint, and how long that one took.
+
+    Args:
+        seconds: least time between checkpoints; 0 if none is ever due.
+    """
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._next = time.monotonic() + seconds
+
+    @property
+    def due(self) -> bool:
+        """True if it is time for a checkpoint."""
+        return self._seconds > 0 and time.monotonic() >= self._next
+
+    @contextmanager
+    def writing(self) -> Iterator[None]:
+        """Time a checkpoint of any kind. After a slow one, the next is due later."""
+        begin = time.monotonic()
+        yield
+        end = time.monotonic()
+        self._next = end + max(self._seconds, (end - begin) / SHARE)

@@ -1,0 +1,169 @@
+"""Gives work on other nodes the files of the driver's node, through Ray's object store: clouds share no disk."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import shutil
+import threading
+import warnings
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import ray
+import ray.cloudpickle
+from ray.exceptions import RayError, RayTaskError
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from raysim.files.on_driver import called_by
+from raysim.runtime.cluster import local_ray
+from raysim.stored import storage
+
+PIECE = 64 << 20  # bytes of a file that travel at once
+REMEMBERED = 8  # results of functions that stay in the object store
+THREADS = 8
+
+
+class DriverFiles:
+    """The actor on the driver's node. It imports torch only if it is asked for data."""
+
+    def __init__(self, working_folder: str) -> None:
+        os.chdir(working_folder)  # for relative paths in the user's code
+        self._results: dict[bytes, list[Any]] = {}
+        self._reading = threading.Lock()
+
+    def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Return a function's result."""
+        return function(*arguments)
+
+    def remembered(self, key: bytes, pickled: bytes | None = None) -> list[Any] | None:
+        """Return a reference to the pickled result of a pickled function, followed by its warnings.
+
+        Without the function, which may be large, return None unless the result is known by its key.
+        """
+        with self._reading:
+            result = self._results.pop(key, None) or (_called(pickled) if pickled else None)
+            if result:
+                self._results = dict([*self._results.items(), (key, result)][-REMEMBERED:])
+            return result
+
+
+def _called(pickled: bytes) -> list[Any]:
+    from raysim.engine import global_generators
+    from raysim.engine.threads import threads
+
+    function = ray.cloudpickle.loads(pickled)
+    # Data seed the global generators themselves; test sets rely on their caller.
+    with warnings.catch_warnings(record=True) as caught, threads(None), global_generators.seeded("test set"):
+        warnings.simplefilter("default")
+        result = function()
+    texts = [str(w.message) for w in caught if issubclass(w.category, UserWarning)]
+    return [ray.put(np.frombuffer(_pickled(result), np.uint8)), *texts]
+
+
+def _pickled(value: Any) -> bytes:
+    from raysim.runtime.actors.transport import carried
+
+    return ray.cloudpickle.dumps(carried(value, always=True))
+
+
+@dataclass(frozen=True)
+class DriverNode:
+    """The driver's node, as any process of the cluster reaches it.
+
+    Args:
+        actor: its ``DriverFiles``; None if the cluster is this machine alone.
+        node: its id.
+    """
+
+    actor: Any = None
+    node: str = ""
+
+    @property
+    def is_here(self) -> bool:
+        """True if this process is on that node."""
+        return self.actor is None or ray.get_runtime_context().get_node_id() == self.node
+
+    def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Call a function on that node."""
+        if self.is_here:
+            return function(*arguments)
+        try:
+            return ray.get(self.actor.call.remote(function, *arguments))
+        except RayTaskError as error:
+            raise error.cause from None
+
+    def reading(self) -> contextlib.AbstractContextManager[None]:
+        """Return a context in which an experiment's data are read on that node, once for all who ask."""
+        return called_by(None if self.is_here else self._read)
+
+    def _read(self, function: Callable[[], Any]) -> Any:
+        pickled = _pickled(function)
+        key = hashlib.sha256(pickled).digest()
+        try:
+            known = ray.get(self.actor.remembered.remote(key))
+            result, *texts = known or ray.get(self.actor.remembered.remote(key, pickled))
+        except RayTaskError as error:  # only the workers have the files, or the data cannot be pickled
+            with contextlib.suppress(Exception):
+                return function()
+            raise error.cause from None
+        for text in texts:
+            warnings.warn(text, stacklevel=2)
+        return ray.cloudpickle.loads(ray.get(result))
+
+    def send(self, folder: Path, target: Path) -> None:
+        """Replace a folder on that node by a copy of one on this node. It never appears in part."""
+        partial = storage.temporary(target.with_name("sending"))
+        for name, offset in _pieces(folder):
+            self.call(_append, partial / name, _piece(folder / name, offset))
+        self.call(_replace, partial, target)
+
+    def receive(self, source: Path, folder: Path) -> None:
+        """Copy a folder of that node into an empty one on this node."""
+        for name, offset in self.call(_pieces, source):
+            _append(folder / name, self.call(_piece, source / name, offset))
+
+
+@contextlib.contextmanager
+def serving() -> Iterator[DriverNode]:
+    """Offer this node's files to the cluster that this process has joined."""
+    if local_ray.started_here():
+        yield DriverNode()
+        return
+    here = ray.get_runtime_context().get_node_id()
+    options = {"num_cpus": 0, "max_concurrency": THREADS, "max_restarts": -1}
+    strategy = NodeAffinitySchedulingStrategy(here, soft=False)
+    actor: Any = ray.remote(scheduling_strategy=strategy, **options)(DriverFiles).remote(os.getcwd())
+    try:
+        yield DriverNode(actor, here)
+    finally:
+        with contextlib.suppress(RayError):  # the cluster is gone
+            ray.kill(actor)
+
+
+def _pieces(folder: Path) -> list[tuple[Path, int]]:
+    files = [path for path in sorted(folder.rglob("*")) if path.is_file()]
+    return [(f.relative_to(folder), at) for f in files for at in range(0, f.stat().st_size or 1, PIECE)]
+
+
+def _piece(file: Path, offset: int) -> bytes:
+    with open(file, "rb") as content:
+        content.seek(offset)
+        return content.read(PIECE)
+
+
+def _append(file: Path, piece: bytes) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    with open(file, "ab") as content:
+        content.write(piece)
+
+
+def _replace(partial: Path, target: Path) -> None:
+    shutil.rmtree(target, ignore_errors=True)
+    os.replace(partial, target)
+    for abandoned in target.parent.glob("sending.*.tmp"):  # of nodes that were lost
+        shutil.rmtree(abandoned, ignore_errors=True)
