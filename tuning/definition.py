@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from raysim import spec
+from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
 from raysim.evaluation.evaluation import Evaluation
 from raysim.files.file_paths import absolute, anchored, located, whole
@@ -44,6 +45,7 @@ from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
 from . import spaces
+from .processes import on_workers
 from .records import Run, by_validation
 from .spaces import KINDS, Listed, Range, Space, label
 from .sweep_folder import DATA
@@ -80,7 +82,8 @@ class SweepConfig(Plugin):
             such a ``name`` and the scheduler's fields.
         search: values are drawn at "random", or chosen by "optuna" from the results so far.
         concurrent: maximum concurrent trials in Ray Tune; by default as many as fit.
-        how: "population" in this process, "tune" through Ray Tune, "auto" whichever is faster.
+        how: "population" as stacks of trials, "tune" through Ray Tune. "auto" takes stacks where it can, and Ray Tune
+            on a cluster.
         chunk: number of trials that train together in this process.
         reports: maximum number of reports from a trial to Ray Tune.
         gpus: GPUs, or a fraction of one, for each Ray Tune trial that computes in its own process.
@@ -326,6 +329,25 @@ class SweepDefinition:
         return self.block.samples or SAMPLES
 
     @property
+    def total(self) -> int:
+        """Number of runs in the whole sweep."""
+        return (len(self.points) or self.samples) * len(self.seeds)
+
+    def without_effect(self) -> list[str]:
+        """Return a sentence for each field of the placement that is set, and that this sweep cannot use."""
+        place, usual = self.base.placement, Placement()
+        reasons = {}
+        if not place.actors:
+            reasons["cpus_per_actor"] = "there are no actors. A trial's own CPUs are placement.threads"
+            reasons["timeout"] = "there are no actors to wait for"
+        elif place.gpus_per_actor and place.device == "cpu":
+            reasons["device"] = "actors use the GPU that gpus_per_actor gives them"
+        if self.how == "population" and not on_workers(place):
+            reasons["wait"] = "this sweep runs in one process"
+        given = [name for name in reasons if getattr(place, name) != getattr(usual, name)]
+        return [f"placement.{name} has no effect: {reasons[name]}." for name in given]
+
+    @property
     def apart(self) -> bool:
         """True if each seed is a separate Ray Tune trial; schedulers and searches need the mean over seeds."""
         return self.scheduler is None and self.block.search == "random"
@@ -388,7 +410,10 @@ class SweepDefinition:
             raise ConfigError(
                 f"sweep.how is population, but {needs} needs Ray Tune. Write how: tune, or leave it out."
             )
-        return "tune" if needs or self.block.how == "tune" else "population"
+        place = self.base.placement
+        lacks_gpus = place.device == "cuda" and not self.block.gpus  # a stack takes a whole GPU
+        on_cluster = self.block.how == "auto" and place.address is not None and not lacks_gpus
+        return "tune" if needs or on_cluster or self.block.how == "tune" else "population"
 
     def _needs_tune(self) -> str:
         if self.scheduler is not None:

@@ -1,7 +1,9 @@
-"""Run a sweep in this process, with runs that can train together as stacks."""
+"""Run a sweep without Ray Tune, with runs that can train together as stacks."""
 
 from __future__ import annotations
 
+import functools
+import itertools
 import time
 import traceback
 from collections.abc import Callable, Iterator
@@ -14,6 +16,7 @@ from raysim.simulation import Simulation
 from .definition import SweepDefinition
 from .earlier_runs import warn_of_earlier
 from .population import population
+from .processes import on_workers, processes
 from .progress import Watch
 from .records import Run, rows_of, status_of
 
@@ -39,7 +42,8 @@ def try_metric(definition: SweepDefinition) -> None:
         ConfigError: the metric is not measured, or its direction is unknown.
         KeyboardInterrupt: on Ctrl-C.
     """
-    if definition.block.metric not in _USUAL and not definition.base.placement.actors:
+    place = definition.base.placement
+    if definition.block.metric not in _USUAL and not place.actors and not on_workers(place):
         point = definition.points[0] if definition.points else {}
         rows: list[dict[str, Any]] = []
         try:
@@ -66,6 +70,21 @@ def run(definition: SweepDefinition, kept: list[Run], keep: Callable[[Run], None
         KeyboardInterrupt: on Ctrl-C.
     """
     warn_of_earlier(definition, kept)
+    stacks = _remaining(definition, kept, watch)
+    with processes(definition.base.placement, watch.say) as each:
+        if on_workers(definition.base.placement):
+            calls = [functools.partial(_ran_elsewhere, definition, stack) for stack in stacks]
+            results = (runs for _, runs in each(calls))
+        else:
+            results = (_ran(definition, stack, watch) for stack in stacks)
+        for finished in itertools.chain.from_iterable(results):
+            if finished.status == "finished":
+                definition.require_metric(_columns(finished.rows))
+            keep(finished)
+
+
+def _remaining(definition: SweepDefinition, kept: list[Run], watch: Watch) -> Iterator[list[Job]]:
+    """Stacks of the runs that have no result yet."""
     ended = {run.key for run in kept if run.status != "failed"}
     for seed in definition.seeds:
         jobs = [
@@ -73,11 +92,7 @@ def run(definition: SweepDefinition, kept: list[Run], keep: Callable[[Run], None
             for i, point in enumerate(definition.points)
             if (i, seed) not in ended
         ]
-        for stack in _stacks(jobs, definition.block.chunk, watch):
-            for finished in _ran(definition, stack, watch):
-                if finished.status == "finished":
-                    definition.require_metric(_columns(finished.rows))
-                keep(finished)
+        yield from _stacks(jobs, definition.block.chunk, watch)
 
 
 def _stacks(jobs: list[Job], size: int, watch: Watch) -> Iterator[list[Job]]:
@@ -86,6 +101,10 @@ def _stacks(jobs: list[Job], size: int, watch: Watch) -> Iterator[list[Job]]:
         if reason and len(group) == 1:
             watch.once(f"Not every run trains in a stack with others: {reason}.")
         yield from ([jobs[k] for k in group[i : i + size]] for i in range(0, len(group), size))
+
+
+def _ran_elsewhere(definition: SweepDefinition, jobs: list[Job]) -> list[Run]:
+    return list(_ran(definition, jobs, Watch(definition, [])))
 
 
 def _ran(definition: SweepDefinition, jobs: list[Job], watch: Watch) -> Iterator[Run]:

@@ -46,8 +46,7 @@ class Watch:
         tell: Callable[[str], Any] | None = None,
     ) -> None:
         self.definition, self.runs, self.shown, self.tell = definition, runs, shown, tell
-        configurations = len(definition.points) or definition.samples
-        self.total = configurations * len(definition.seeds)
+        self.total = definition.total
         self.before, self.begun = len(self._ended), time.monotonic()
         self.under_way: dict[str, float] = {}
         self._live: Any = None
@@ -97,14 +96,14 @@ class Watch:
         """Print a line about the whole sweep, once."""
         if text not in self._said:
             self._said.add(text)
-            self._print(text)
+            self.say(text)
 
     def warn(self, text: str) -> None:
         """Print a warning, or issue a Python warning if output is off."""
         if self.tell is None and not self.shown:
             warnings.warn(text, stacklevel=2)
         else:
-            self._print(f"warning: {text}")
+            self.say(f"warning: {text}")
 
     def running(self, name: str, share: float, runs: int = 1) -> None:
         """Report the progress of a trial, from 0 to 1."""
@@ -119,11 +118,11 @@ class Watch:
         """Report a run that has ended and is in the list."""
         text = tables.line(run, self.definition)
         if run.status == "failed":
-            self._print(f"{text}\n{run.error.rstrip()}")
+            self.say(f"{text}\n{run.error.rstrip()}")
         elif self._output is not None:
             self._redraw()
         elif self._live is None:
-            self._print(f"{len(self._ended)}/{self.total}  {text}{self._left()}")
+            self.say(f"{len(self._ended)}/{self.total}  {text}{self._left()}")
 
     # ---- drawing -----------------------------------------------------------------------------------------------
 
@@ -171,7 +170,8 @@ class Watch:
             return ""
         return f", {duration((time.monotonic() - self.begun) / done * rest)} left"
 
-    def _print(self, text: str) -> None:
+    def say(self, text: str) -> None:
+        """Print a line."""
         if self.tell is not None:
             self.tell(text)
         elif self.shown:
@@ -179,7 +179,9 @@ class Watch:
 
 
 @contextmanager
-def logged(watch: Watch, folder: Path | None, keep: Callable[[Run], None]) -> Iterator[Callable[[Run], None]]:
+def logged(
+    watch: Watch, folder: Path | str | None, keep: Callable[[Run], None]
+) -> Iterator[Callable[[Run], None]]:
     """Also send runs to the sweep's loggers: a parent run for the sweep, and a child run for each trial.
 
     A trial's metrics are sent when it has ended, since trials may train together or on other machines.

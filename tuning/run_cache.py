@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -25,6 +26,7 @@ from raysim.stored.origin import of_device_files, of_files, of_test_files
 
 from .earlier_runs import EarlierRuns
 from .population.population import grouped, run_all
+from .processes import Each, here
 from .released_fields import OF_0A81547, OF_D55AAED, written_then
 
 DIGITS = 16  # length of a digest in a file's name
@@ -46,6 +48,7 @@ class RunCache:
         folder: folder in which ``tried`` has a Parquet file for each run; None stores nothing.
         fresh: remove earlier runs first.
         tell: called with a line when the first earlier run is used.
+        shown: the folder's name in messages, if it is the working folder of a URL.
 
     Raises:
         ConfigError: the folder cannot be written, or holds other files.
@@ -56,12 +59,14 @@ class RunCache:
         folder: Path | None,
         fresh: bool = False,
         tell: Callable[[str], object] | None = None,
+        shown: Path | str | None = None,
     ) -> None:
         self.folder, self.found, self._tell = folder and folder / "tried", 0, tell
         self._data: dict[Data, str | None] = {}  # digests of the files' contents
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
-        self._earlier = EarlierRuns(f"The folder {folder}")
+        self._shown = shown or folder
+        self._earlier = EarlierRuns(f"The folder {self._shown}")
         if self.folder is None:
             return
         if self.folder.exists():
@@ -79,14 +84,19 @@ class RunCache:
         except OSError as error:
             raise self._refused(error) from None
 
-    def run_all(self, simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
+    def run_all(self, simulations: Sequence[Simulation], each: Each = here) -> list[pd.DataFrame]:
         """Return the metrics of experiments, in order; see ``raysim.tuning.population.run_all``.
+
+        Args:
+            simulations: the experiments.
+            each: runs the stacks.
 
         Raises:
             ConfigError: an experiment exists only in Python and cannot be stored, or the disk is full.
         """
         if self.folder is None:
-            return run_all(simulations)
+            ran = dict(_in_stacks(simulations, each))
+            return [ran[i] for i in range(len(simulations))]
         texts = [self._text(simulation) for simulation in simulations]
         kept = self._kept()
         tables = {
@@ -95,14 +105,12 @@ class RunCache:
             if (table := self._read(text, simulations[i], kept)) is not None
         }
         if tables and not self.found and self._tell:
-            self._tell(f"Some runs are taken from {self.folder.parent}; --fresh repeats them.")
+            self._tell(f"Some runs are taken from {self._shown}; --fresh repeats them.")
         self.found += len(tables)
         left = [i for i in range(len(simulations)) if i not in tables]
-        for group, _ in grouped([simulations[i] for i in left]):  # stored as soon as a stack has run
-            own = [left[j] for j in group]
-            for i, table in zip(own, run_all([simulations[i] for i in own]), strict=True):
-                self._write(texts[i], table)
-                tables[i] = table
+        for j, table in _in_stacks([simulations[i] for i in left], each):
+            self._write(texts[left[j]], table)
+            tables[left[j]] = table
         return [tables[i] for i in range(len(simulations))]
 
     def _text(self, simulation: Simulation) -> str:
@@ -187,6 +195,14 @@ class RunCache:
             f"Runs cannot be stored in {self.folder}: {error.strerror or error}. Free some disk space, or choose "
             "another --folder."
         )
+
+
+def _in_stacks(simulations: Sequence[Simulation], each: Each) -> Iterator[tuple[int, pd.DataFrame]]:
+    """Yield the position and the metrics of each experiment, as soon as its stack has run."""
+    groups = [group for group, _ in grouped(simulations)]
+    calls = [functools.partial(run_all, [simulations[i] for i in group]) for group in groups]
+    for k, tables in each(calls):
+        yield from zip(groups[k], tables, strict=True)
 
 
 def _own(name: str) -> bool:

@@ -17,6 +17,7 @@ import contextlib
 import math
 import tempfile
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -28,11 +29,12 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.folder_names import expanded, require_folder_name
 from raysim.report.targets import in_words
 from raysim.report.units import counted, direction, shown as shown_value
+from raysim.runtime.events import like_ctrl_c
 from raysim.runtime.folder.run_folder import storable
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_text
 from raysim.stored import origin
-from raysim.stored.storage import write
+from raysim.stored.storage import located, write
 
 from . import resuming, table as tables
 from .definition import SweepDefinition, read_block
@@ -66,7 +68,7 @@ def sweep(
         experiment: an experiment, or a YAML file with a block ``sweep``.
         over: search spaces by dotted field path, as in YAML: ``{"local.optimizer.lr": {"log_uniform": [1e-3, 1]}}``.
         overrides: changes to the file, as ``dotted.path=value``.
-        folder: folder to write; "auto" is ``runs/sweeps/<name>``, None writes nothing.
+        folder: folder to write, a path or a URL; "auto" is ``runs/sweeps/<name>``, None writes nothing.
         resume: continue the sweep in that folder, possibly with other values, seeds, samples or more rounds; finished
             runs are not repeated, unless they need more rounds.
         fresh: remove the sweep in that folder first.
@@ -117,7 +119,7 @@ class Sweep:
 
     Args:
         definition: the sweep's definition.
-        folder: "auto" is ``runs/sweeps/<name>``, None writes nothing.
+        folder: a path or a URL; "auto" is ``runs/sweeps/<name>``, None writes nothing.
 
     Attributes:
         folder: the sweep's folder; None if it has none.
@@ -133,7 +135,7 @@ class Sweep:
         if folder == "auto":
             require_folder_name("The sweep's name", definition.name)
             folder = ROOT / definition.name
-        self.folder = None if folder is None else expanded(folder)
+        self.folder = None if folder is None else located(folder)
         self.runs: list[Run] = []
         self._files = VariedFiles(definition)
 
@@ -148,7 +150,7 @@ class Sweep:
         Raises:
             ConfigError: there is no sweep, or parts of it exist only in Python.
         """
-        stored = Folder(expanded(folder))
+        stored = Folder(located(folder))
         text = stored.text()
         if text.startswith("# Not complete"):
             raise ConfigError(
@@ -171,36 +173,38 @@ class Sweep:
     ) -> Sweep:
         """Run the remaining runs; see ``sweep`` for the arguments."""
         if self.folder is None:
-            with tempfile.TemporaryDirectory(prefix="raysim-sweep-") as place:
-                self._run(Path(place), progress, tell)
+            with like_ctrl_c(), tempfile.TemporaryDirectory(prefix="raysim-sweep-") as place:
+                self._run(Folder(Path(place)), progress, tell)
             return self
         there = Folder(self.folder)
         there.require_sense(resume, fresh)
-        with there.locked():
+        with like_ctrl_c(), there.locked():
             place, text = self.folder, self.definition.text()
             fitting = lambda there, runs: resuming.fitting(there, text, self.definition, runs, place)
             self.runs[:] = there.begin(text, resume, fresh, fitting)
             self._files.require_same(self.runs, self.folder)
             try:
-                self._run(self.folder, progress, tell)
+                self._run(there, progress, tell)
             except BaseException:
                 with contextlib.suppress(Exception):  # the first error is the one to show
-                    self._write(self.folder)
+                    self._write(there)
                 raise
-            self._write(self.folder)
+            self._write(there)
         return self
 
-    def _run(self, place: Path, progress: bool, tell: Callable[[str], Any] | None) -> None:
+    def _run(self, there: Folder, progress: bool, tell: Callable[[str], Any] | None) -> None:
         from . import in_process
 
         if not self.runs:
             in_process.try_metric(self.definition)
         watch = Watch(self.definition, self.runs, progress, tell)
-        with watch, logged(watch, self.folder, lambda run: self._keep(run, watch)) as keep:
+        with watch, logged(watch, self.folder, lambda run: self._keep(run, watch, there)) as keep:
+            for text in self.definition.without_effect():
+                watch.warn(text)
             if self.definition.how == "tune":
                 from .tune import runner
 
-                runner.run(self.definition, place, list(self.runs), keep, watch)
+                runner.run(self.definition, there.path, self.runs, keep, watch)
             else:
                 in_process.run(self.definition, list(self.runs), keep, watch)
 
@@ -227,7 +231,17 @@ class Sweep:
     def printed(self, most: int | None = None) -> Any:
         """Return a table for rich to print, of the best ``most`` configurations or all."""
         table = self.table()
-        return tables.printed(table if most is None else table.head(most), self.definition)
+        printed = tables.printed(table if most is None else table.head(most), self.definition)
+        return replace(printed, title=f"{printed.title}. {self.missing()}") if self.missing() else printed
+
+    def missing(self) -> str:
+        """Return a sentence that says how many runs have no result, and why; "" if all have one."""
+        total = self.definition.total
+        open_ = "not ended" if self.definition.points else "not ended, or drawn twice"
+        counts = {"failed": len(self.failed), open_: max(0, total - len(self.runs))}
+        why = ", ".join(f"{number} {word}" for word, number in counts.items() if number)
+        number = sum(counts.values())
+        return why and f"Incomplete: no result for {number} of {total} runs ({why}), which may be better."
 
     def figure(self, parallel: bool = False) -> Figure:
         """Draw the metric over the varied fields, or with ``parallel`` each configuration as a line across them."""
@@ -259,6 +273,7 @@ class Sweep:
         seeds = len(self.definition.seeds)
         head += f", which {best['missed']} of {best['runs']} seeds never reached" if best["missed"] else ""
         head += "\n" if best["runs"] == seeds else f", with {best['runs']} of {seeds} seeds so far\n"
+        head += f"# {self.missing()}\n" if self.missing() else ""
         for round, values in best["history"][:-1] and best["history"]:
             head += (
                 f"# Values changed during the run (not in this file): from round {round} {label(values)}\n"
@@ -302,17 +317,18 @@ class Sweep:
 
     # ---- the folder --------------------------------------------------------------------------------------------
 
-    def _keep(self, run: Run, watch: Watch) -> None:
+    def _keep(self, run: Run, watch: Watch, there: Folder) -> None:
         self.runs[:] = [other for other in self.runs if other.key != run.key] + [run]
         if self.folder is not None:
             run.data = self._files.digest(run)
-            Folder(self.folder).append(run)
+            there.append(run)
         watch.ended(run)
 
-    def _write(self, folder: Path) -> None:
+    def _write(self, there: Folder) -> None:
         """Tables, the best experiment and the figure."""
         if not self.runs:
             return
+        folder = there.path
         try:
             storable(self.trials()).to_parquet(folder / "trials.parquet")
             storable(self.curves()).to_parquet(folder / "curves.parquet")
@@ -324,5 +340,5 @@ class Sweep:
         except OSError as error:
             raise ConfigError(
                 f"Tables and figure cannot be written to {folder}: {error}. "
-                f"Free some space, then: {Folder(folder).again}"
+                f"Free some space, then: {there.again}"
             ) from None

@@ -10,6 +10,7 @@ sweep.png        the figure
 tune/            Ray Tune's own folder, if it was used
 loggers.json     ids of the sweep in loggers
 lock             locked by the process that runs the sweep; has its pid
+owner.json       behind a URL, in place of the lock: see stored/mirror.py
 """
 
 from __future__ import annotations
@@ -25,10 +26,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
+from raysim.files.file_systems import StorageError
 from raysim.files.folder_names import command
 from raysim.runtime.logged_runs import IDS
 from raysim.stored import owner, storage
 from raysim.stored.manifest import Damaged
+from raysim.stored.mirror import WorkingFolder, working_folder
 from raysim.stored.storage import text, write
 
 from .records import Run, read, written
@@ -37,12 +40,13 @@ DATA = "# data "
 """Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
 NEXT = "sweep.yaml.next"
 """The new sweep.yaml, while the folder is being switched to another sweep."""
+LOG = "trials.jsonl"
 SHORTER = "shorter.jsonl"
 """Finished runs that no longer count, because the sweep was given more rounds."""
 _WRITTEN = (
+    LOG,
     "sweep.yaml",
     NEXT,
-    "trials.jsonl",
     "trials.parquet",
     "curves.parquet",
     "best.yaml",
@@ -60,26 +64,47 @@ class Folder:
     """Reads and writes the folder of a sweep.
 
     Args:
-        path: path of the sweep's folder.
+        place: path or URL of the sweep's folder. Methods that write need ``locked`` for a URL.
     """
 
-    def __init__(self, path: Path) -> None:
-        self.path, self._log = path, path / "trials.jsonl"
+    def __init__(self, place: Path | str) -> None:
+        self.place = place
+        self._working = WorkingFolder(place) if isinstance(place, Path) else None
+
+    @property
+    def path(self) -> Path:
+        """The folder on this machine."""
+        assert self._working is not None, "a URL has one while it is locked"
+        return self._working.path
+
+    @property
+    def _source(self) -> Path | str:
+        return self.path if self._working else self.place
+
+    @property
+    def _log(self) -> Path:
+        return self.path / LOG
+
+    def _store(self, *names: str) -> None:
+        assert self._working is not None, "it was written to"
+        self._working.store(*names)
 
     @property
     def exists(self) -> bool:
         """True if there is a sweep; sweep.yaml alone may be the user's own file."""
+        if self._working is None:
+            return {"sweep.yaml", LOG} <= set(storage.entries(self.place))
         return (self.path / "sweep.yaml").is_file() and self._log.is_file()
 
     @property
     def empty(self) -> bool:
         """True if no run of the sweep has ended or started."""
-        return self._log.stat().st_size == 0 and not (self.path / "tune").exists()
+        return not storage.content(self._source, LOG) and "tune" not in storage.entries(self._source)
 
     @property
     def again(self) -> str:
         """The command that resumes the sweep."""
-        return command("sweep", "--resume", self.path)
+        return command("sweep", "--resume", self.place)
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
@@ -88,11 +113,18 @@ class Folder:
         Raises:
             ConfigError: another process runs it, or the folder cannot be written.
         """
+        if isinstance(self.place, str):
+            try:
+                with working_folder(self.place, (*_WRITTEN, "tune")) as self._working:
+                    yield
+            finally:
+                self._working = None
+            return
         try:
             self.path.mkdir(parents=True, exist_ok=True)
             lock = os.open(self.path / "lock", os.O_RDWR | os.O_CREAT)
         except OSError as error:
-            raise ConfigError(f"The sweep's folder {self.path} cannot be written: {error}.") from None
+            raise ConfigError(f"The sweep's folder {self.place} cannot be written: {error}.") from None
         try:
             self._take(lock)
             yield
@@ -106,7 +138,7 @@ class Folder:
         except BlockingIOError:
             pid = os.read(lock, 20).decode(errors="replace")
             raise ConfigError(
-                f"Another process is running the sweep in {self.path} (pid {pid}). Wait for it, or stop it."
+                f"Another process is running the sweep in {self.place} (pid {pid}). Wait for it, or stop it."
             ) from None
         with contextlib.suppress(OSError):  # the lock holds even if the disk is full
             os.truncate(lock, 0)
@@ -124,16 +156,31 @@ class Folder:
         """
         if resume and fresh:
             raise ConfigError("--resume continues a sweep and --fresh removes it: leave one of them out.")
-        foreign = [name for name in storage.entries(self.path) if not self._left_over(name)]
+        foreign = [name for name in storage.entries(self.place) if not self._left_over(name)]
         if foreign and not self.exists:
             raise ConfigError(
-                f"{owner.not_empty(self.path, foreign)} It holds no sweep. Choose another --folder."
+                f"{owner.not_empty(self.place, foreign)} It holds no sweep. Choose another --folder."
             )
         if resume and not self.exists:
-            raise ConfigError(f"There is no sweep in {self.path} to resume. Leave out --resume to start one.")
+            raise ConfigError(
+                f"There is no sweep in {self.place} to resume. Leave out --resume to start one."
+            )
+        # Here, since at a URL the lock would take the sweep from a process that runs it.
+        if isinstance(self.place, str) and self.exists and not (resume or fresh or self.empty):
+            raise self._occupied()
+
+    def _occupied(self) -> ConfigError:
+        return ConfigError(
+            f"{self.place} already holds a sweep. Resume it with: {self.again}; remove it with --fresh; or choose "
+            "another --folder."
+        )
 
     def _left_over(self, name: str) -> bool:
         """Return whether a file may be left from a start that failed, or is harmless."""
+        if isinstance(self.place, str):
+            if name == owner.FILE:
+                return owner.claimed(self.place)
+            return owner.is_system_file(name) or (name == LOG and not storage.content(self.place, LOG))
         file = self.path / name
         if owner.is_system_file(name) or (_ASIDE.fullmatch(name) and not file.is_symlink()):
             return True
@@ -162,10 +209,7 @@ class Folder:
             self._start(text)
             return []
         if not resume:
-            raise ConfigError(
-                f"{self.path} already holds a sweep. Resume it with: {self.again}; remove it with --fresh; or choose "
-                "another --folder."
-            )
+            raise self._occupied()
         self._repair()
         recorded = self.text()
         if recorded != text and (runs := fitting(recorded, self._every_run())) is not None:
@@ -184,20 +228,23 @@ class Folder:
                 with open(self.path / SHORTER, "a", encoding="utf-8") as file:
                     file.writelines(f"{line}\n" for line in self._lines())
             write(self.path / NEXT, text)
-            write(self._log, "".join(f"{written(run, digest_of(text))}\n" for run in runs))
             shutil.rmtree(self.path / "tune", ignore_errors=True)  # it knows only the earlier trials
+            self._store()
+            write(self._log, "".join(f"{written(run, digest_of(text))}\n" for run in runs))
+            self._store()
             (self.path / NEXT).replace(self.path / "sweep.yaml")
         except OSError as error:
             raise ConfigError(
-                f"The sweep's folder {self.path} cannot be written: {error}. Free some space, then: {self.again}"
+                f"The sweep's folder {self.place} cannot be written: {error}. Free some space, then: {self.again}"
             ) from None
 
     def _start(self, text: str) -> None:
         try:
             write(self._log, "")
             write(self.path / "sweep.yaml", text)
+            self._store()
         except OSError as error:
-            raise ConfigError(f"The sweep's folder {self.path} cannot be written: {error}.") from None
+            raise ConfigError(f"The sweep's folder {self.place} cannot be written: {error}.") from None
 
     def _repair(self) -> None:
         """Remove an incomplete last line, which a crash may leave."""
@@ -215,7 +262,7 @@ class Folder:
             return
         if not re.search(r"^(sweep:|# Not complete)", self.text(), re.MULTILINE):
             raise ConfigError(
-                f"{self.path}/sweep.yaml has no block `sweep`, so these files may not be a sweep's, and are "
+                f"{self.place}/sweep.yaml has no block `sweep`, so these files may not be a sweep's, and are "
                 "kept. Choose another --folder."
             )
         shutil.rmtree(self.path / "tune", ignore_errors=True)
@@ -229,13 +276,14 @@ class Folder:
             ConfigError: the folder holds no sweep.
         """
         if not self.exists:
-            lacks = "trials.jsonl" if (self.path / "sweep.yaml").exists() else "sweep.yaml"
-            problem = f"it has no {lacks}" if self.path.exists() else "it does not exist"
-            raise ConfigError(f"{self.path} is not a sweep's folder: {problem}.")
-        following = text(self.path, NEXT)
+            lacks = LOG if "sweep.yaml" in storage.entries(self.place) else "sweep.yaml"
+            there = isinstance(self.place, str) or self.place.exists()
+            problem = f"it has no {lacks}" if there else "it does not exist"
+            raise ConfigError(f"{self.place} is not a sweep's folder: {problem}.")
+        following = text(self._source, NEXT)
         if following and f'"{digest_of(following)}"' in next(iter(self._lines()), ""):
             return following
-        return text(self.path, "sweep.yaml") or ""
+        return text(self._source, "sweep.yaml") or ""
 
     def append(self, run: Run) -> None:
         """Write a run to the disk.
@@ -250,8 +298,15 @@ class Folder:
                 os.fsync(file.fileno())
         except OSError as error:
             raise ConfigError(
-                f"{self._log} cannot be written: {error}. Free some space, then: {self.again}"
+                f"{self.place}/{LOG} cannot be written: {error}. Free some space, then: {self.again}"
             ) from None
+        try:
+            self._store(LOG)
+        except StorageError as error:
+            warnings.warn(
+                f"{self.place} refuses {LOG}: {error}. The sweep continues; its files are in {self.path}.",
+                stacklevel=2,
+            )
 
     def runs(self) -> list[Run]:
         """Return the runs of the sweep, which may be running.
@@ -274,14 +329,14 @@ class Folder:
                 run, of = read(line)
             except Damaged as error:
                 warnings.warn(
-                    f"Line {number} of {self._log} is damaged, so its run will be repeated ({error}).",
+                    f"Line {number} of {self.place}/{LOG} is damaged, so its run will be repeated ({error}).",
                     stacklevel=2,
                 )
                 continue
             if of not in (None, sweep):
                 raise ConfigError(
-                    f"Line {number} of {self._log} belongs to another sweep than {self.path}/sweep.yaml. Restore that "
-                    "file, or start again with --fresh."
+                    f"Line {number} of {self.place}/{LOG} belongs to another sweep than {self.place}/sweep.yaml. "
+                    "Restore that file, or start again with --fresh."
                 )
             by_key.pop(run.key, None)
             by_key[run.key] = run
@@ -289,9 +344,10 @@ class Folder:
 
     def _lines(self) -> list[str]:
         try:
-            return self._log.read_bytes().decode(errors="replace").split("\n")[:-1]
+            content = storage.folder(self._source).read(LOG) or b""
+            return content.decode(errors="replace").split("\n")[:-1]
         except OSError as error:
-            raise ConfigError(f"{self._log} cannot be read: {error}.") from None
+            raise ConfigError(f"{self.place}/{LOG} cannot be read: {error}.") from None
 
     def _sweep(self) -> str:
         return digest_of(self.text())

@@ -17,7 +17,7 @@ from raysim.report.units import Mode, direction
 from raysim.user_code.import_paths import imports_refused
 
 from . import spaces
-from .definition import SweepConfig, read_block
+from .definition import SAMPLES, SweepConfig, read_block
 from .records import Run, tested
 from .spaces import Listed, Space
 from .sweep_folder import Folder
@@ -63,6 +63,15 @@ class SweepOutline:
             mode=block.mode or direction(block.metric) or "min",
             seeds=tuple(range(block.seeds)),
             evaluation=_evaluation(tree.get("evaluation")),
+        )
+
+    @property
+    def total(self) -> int:
+        """Number of runs in the whole sweep."""
+        samples = self.block.samples or SAMPLES
+        searched = self.block.search == "optuna"
+        return len(self.seeds) * (
+            samples if searched else len(spaces.points(self.spaces, samples, self.block.seed))
         )
 
     def choice(self, runs: list[Run]) -> str:

@@ -21,7 +21,7 @@ _ROWS = 40  # configurations to print
 @lasting()
 def sweep(
     source: Annotated[
-        Path,
+        str,
         typer.Argument(
             metavar="SWEEP.yaml | FOLDER", help="Experiment with a `sweep` block, or the folder of a sweep."
         ),
@@ -30,7 +30,9 @@ def sweep(
         list[str] | None,
         typer.Argument(metavar="[PATH=VALUE]...", help="Overrides, such as rounds=50 sweep.samples=8."),
     ] = None,
-    folder: Annotated[str | None, typer.Option(help="Output folder; default: runs/sweeps/NAME.")] = None,
+    folder: Annotated[
+        str | None, typer.Option(help="Output folder, a path or a URL; default: runs/sweeps/NAME.")
+    ] = None,
     resume: Annotated[
         bool,
         typer.Option(
@@ -39,9 +41,22 @@ def sweep(
     ] = False,
     fresh: Annotated[bool, typer.Option("--fresh", help="Remove the sweep in the folder first.")] = False,
     quiet: Annotated[bool, typer.Option("--quiet", help="Print only the sweep's folder.")] = False,
+    continue_: Annotated[
+        bool,
+        typer.Option(
+            "--continue",
+            help="Resume the sweep if the folder holds it, else start it; for scripts that are run again.",
+        ),
+    ] = False,
 ) -> None:
     """Try many values of an experiment's fields, and save the best."""
-    opened = _opened(source, list(overrides or []), _on_disk(folder), resume)
+    from raysim.tuning import sweep_folder
+
+    if continue_ and fresh:
+        raise config_error("--continue keeps a sweep and --fresh removes it: leave one of them out.")
+    opened = _opened(source, list(overrides or []), folder, resume or continue_)
+    if continue_ and opened.folder is not None:
+        resume = sweep_folder.Folder(opened.folder).exists
     try:
         opened.run(resume=resume, fresh=fresh, progress=not quiet)
     except KeyboardInterrupt:
@@ -63,7 +78,7 @@ def regimes(
     out: Out = None,
     table: Annotated[Path | None, typer.Option(help="Also write the table here (.csv).")] = None,
     folder: Annotated[
-        str | None, typer.Option(help="Folder for runs and results; default: runs/NAME.")
+        str | None, typer.Option(help="Folder for runs and results, a path or a URL; default: runs/NAME.")
     ] = None,
     fresh: Annotated[bool, typer.Option("--fresh", help="Repeat runs that have already finished.")] = False,
     quiet: Annotated[bool, typer.Option("--quiet", help="Do not report each step-size search.")] = False,
@@ -86,7 +101,7 @@ def regimes(
         probe = Regimes.from_yaml(text(experiment), overrides, experiment.stem).anchored(beside)
     try:
         tell = None if quiet else lambda line: typer.echo(line, err=True)
-        probe.run(tell, _on_disk(folder) or Path("runs") / probe.name, fresh)
+        probe.run(tell, folder or Path("runs") / probe.name, fresh)
     except KeyboardInterrupt:
         if probe.findings:
             console.print(probe.printed())
@@ -105,22 +120,14 @@ def regimes(
     save(probe.figure(), file)
 
 
-def _on_disk(folder: str | None) -> Path | None:
-    """The folder of a sweep or probe, which must be on disk."""
-    from raysim.stored.storage import is_url
-
-    if folder is not None and is_url(folder):
-        raise config_error(f"--folder is {folder}, but sweeps and probes need a folder on disk.")
-    return None if folder is None else Path(folder)
-
-
-def _opened(source: Path, overrides: list[str], folder: Path | None, resume: bool) -> Sweep:
+def _opened(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep:
+    from raysim.stored.storage import located
     from raysim.tuning import Sweep, definition
 
-    source = expanded(source)
-    if not source.is_dir():
+    source = located(given)
+    if isinstance(source, Path) and not source.is_dir():
         plan = definition.SweepDefinition.from_yaml(text(source), overrides, source.stem, source.parent)
-        return Sweep(plan, "auto" if folder is None else folder)
+        return Sweep(plan, "auto" if folder is None else located(folder))
     if not resume:
         raise config_error(
             f"{source} is a folder. Resume the sweep in it with: {command('sweep', '--resume', source)}"
@@ -134,6 +141,8 @@ def _close(found: Sweep, quiet: bool) -> None:
     """Print the table and the files. Exit with an error if there is no best configuration."""
     from rich.console import Console
 
+    from raysim.stored.storage import content
+
     if quiet:
         typer.echo(str(found.folder))
     else:
@@ -146,9 +155,13 @@ def _close(found: Sweep, quiet: bool) -> None:
     lost = len(found.failed)
     if lost and not quiet:
         typer.echo(f"{lost} of {len(found.runs)} runs failed; --resume runs them again.", err=True)
-    if found.folder is not None and (found.folder / "best.yaml").exists():
+    if found.folder is not None and content(found.folder, "best.yaml") is not None:
+        if isinstance(found.folder, Path):
+            best = command("run", found.folder / "best.yaml")
+        else:
+            best = f"{found.folder}/best.yaml; download it with: {command('fetch', found.folder)}"
         if not quiet:
-            typer.echo(f"best    {command('run', found.folder / 'best.yaml')}")
+            typer.echo(f"best    {best}")
     elif not lost:
         typer.echo(found.why_no_best(), err=True)
         raise typer.Exit(DIVERGED)

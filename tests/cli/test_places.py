@@ -325,14 +325,6 @@ def test_folders_without_metrics_are_skipped_with_a_message(here, capsys):
     assert "has no metrics yet" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("command", ["sweep", "regimes"])
-def test_sweeps_and_probes_write_to_a_disk(command, here, capsys):
-    example = Path(__file__).parents[2] / "examples" / f"{command}.yaml"
-    assert call(command, str(example), "--folder", f"file://{here}/x") == 2
-    assert "on disk" in capsys.readouterr().err
-    assert not list(here.iterdir())
-
-
 def test_wrong_folders_are_refused_with_the_runs_nearby(here, capsys):
     Path("e.yaml").write_text(DIGITS)
     assert call("run", "e.yaml", "--folder", "several/a") == 0

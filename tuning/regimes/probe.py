@@ -26,6 +26,7 @@ largest batch.
 from __future__ import annotations
 
 import dataclasses
+import functools
 import json
 import math
 from collections.abc import Callable, Mapping
@@ -40,14 +41,17 @@ from raysim.core.plugin import ConfigError
 from raysim.core.tokens import tokens_per_example
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchored
-from raysim.files.folder_names import expanded, require_folder_name
+from raysim.files.folder_names import require_folder_name
 from raysim.optimizers.mass import MaSS
 from raysim.report.written_table import WrittenTable, csv
+from raysim.runtime.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.stored import owner, storage
+from raysim.stored.mirror import working_folder
 from raysim.stored.storage import write
 from raysim.study.variants import require_few, variant
 
+from ..processes import Each, processes
 from ..records import in_common
 from ..run_cache import RunCache
 from . import advice, fits, noise
@@ -142,8 +146,8 @@ class Regimes:
 
         Args:
             tell: called with a line about each step.
-            folder: folder for the runs and results, so that the same call resumes after an interruption; None stores
-                nothing.
+            folder: path or URL for the runs and results, so that the same call resumes after an interruption; None
+                stores nothing.
             fresh: remove earlier runs first.
 
         Returns:
@@ -152,19 +156,25 @@ class Regimes:
         Raises:
             ConfigError: the experiment's data do not fit the block, or the folder cannot be written.
         """
-        place = None if folder is None else expanded(folder)
-        if place is not None:
+        with like_ctrl_c():
+            if folder is None:
+                self._run(RunCache(None), tell)
+                return self
+            place = storage.located(folder)
             _require_room(place)
-        cache = RunCache(place, fresh, tell)
+            with working_folder(place, ("tried", *owner.PROBE)) as working:
+                self._run(RunCache(working.path, fresh, tell, place), tell)
+                _write(working.path, self.result)
+        return self
+
+    def _run(self, cache: RunCache, tell: Callable[[str], object] | None) -> None:
         findings = {label: self._ready(label, s) for label, s in self.variants.items()}
         self.result = RegimesResult(self.name, self.block)
-        for label in findings:
-            self.findings[label] = findings[label]
-            self._search(label, findings[label], cache, tell)
-            self._judge(findings[label])
-        if place is not None:
-            _write(place, self.result)
-        return self
+        for label, found in findings.items():
+            self.findings[label] = found
+            with processes(found.simulation.placement, tell) as each:
+                self._search(label, found, functools.partial(cache.run_all, each=each), tell)
+                self._judge(found, each)
 
     def table(self) -> pd.DataFrame:
         """Return a row per variant and value: best step size, and cost of the target as mean and ``_sd`` over seeds."""
@@ -214,7 +224,11 @@ class Regimes:
         return Finding(simulation, shares_N, theory=known, length=length)
 
     def _search(
-        self, label: str, found: Finding, cache: RunCache, tell: Callable[[str], object] | None
+        self,
+        label: str,
+        found: Finding,
+        run_all: Callable[..., list[pd.DataFrame]],
+        tell: Callable[[str], object] | None,
     ) -> None:
         block, simulation, known = self.block, found.simulation, found.theory
         guess = self._first_guess(simulation, known)
@@ -225,7 +239,7 @@ class Regimes:
             seeds = range(simulation.seed, simulation.seed + block.seeds)
             make = lambda lr, seed, rounds, v=value: self.at(simulation, known, v, lr, seed, rounds)
             goal = Goal(block.metric, block.target, block.mode)
-            search = Search(make, goal, seeds, block.steps, block.max_rounds, cache.run_all, say)
+            search = Search(make, goal, seeds, block.steps, block.max_rounds, run_all, say)
             lr = search.run(guess, horizon)
             found.trials += search.trials
             before = value
@@ -238,7 +252,7 @@ class Regimes:
             guess = lr
             horizon = self._horizon(found, value)
 
-    def _judge(self, found: Finding) -> None:
+    def _judge(self, found: Finding, each: Each) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
         if len(values) >= sizes + 2:
@@ -250,7 +264,7 @@ class Regimes:
             run = self.at(found.simulation, found.theory, values[0], lr, seed, math.ceil(rounds[0]))
             try:
                 largest = min(block.values[-1], NOISE_BATCH) if block.along == "batch_size" else None
-                found.noise = noise.along(run, batch_size=largest)
+                [(_, found.noise)] = each([functools.partial(noise.along, run, batch_size=largest)])
             except ConfigError as error:
                 found.no_noise = str(error)
 
@@ -324,7 +338,7 @@ def regimes(simulation: Simulation, tell: Callable[[str], object] | None = None,
 # ---- files -----------------------------------------------------------------------------------------------------
 
 
-def _require_room(folder: Path) -> None:
+def _require_room(folder: Path | str) -> None:
     """Refuse a folder that holds other files with these names.
 
     Raises:

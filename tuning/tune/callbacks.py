@@ -14,10 +14,13 @@ from typing import Any
 from ray import tune
 
 from raysim.core.plugin import ConfigError
+from raysim.stored.owner import Superseded
 
 from ..definition import SweepDefinition
 from ..progress import Watch
 from ..records import Run
+from ..spaces import label
+from .supervision import Supervisor
 from .trainable import identity, values_of
 
 Keep = Callable[[Run], None]
@@ -49,6 +52,18 @@ class Recorder(tune.Callback):
         """Pass on evaluations."""
         for sink in _sinks:
             sink.take(trial, result)
+            if sink.supervisor.stopping:
+                result["should_checkpoint"] = True
+
+    def on_trial_save(self, iteration: int, trials: list[Any], trial: Any, **info: Any) -> None:
+        """Note a checkpoint."""
+        for sink in _sinks:
+            sink.supervisor.saved(trial)
+
+    def on_step_end(self, iteration: int, trials: list[Any], **info: Any) -> None:
+        """Let the supervisor look at the trials."""
+        for sink in _sinks:
+            sink.supervisor.step(trials)
 
     def on_trial_complete(self, iteration: int, trials: list[Any], trial: Any, **info: Any) -> None:
         """Pass on the end of a trial."""
@@ -70,7 +85,7 @@ class Refusal(tune.Stopper):
 
     def stop_all(self) -> bool:
         """Return whether the sweep cannot continue."""
-        return any(sink.refused or sink.lost for sink in _sinks)
+        return any(sink.refused for sink in _sinks)
 
 
 class Sink:
@@ -81,15 +96,19 @@ class Sink:
         kept: runs that ended earlier.
         keep: called with each run that ends.
         watch: the progress display.
+        supervisor: ends the loop.
     """
 
-    def __init__(self, definition: SweepDefinition, kept: list[Run], keep: Keep, watch: Watch) -> None:
+    def __init__(
+        self, definition: SweepDefinition, kept: list[Run], keep: Keep, watch: Watch, supervisor: Supervisor
+    ) -> None:
+        self.supervisor = supervisor
         self.definition, self.keep, self.watch = definition, keep, watch
         self.known = {run.key for run in kept if run.status != "failed"}
         self.numbers = {json.dumps(run.values): run.trial for run in kept}
         self.started: dict[str, float] = {}
         self.curves: dict[str, dict[int, list[dict[str, Any]]]] = {}
-        self.refused = self.lost = ""
+        self.refused = ""
 
     def take(self, trial: Any, result: dict[str, Any]) -> None:
         """Add evaluations of a trial."""
@@ -105,7 +124,7 @@ class Sink:
     def end(self, trial: Any) -> None:
         """Keep the runs of a trial that has ended."""
         result = trial.last_result or {}
-        if self.refused or self.lost or "status" not in result:
+        if self.refused or "status" not in result:
             return
         if result["status"] == "known":
             self._close(trial)
@@ -127,6 +146,12 @@ class Sink:
             )
         self._close(trial)
 
+    def continues(self, trial: Any, lost: str) -> None:
+        """Say that a trial starts again."""
+        if not self.supervisor.stopping:
+            start = "its checkpoint" if trial.checkpoint else "round 0"
+            self.watch.say(f"{label(values_of(self._point(trial)))}: {lost}, and continues from {start}")
+
     def fail(self, trial: Any) -> None:
         """Keep the traceback of a trial that failed."""
         error = _traceback(trial)
@@ -146,8 +171,8 @@ class Sink:
         try:
             self.keep(run)
             self.known.add(run.key)
-        except ConfigError as error:  # the disk is full: Ray Tune first ends its trials
-            self.lost = str(error)
+        except (ConfigError, Superseded) as error:  # the disk is full, or another process owns the folder
+            self.supervisor.fail(error)
 
     def _close(self, trial: Any) -> None:
         self.watch.gone(self._name(trial))

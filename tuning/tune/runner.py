@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import logging
 import math
 import os
@@ -17,7 +16,6 @@ from ray import tune
 from ray.tune.schedulers import (
     AsyncHyperBandScheduler,
     MedianStoppingRule,
-    PopulationBasedTraining,
     TrialScheduler,
 )
 
@@ -27,7 +25,7 @@ from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
 from raysim.runtime.actors import waiting_actors
 from raysim.runtime.actors.transport import carried
-from raysim.runtime.cluster import placement_groups
+from raysim.runtime.cluster import capacity, driver_node, placement_groups, reserving
 
 from ..definition import SweepDefinition
 from ..earlier_runs import warn_of_earlier
@@ -35,8 +33,10 @@ from ..progress import Watch
 from ..records import Run
 from ..spaces import Range, share
 from .callbacks import Keep, Recorder, Refusal, Sink, listening
+from .recovery import LastingPBT, recovering
 from .schedulers import PBT, Asha, Median, tenth
-from .trainable import WORST, SweepTrial, identity, values_of
+from .supervision import Supervisor
+from .trainable import WORST, SweepTrial, identity
 
 
 def resources(definition: SweepDefinition) -> Any:
@@ -64,9 +64,22 @@ def joined(definition: SweepDefinition) -> None:
         raise ConfigError(
             f"Ray does not start ({' '.join(str(error).split())}). See: raysim doctor"
         ) from None
-    require_room(
-        definition, [dict(node["Resources"]) for node in ray.nodes() if node["Alive"]], "the cluster"
+    most = capacity.growth()
+    if most is None:
+        require_room(definition, [dict(node) for node in capacity.nodes()], "the cluster")
+        return
+    needs = f"A trial of this sweep needs {capacity.shown(_bundles(definition))} ({_needs(definition)})"
+    reserving.require_possible(
+        _bundles(definition),
+        lambda _: (
+            f"{needs}. The cluster {most}, but its types of nodes cannot hold that. Use fewer resources."
+        ),
     )
+
+
+def _bundles(definition: SweepDefinition) -> list[capacity.Bundle]:
+    """The bundles of a trial that reserve something, the largest first."""
+    return sorted(filter(None, resources(definition).bundles), key=lambda bundle: -sum(bundle.values()))
 
 
 def require_room(definition: SweepDefinition, nodes: list[dict[str, float]], where: str) -> None:
@@ -80,7 +93,7 @@ def require_room(definition: SweepDefinition, nodes: list[dict[str, float]], whe
     Raises:
         ConfigError: the message gives the numbers.
     """
-    bundles = [bundle for bundle in resources(definition).bundles if bundle]
+    bundles = _bundles(definition)
     for kind in ("GPU", "CPU"):
         need, have = (sum(b.get(kind, 0.0) for b in some) for some in (bundles, nodes))
         if need > have + 1e-9:
@@ -88,7 +101,7 @@ def require_room(definition: SweepDefinition, nodes: list[dict[str, float]], whe
                 f"A trial of this sweep needs {need:g} {kind}s ({_needs(definition)}), but {where} has {have:g}. "
                 f"{_advice(definition.base.placement, kind, have)}"
             )
-    for bundle in sorted(bundles, key=lambda b: -sum(b.values())):
+    for bundle in bundles:
         node = next((n for n in nodes if all(n.get(k, 0) >= v - 1e-9 for k, v in bundle.items())), None)
         if node is None:
             raise ConfigError(
@@ -128,7 +141,7 @@ def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
     if isinstance(how, Median):
         return MedianStoppingRule("round", grace_period=tenth(how.grace, rounds))
     if isinstance(how, PBT):
-        return PopulationBasedTraining(
+        return LastingPBT(
             "round",
             perturbation_interval=tenth(how.every, rounds),
             quantile_fraction=how.share,
@@ -212,7 +225,7 @@ def run(definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, 
     Args:
         definition: the sweep.
         folder: folder of the sweep.
-        kept: runs that ended earlier.
+        kept: runs that have ended; ``keep`` adds to them.
         keep: called with each run that ends.
         watch: the progress display.
 
@@ -221,35 +234,83 @@ def run(definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, 
         KeyboardInterrupt: on Ctrl-C.
     """
     warn_of_earlier(definition, kept)
-    optuna = definition.block.search == "optuna"
-    if optuna and len(_ended(definition, kept)) >= definition.samples:
+    if sum(run.status != "failed" for run in kept) >= definition.total:
         return
     joined(definition)
-    sink = Sink(definition, kept, keep, watch)
-    with _quiet(), listening(sink):
-        grid = _tuner(definition, folder.resolve(), kept, watch).fit()
+    root = folder.resolve()
+    with driver_node.serving() as driver:
+        if tune.Tuner.can_restore(str(root / NAME)):
+            try:
+                _fit(definition, root, kept, keep, watch, driver)
+            except _NotRestored as error:
+                watch.warn(
+                    f"Ray Tune cannot resume from {root / NAME}: {error}. Finished runs are not repeated; others start "
+                    "again."
+                )
+            else:
+                # Otherwise Tune's snapshot has trials as ended whose results were never stored. A search may draw the
+                # same values twice, so its number of runs says nothing.
+                if len(kept) >= definition.total or not definition.points:
+                    return
+            shutil.rmtree(root / NAME, ignore_errors=True)
+        _fit(definition, root, kept, keep, watch, driver)
+
+
+class _NotRestored(Exception):
+    """Ray Tune's snapshot is damaged, or of another release of Ray."""
+
+
+def _fit(
+    definition: SweepDefinition,
+    root: Path,
+    kept: list[Run],
+    keep: Keep,
+    watch: Watch,
+    driver: driver_node.DriverNode,
+) -> None:
+    """Run Ray Tune's loop, from its snapshot if there is one."""
+    seconds = definition.base.placement.wait
+    supervisor = Supervisor(reserving.Wait(_bundles(definition), seconds, watch.say, "A trial of this sweep"))
+    sink = Sink(definition, kept, keep, watch, supervisor)
+    made = trainable(definition, kept, driver)
+    path = str(root / NAME)
+    restored = tune.Tuner.can_restore(path)
+    try:
+        with _quiet(), listening(sink), recovering(sink.continues), supervisor.supervising():
+            if restored:
+                tune.Tuner.restore(path, made, resume_unfinished=True, restart_errored=True).fit()
+            else:
+                _tuner(definition, root, kept, made).fit()
+    except Exception as error:
+        if supervisor.stopping:  # the signal has ended Ray too
+            raise KeyboardInterrupt from error
+        if restored and not supervisor.stepped:
+            raise _NotRestored(reason(error)) from error
+        raise
     if sink.refused and not sink.known:  # there is nothing to resume
-        shutil.rmtree(folder / NAME, ignore_errors=True)
-    if sink.refused or sink.lost:
-        raise ConfigError(sink.refused or sink.lost)
-    done = sum(bool(trial.error or (trial.metrics or {}).get("done")) for trial in grid)
-    if optuna:  # some may have ended before this search started
-        drawn = {json.dumps(values_of(trial.config["point"])) for trial in grid if trial.config}
-        done += len({json.dumps(result["values"]) for result in _ended(definition, kept).values()} - drawn)
-    if done < (definition.samples if optuna else len(_units(definition))):
+        shutil.rmtree(path, ignore_errors=True)
+    if sink.refused:
+        raise ConfigError(sink.refused)
+    if supervisor.error:
+        raise supervisor.error
+    if supervisor.stopping:
         raise KeyboardInterrupt
 
 
-def trainable(definition: SweepDefinition, kept: list[Run] | None = None) -> type[tune.Trainable]:
+def trainable(
+    definition: SweepDefinition, kept: list[Run] | None = None, driver: driver_node.DriverNode | None = None
+) -> type[tune.Trainable]:
     """Return the trainable for ``tune.Tuner.restore`` with the folder ``tune`` of a sweep.
 
     Args:
         definition: the sweep, from ``SweepDefinition.from_yaml`` of its sweep.yaml.
         kept: runs that have ended, which are not repeated.
+        driver: the node with that folder and the data; None if every node has them.
     """
     ended = {} if definition.revives else _ended(definition, kept or [])
     return tune.with_resources(
-        tune.with_parameters(SweepTrial, definition=carried(definition), ended=ended), resources(definition)
+        tune.with_parameters(SweepTrial, definition=carried(definition), ended=ended, driver=driver),
+        resources(definition),
     )
 
 
@@ -260,18 +321,10 @@ def _units(definition: SweepDefinition) -> list[dict[str, Any]]:
     return [{"trial": i, "seeds": s} | point for s in seeds for i, point in enumerate(definition.points)]
 
 
-def _tuner(definition: SweepDefinition, root: Path, kept: list[Run], watch: Watch) -> tune.Tuner:
-    """A new tuner, or the interrupted one."""
-    made, path = trainable(definition, kept), root / NAME
-    if tune.Tuner.can_restore(str(path)):
-        try:
-            return tune.Tuner.restore(str(path), made, resume_unfinished=True, restart_errored=True)
-        except Exception as error:  # a damaged file, or one of another release of Ray
-            watch.warn(
-                f"Ray Tune cannot resume from {path}: {reason(error)}. Finished runs are not repeated; others start "
-                "again."
-            )
-            shutil.rmtree(path, ignore_errors=True)
+def _tuner(
+    definition: SweepDefinition, root: Path, kept: list[Run], made: type[tune.Trainable]
+) -> tune.Tuner:
+    """A new tuner of a trainable."""
     optuna = definition.block.search == "optuna"
     ended = _ended(definition, kept).values() if optuna else ()
     known = [(result["values"], result["objective"]) for result in ended]

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import copy
+import glob
 import json
 import math
+import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +18,9 @@ from raysim.core.plugin import ConfigError
 from raysim.engine import gpu_memory
 from raysim.engine.threads import use
 from raysim.report.events import Warned
-from raysim.runtime.cluster import placement_groups
+from raysim.runtime.checkpoint_timer import CheckpointTimer
+from raysim.runtime.cluster import local_ray, placement_groups
+from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.incremental import IncrementalRun
 from raysim.stored import storage
 from raysim.stored.manifest import CheckpointError, Damaged, parse_json
@@ -51,9 +56,12 @@ class SweepTrial(tune.Trainable):
         config: dict[str, Any],
         definition: SweepDefinition | None = None,
         ended: dict[str, Any] | None = None,
+        driver: DriverNode | None = None,
     ) -> None:
         """Store the sweep; experiments are prepared in the first step."""
         assert definition is not None
+        local_ray.shield_only_this_process()
+        self.driver = driver or DriverNode()
         use(definition.base.placement.threads)
         if definition.block.gpus and not definition.base.placement.actors and torch.cuda.is_available():
             gpu_memory.limit(definition.block.gpus)
@@ -79,6 +87,7 @@ class SweepTrial(tune.Trainable):
         self.seeds = [int(seed) for seed in str(point["seeds"]).split(",")]
         self.known = self.ended.get(identity(point))
         self.history: list[Any] = [[0, self.values]]
+        self.timer = CheckpointTimer(self.definition.base.checkpoint_seconds)
         self.told, self.whole, self.idle = [0] * len(self.seeds), True, 0
 
     def _begin(self) -> None:
@@ -89,7 +98,7 @@ class SweepTrial(tune.Trainable):
         )
         for i, seed in enumerate(self.seeds):
             simulation = self.definition.simulation(self.values, seed)
-            with placement_groups.lent(i * size) if size else contextlib.nullcontext():
+            with self.driver.reading(), placement_groups.lent(i * size) if size else contextlib.nullcontext():
                 self.runs.append(IncrementalRun(simulation))
 
     # ---- Ray Tune's side ---------------------------------------------------------------------------------------
@@ -97,14 +106,15 @@ class SweepTrial(tune.Trainable):
     def step(self) -> dict[str, Any]:
         """Run up to the next evaluations."""
         if self.known is not None:  # it ended after Tune's last snapshot
-            return self.known
+            return dict(self.known)
         if not self.runs:
             self._begin()
         first = self.runs[0].simulation
         step = evaluations_per_step(first, self.definition.block.reports) * first.evaluate_every
         statuses = set()
         if not self.idle:
-            statuses = {run.advance(step - run.server.round % step).status for run in self.runs}
+            with self.driver.reading():  # traces of devices are read during the rounds
+                statuses = {run.advance(step - run.server.round % step).status for run in self.runs}
         return self._result(self.idle > 0 or "diverged" in statuses, statuses == {"finished"}, step)
 
     def _result(self, diverged: bool, finished: bool, step: int) -> dict[str, Any]:
@@ -115,6 +125,7 @@ class SweepTrial(tune.Trainable):
         over = diverged and not self.definition.revives  # a population replaces trials that diverged
         result["done"] = over or finished or result["round"] >= rounds
         result["status"] = "diverged" if diverged else "finished" if result["done"] else "running"
+        result["should_checkpoint"] = self.timer.due
         each = zip(self.seeds, self.runs, self.told, strict=True)
         since = {seed: run.rows[reported:] for seed, run, reported in each}
         result |= {"rows": json.dumps(since), "whole": self.whole, "history": json.dumps(self.history)}
@@ -139,10 +150,50 @@ class SweepTrial(tune.Trainable):
         worst = WORST if mode == "min" else -WORST
         return means | {"objective": value if math.isfinite(value) else worst}
 
+    def save(self, checkpoint_dir: str | None = None) -> Any:
+        """Write a checkpoint into Ray Tune's folder on the driver's node. Tune itself would need a shared disk."""
+        place = self._storage
+        if place is None:
+            return super().save(checkpoint_dir)
+        self._storage = None
+        try:
+            with self.timer.writing(), tempfile.TemporaryDirectory(prefix="raysim-") as folder:
+                saved = super().save(folder)
+                place._update_checkpoint_index(saved.metrics)
+                self.driver.send(Path(folder), Path(place.checkpoint_fs_path))
+        finally:
+            self._storage = place
+        saved.checkpoint = tune.Checkpoint(place.checkpoint_fs_path, place.storage_filesystem)
+        return saved
+
+    def restore(self, checkpoint_path: Any) -> None:
+        """Continue from a checkpoint on the driver's node.
+
+        After a kill, Tune's last snapshot may name one that is gone or incomplete. Then the trial continues from its
+        newest intact one, or from round 0, with the same results.
+        """
+        if self._storage is None:
+            super().restore(checkpoint_path)
+            return
+        saved = copy.copy(checkpoint_path)
+        # The folder may have moved, and under PBT the checkpoint may be another trial's.
+        named = Path(self._storage.experiment_fs_path, *Path(saved.checkpoint.path).parts[-2:])
+        others = self.driver.call(glob.glob, f"{glob.escape(str(named.parent))}/checkpoint_*")
+        for source in [named, *map(Path, sorted(others, reverse=True))]:
+            with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
+                try:
+                    self.driver.receive(source, Path(folder))
+                    saved.checkpoint = tune.Checkpoint.from_directory(folder)
+                    super().restore(saved)
+                    return
+                except (CheckpointError, FileNotFoundError):
+                    self.cleanup()
+
     def save_checkpoint(self, checkpoint_dir: str) -> None:
         """Write the state of all runs with their metrics."""
         root = Path(checkpoint_dir)
         facts = {"history": self.history, "values": self.values, "idle": self.idle}
+        facts["rounds"] = [run.server.round for run in self.runs]
         (root / "trial.json").write_text(json.dumps(facts))
         for seed, run in zip(self.seeds, self.runs, strict=False):
             run.save(root / str(seed))
@@ -157,6 +208,9 @@ class SweepTrial(tune.Trainable):
             self._begin()
         for seed, run in zip(self.seeds, self.runs, strict=True):
             run.load(root / str(seed))
+        rounds = [run.server.round for run in self.runs]
+        if facts.get("rounds", rounds) != rounds:  # an upload was cut short
+            raise CheckpointError(f"{root} mixes the files of two checkpoints.")
         self.history = facts["history"]
         if facts["values"] != self.values:
             self.history = [*self.history, [self.runs[0].server.round, self.values]]

@@ -1,0 +1,96 @@
+"""Watches Ray Tune's loop: says what trials wait for, and ends it early with a snapshot from which it resumes."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import threading
+import time
+from collections.abc import Iterator
+from typing import Any
+from unittest import mock
+
+import ray
+
+from raysim.core.plugin import ConfigError
+from raysim.runtime.cluster import reserving
+from raysim.runtime.events import interruptible
+
+GRACE = 10.0
+"""Seconds after a signal in which running trials may reach a checkpoint. Slurm usually kills after 30."""
+
+
+class Supervisor:
+    """Decides when Ray Tune's loop ends.
+
+    Args:
+        wait: for the resources of one trial.
+
+    Attributes:
+        error: why the sweep cannot continue; None if it can.
+        stepped: True once the loop has begun.
+    """
+
+    def __init__(self, wait: reserving.Wait) -> None:
+        self.error: Exception | None = None
+        self.stepped = False
+        self._wait = wait
+        self._end = threading.Event()
+        self._deadline = math.inf
+        self._unsaved: set[str] = set()  # trials that ran when the signal came
+        self._next_look = 0.0
+
+    @property
+    def stopping(self) -> bool:
+        """True after Ctrl-C or a signal."""
+        return self._deadline < math.inf
+
+    @contextlib.contextmanager
+    def supervising(self) -> Iterator[None]:
+        """Take the place of Tune's handlers of signals, which end trials without a checkpoint, and stay installed."""
+        with (
+            mock.patch("ray.tune.tune._setup_signal_catching", return_value=self._end),
+            interruptible(self._stop),
+        ):
+            yield
+
+    def _stop(self) -> None:
+        self._deadline = time.monotonic() + GRACE
+
+    def fail(self, error: Exception) -> None:
+        """End the loop because of an error."""
+        self.error = self.error or error
+        self._end.set()
+
+    def saved(self, trial: Any) -> None:
+        """Note a trial's checkpoint."""
+        self._unsaved.discard(trial.trial_id)
+
+    def step(self, trials: list[Any]) -> None:
+        """Look at the trials after a step of the loop."""
+        running = {trial.trial_id for trial in trials if trial.status == "RUNNING"}
+        now = time.monotonic()
+        if self.stopping:
+            if not self._unsaved & running or now > self._deadline:
+                self._end.set()
+            return
+        self._unsaved = running
+        if running or not self.stepped:
+            self._wait.reset()
+        elif now >= self._next_look:
+            self._next_look = now + reserving.LOOK
+            self._look()
+        self.stepped = True
+
+    def _look(self) -> None:
+        job = ray.get_runtime_context().get_job_id()
+        groups = ray.util.placement_group_table().items()
+        # The id of a placement group ends with that of its job.
+        states = {group["state"] for id, group in groups if id.endswith(job)} - {"REMOVED"}
+        if not states or "CREATED" in states:  # a trial is starting
+            self._wait.reset()
+            return
+        try:
+            self._wait.check()
+        except ConfigError as error:
+            self.fail(error)
