@@ -32,7 +32,9 @@ IdOrUrl = Annotated[str, typer.Argument(metavar="ID|URL", help="A run's id, or t
 def submit(
     experiment: Annotated[
         str | None,
-        typer.Argument(metavar="[EXPERIMENT.yaml]", help="Experiment or study (YAML); omit with --resume."),
+        typer.Argument(
+            metavar="[EXPERIMENT.yaml]", help="Experiment, study, sweep or probe (YAML); omit with --resume."
+        ),
     ] = None,
     overrides: Annotated[
         list[str] | None,
@@ -60,12 +62,12 @@ def submit(
     ] = None,
     watch: Annotated[bool, typer.Option("--watch", help="Print the run's log until it ends.")] = False,
 ) -> None:
-    """Submit an experiment or study to a cluster, or resume a run.
+    """Submit an experiment, study, sweep or probe to a cluster.
 
-    Prints the id of each run.
+    Prints the id of each job. --resume continues one.
     """
     from raysim import spec
-    from raysim.service import submitting
+    from raysim.service import job_kinds, submitting
 
     given, code = overrides or [], code and expanded(code)
     if resume is not None:
@@ -75,13 +77,16 @@ def submit(
         done = submitting.resume(cluster, resume, [experiment, *given] if experiment else given, code)
     elif experiment is None:
         raise config_error("Give an experiment to submit, or a run to resume: --resume ID")
-    elif "study" in spec.read(text(Path(experiment)), []):
+    elif "study" in (tree := spec.read(text(Path(experiment)), [])):
         if again or watch:
             raise config_error(
                 "A study has many runs: omit --again and --watch. Follow the runs with: raysim runs"
             )
         _submit_study(Path(experiment), given, address, storage, code)
         return
+    elif job_kinds.of_tree(tree) is not job_kinds.RUN:
+        cluster = connected(address)
+        done = submitting.submit_tuning(cluster, expanded(Path(experiment)), given, storage, code, again)
     else:
         simulation = read(Path(experiment), given, here=False, code=code)
         cluster = connected(address)
@@ -98,9 +103,9 @@ def submit(
 def _warn(simulation: Simulation, cluster: Cluster, done: Submitted) -> None:
     if simulation.placement.address:
         typer.echo(f"placement.address is ignored: the run is on {cluster.address}.", err=True)
-    if not done.already and simulation.checkpoint_every == 0:
+    if not done.already and not simulation.checkpoint_every and not simulation.checkpoint_seconds:
         typer.echo(
-            "checkpoint_every is 0: if the driver or the head node fails, the run restarts from round 0.",
+            "checkpoint_every and checkpoint_seconds are 0: if a node fails, the run restarts from round 0.",
             err=True,
         )
 
@@ -198,7 +203,7 @@ def fetch(
         ),
     ] = False,
 ) -> None:
-    """Download a run's folder."""
+    """Download the folder of a run, sweep or probe."""
     from raysim.files.folder_names import require_folder_name
     from raysim.service import fetching, states
     from raysim.stored.storage import is_url
@@ -228,8 +233,8 @@ def connected(address: str | None) -> Cluster:
 def _stored(url: str, address: str | None) -> Run:
     """Return the run at a URL, from its job on the cluster if it has one, otherwise from the folder."""
     from raysim.core.plugin import ConfigError
-    from raysim.service import connection, states
-    from raysim.stored import checkpoint, reading
+    from raysim.service import connection, job_kinds, states
+    from raysim.stored import checkpoint, reading, storage
 
     if address or connection.named():
         try:
@@ -239,6 +244,11 @@ def _stored(url: str, address: str | None) -> Run:
                 return states.find(cluster, states.base_of(jobs[-1].id))
         except ConfigError as error:  # the folder remains readable when the cluster is gone
             typer.echo(f"{error}\nThe status below is from the run's folder.", err=True)
+    kind = job_kinds.of_folder(storage.entries(url))
+    if kind and kind is not job_kinds.RUN:
+        from raysim.service import tuning_jobs
+
+        return states.stored(url, tuning_jobs.stored_status(url, kind))
     rows = reading.read_metrics(url)
     at = checkpoint.last_round(url)
     return states.stored(url, reading.read_status(url) | (rows[-1] if rows else {}) | {"checkpoint": at})
@@ -279,8 +289,13 @@ def _described(run: Run) -> list[str]:
     from raysim.service import states
     from raysim.service.submitting import since
 
-    rows = [("run", run.id), ("state", f"{run.state} since {since(run.job)}" if run.job else run.state)]
-    rows += [("rounds", run.rounds), ("reason", run.facts.get("reason")), ("folder", run.folder)]
+    work = run.facts.get("work")  # a sweep or probe
+    rows = [
+        (str(work or "run"), run.id),
+        ("state", f"{run.state} since {since(run.job)}" if run.job else run.state),
+    ]
+    rows += [("done" if work else "rounds", run.rounds), ("result", run.facts.get("result"))]
+    rows += [("reason", run.facts.get("reason")), ("folder", run.folder)]
     if run.state == states.WAITING:
         rows.append(
             ("waiting", str(run.facts.get("text") or "for Ray to start its driver").removeprefix("waiting "))
@@ -290,7 +305,10 @@ def _described(run: Run) -> list[str]:
         rows.append(("error", run.error.replace("\n", "\n" + " " * 12)))
     if run.state in states.RESUMABLE:
         at = run.facts.get("checkpoint")
-        rows.append(("checkpoint", "none: it would restart from round 0" if at is None else f"round {at}"))
+        if not work:
+            rows.append(
+                ("checkpoint", "none: it would restart from round 0" if at is None else f"round {at}")
+            )
         rows.append(("resume", f"raysim submit --resume {run.base}"))
     return [f"{name.replace('_', ' '):<11} {value}" for name, value in rows if value]
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import secrets
 import shutil
 import tarfile
@@ -12,9 +14,10 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from raysim.core.plugin import ConfigError
-from raysim.service import log_reader, pack_folder, packing
+from raysim.service import job_kinds, log_reader, pack_folder, packing
 from raysim.service.cluster import Cluster, Job
 from raysim.stored import owner, reading, storage
+from raysim.stored.manifest import Damaged, parse_json
 from raysim.stored.storage import is_url
 
 LOOK, PATIENCE = 0.5, 600.0  # seconds between polls of the packing job, and its timeout
@@ -43,9 +46,14 @@ def fetch(cluster: Cluster | None, folder: str, to: Path, checkpoints: bool) -> 
             shutil.rmtree(root)  # files copied before the storage failed
             root.mkdir()
             _through_dashboard(cluster, folder, root, checkpoints)
-        _require_run(root, folder)
+        if _kind(root) in (None, job_kinds.RUN):
+            _require_run(root, folder)
         _move(root, to)
     return to
+
+
+def _kind(folder: Path) -> job_kinds.Kind | None:
+    return job_kinds.of_folder(storage.entries(folder))
 
 
 def _require_run(root: Path, folder: str) -> None:
@@ -63,7 +71,7 @@ def _copied(url: str, root: Path, checkpoints: bool, only_way: bool) -> bool:
         if only_way:
             raise
         return False
-    return (root / "run.json").exists() or only_way
+    return _kind(root) is not None or only_way
 
 
 def _through_dashboard(cluster: Cluster, folder: str, root: Path, checkpoints: bool) -> None:
@@ -128,8 +136,11 @@ def _extract(tar: tarfile.TarFile, member: tarfile.TarInfo, root: Path) -> None:
 
 def _move(root: Path, to: Path) -> None:
     """Move the download into place, replacing an earlier copy of the same run."""
-    if (to / "run.json").exists():
-        if storage.text(to, "experiment.yaml") != storage.text(root, "experiment.yaml"):
+    kind = _kind(to)
+    if kind and kind is not job_kinds.RUN:
+        _make_room(kind, root, to)
+    elif kind:
+        if not _same_run(root, to):
             raise ConfigError(f"{to} holds another run. Choose another folder with --to.")
         if reading.read_status(to)["round"] > reading.read_status(root)["round"]:
             raise ConfigError(
@@ -145,3 +156,39 @@ def _move(root: Path, to: Path) -> None:
         raise ConfigError(
             f"The run cannot be written to {to}: {error}. Choose another folder with --to."
         ) from None
+
+
+def _same_run(root: Path, to: Path) -> bool:
+    """Return whether two folders hold the same run, which may have got more rounds since."""
+    if storage.text(to, "experiment.yaml") == storage.text(root, "experiment.yaml"):
+        return True
+    origin = reading.read_status(to).get("origin")
+    return (
+        origin is not None
+        and _kind(root) is job_kinds.RUN
+        and origin == reading.read_status(root).get("origin")
+    )
+
+
+def _make_room(kind: job_kinds.Kind, root: Path, to: Path) -> None:
+    """Refuse to replace a sweep or probe unless the download has all its results."""
+    if _kind(root) is not kind or not _results(to) <= _results(root):
+        raise ConfigError(
+            f"{to} holds a {kind.word} with results that the download lacks. Choose another folder with --to."
+        )
+    if kind is job_kinds.SWEEP:  # neither need be in the download, and old ones would not fit it
+        (to / "best.yaml").unlink(missing_ok=True)
+        if (root / "tune").exists() or storage.text(to, kind.file) != storage.text(root, kind.file):
+            shutil.rmtree(to / "tune", ignore_errors=True)
+
+
+def _results(folder: Path) -> set[str]:
+    """Return a text for each run with a result in the folder of a sweep or probe."""
+    results = set(storage.entries(folder / "tried"))
+    for name in ("trials.jsonl", "shorter.jsonl"):
+        for line in (storage.content(folder, name) or b"").splitlines():
+            with contextlib.suppress(Damaged):
+                run = parse_json(line)
+                if run.get("status") != "failed":
+                    results.add(json.dumps(run.get("rows")))
+    return results

@@ -4,6 +4,7 @@ It joins the cluster, queues (``runtime/cluster/reserving.py``), and reserves ev
 placement group, so that ten jobs cannot each hold a part and wait for the rest. Then it runs or resumes the
 experiment, which finds the group by its name (``reserving.GROUP``). Its log consists of JSON lines; each holds
 everything known so far, so the last one is enough for ``raysim status``.
+Sweeps and probes reserve their own resources as they go (``tuning_jobs.py``).
 
 A hundred jobs may be waiting, and a process with torch takes 300 MB, three times as much as one without. So until its
 turn a job imports only modules that do not need torch.
@@ -22,7 +23,6 @@ import sys
 import tempfile
 import time
 import traceback
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -31,11 +31,12 @@ from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.report.events import Evaluated, Event, Resumed, RoundDone, Saved, Warned
 from raysim.runtime import log_lines
+from raysim.service import job_kinds
 from raysim.service.packing import REQUEST
 from raysim.spec.dotted_paths import override
 from raysim.spec.yaml_text import read_yaml
 
-CODES = {"finished": 0, "diverged": 3, "stopped": 130}
+CODES = {"finished": 0, "failed": 1, "diverged": 3, "stopped": 130}
 REFUSED, FAILED = 2, 1
 EXPLAINED = {"ConfigError": REFUSED, "DataError": REFUSED, "CheckpointError": REFUSED}
 EXPLAINED |= {"ClientError": FAILED, "HostLost": FAILED}
@@ -43,7 +44,6 @@ EXPLAINED |= {"ClientError": FAILED, "HostLost": FAILED}
 
 # Seconds between log lines about rounds or checkpoints, since there may be thousands of short rounds.
 PAUSE = 1.0
-FOREVER = 1e9  # seconds
 TRACE = 20  # last lines of a traceback to log
 
 
@@ -93,6 +93,14 @@ def main() -> int:
     try:
         placement = checked_placement(request, folder)
         _join(log)
+        text = experiment_text(request, folder)
+        kind = job_kinds.of_tree(read_yaml(text) or {})
+        if kind is not job_kinds.RUN:
+            log.facts["work"] = kind.word
+            log("starting")
+            from raysim.service import tuning_jobs
+
+            return CODES[tuning_jobs.run(text, request["overrides"], folder, log)]
         _reserve(placement, folder, log)
         log("starting")
         return CODES[run_experiment(request, folder, log)]
@@ -111,10 +119,10 @@ def checked_placement(request: dict[str, Any], folder: str) -> Placement:
     """
     from raysim.stored import storage
 
-    existing = storage.text(folder, "run.json")
+    existing = job_kinds.of_folder(storage.entries(folder))
     if existing is not None and not request["resume"]:
         raise ConfigError(
-            f"{folder} already holds a run, from another cluster. Resume it with "
+            f"{folder} already holds a {existing.word}, from another cluster. Resume it with "
             f"{command('submit', '--resume', folder)}, or start a new one with --again --storage ELSEWHERE."
         )
     tree = read_yaml(experiment_text(request, folder))
@@ -150,7 +158,9 @@ def experiment_text(request: dict[str, Any], folder: str) -> str:
     """Return the experiment: the one in the run's folder when resuming, else the uploaded one."""
     from raysim.stored import storage
 
-    text = storage.text(folder, "experiment.yaml") if request["resume"] else None
+    begun = job_kinds.of_folder(storage.entries(folder)) if request["resume"] else None
+    kinds = [begun] if begun else job_kinds.KINDS if request["resume"] else []
+    text = next(filter(None, (storage.text(folder, kind.file) for kind in kinds)), None)
     if text is None:
         try:
             text = Path("experiment.yaml").read_text(encoding="utf-8")
@@ -178,21 +188,20 @@ def _join(log: Log) -> None:
 
 
 def _reserve(placement: Placement, folder: str, log: Log) -> None:
-    """Reserve everything the run needs, however long that takes.
+    """Reserve everything the run needs, however long other work takes.
 
     Raises:
-        ConfigError: the cluster can never provide it.
+        ConfigError: the cluster can never provide it, or its machines do not start.
     """
     from raysim.runtime.cluster import placement_groups
     from raysim.stored import storage
 
     log("waiting", text="waiting for the cluster's resources")
-    tell = lambda text: log("waiting", text=text.partition(";")[0])
-    patient = replace(placement, wait=FOREVER)
+    tell = lambda text: log("waiting", text=text)
     if placement.actors:
-        placement_groups.reserve(patient, tell)
+        placement_groups.reserve(placement, tell)
     else:
-        placement_groups.reserve_process(patient, storage.located(folder), tell)
+        placement_groups.reserve_process(placement, storage.located(folder), tell)
 
 
 def run_experiment(request: dict[str, Any], folder: str, log: Log) -> str:

@@ -84,6 +84,7 @@ def _round(line: dict[str, Any]) -> str:
 
 _TEXTS = {
     "round": _round,
+    "progress": lambda line: str(line.get("text")),
     "resumed": lambda line: f"continuing after round {line.get('round', '?')}",
     "checkpoint": lambda line: f"checkpoint of round {line.get('round', '?')}",
     "prepared": lambda line: (

@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from raysim.core.plugin import ConfigError
-from raysim.files.file_systems import StorageError, advice, tried
+from raysim.files.file_systems import StorageError, advice
+from raysim.service import job_kinds
 from raysim.service.packing import REQUEST
 from raysim.stored import storage
 
@@ -65,7 +66,7 @@ def pack(folder: str, file: Path, checkpoints: bool) -> None:
             copy(folder, root, checkpoints)
         else:
             root = Path(folder).expanduser()
-        if not (root / "run.json").exists():
+        if job_kinds.of_folder(storage.entries(root)) is None:
             raise ConfigError(f"{folder} is not a run's folder: it has no run.json.")
         with tarfile.open(file, "w:gz", compresslevel=1) as tar:
             for path in sorted(root.rglob("*"), key=_order):
@@ -96,7 +97,7 @@ def wanted(name: str, checkpoints: bool) -> bool:
     return (
         not name.endswith(".tmp")
         and ".tmp/" not in name
-        and (checkpoints or not name.startswith("checkpoints/"))
+        and (checkpoints or not name.startswith(("checkpoints/", "tune/")))
     )
 
 
@@ -113,9 +114,8 @@ def copy(url: str, root: Path, checkpoints: bool) -> None:
     """
     source = storage.Storage(url)
     try:
-        for path in sorted(tried(lambda: source.fs.find(source.root)), key=_order):
-            name = path.removeprefix(source.root).lstrip("/")
-            if wanted(name, checkpoints) and ".." not in name.split("/"):  # object stores allow any name
+        for name in sorted(source.files(), key=_order):
+            if wanted(name, checkpoints):
                 (root / name).parent.mkdir(parents=True, exist_ok=True)
                 source.get(name, root / name)
     except StorageError as error:

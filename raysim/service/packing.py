@@ -18,9 +18,11 @@ from raysim.core import portable
 from raysim.core.plugin import ConfigError
 from raysim.files import installed
 from raysim.files.file_paths import matching
+from raysim.service import job_kinds
 
 REQUEST, EXPERIMENT = "raysim-job.json", "experiment.yaml"  # files in the job's working folder
-LIMIT = 200_000_000  # bytes; Ray keeps uploads in the head's memory and accepts up to 500 MB
+LIMIT = (100 << 20) - 200_000
+"""Bytes of the user's files in an upload. Ray's dashboard accepts 100 MiB, which must hold the experiment too."""
 GRACE = 600  # seconds between `raysim stop` and the kill, for the current round and its checkpoint
 
 _LARGE = "Put large data sets where every node can read them, and give that path in the experiment."
@@ -62,7 +64,7 @@ def files(code: Path) -> list[Path]:
         raise ConfigError(f"The folder {code} given by --code does not exist.")
     links: list[Path] = []
     paths = [file for file in _walk(code, links) if file not in (code / REQUEST, code / EXPERIMENT)]
-    size = sum(file.stat().st_size for file in paths)
+    size = sum(_packed_size(file, code) for file in paths)
     if size > LIMIT:
         raise ConfigError(
             f"The folder {code} given by --code has {size / 1e6:.0f} MB; the limit is {LIMIT / 1e6:.0f} MB. {_LARGE}"
@@ -75,7 +77,7 @@ def files(code: Path) -> list[Path]:
         behind, further, more = [], [], 0
         for file in _walk(link, further):
             behind.append(file)
-            more += file.stat().st_size
+            more += _packed_size(file, code)
             if size + more > LIMIT:
                 _leave_out(link, f"with what it leads to, the upload exceeds {LIMIT / 1e6:.0f} MB. {_LARGE}")
                 break
@@ -99,12 +101,22 @@ def _walk(folder: Path, links: list[Path]) -> Iterator[Path]:
             yield path
         elif not os.path.exists(path):
             _leave_out(path, "it is a link to nothing.")
-        elif not os.path.isdir(path) or all(os.path.exists(path / name) for name in ("run.json", EXPERIMENT)):
+        elif not os.path.isdir(path) or _holds_results(path):
             continue
         elif path.is_symlink():
             links.append(path)
         else:
             yield from _walk(path, links)
+
+
+def _packed_size(file: Path, code: Path) -> int:
+    """Return a file's bytes in Ray's ZIP archive, which is not compressed, and has two headers with its name."""
+    return file.stat().st_size + 76 + 2 * len(os.fsencode(file.relative_to(code)))
+
+
+def _holds_results(folder: Path) -> bool:
+    has = lambda name: os.path.exists(folder / name)
+    return any(has(kind.file) and any(map(has, kind.marks)) for kind in job_kinds.KINDS)
 
 
 def _leave_out(path: Path, why: str) -> None:
@@ -169,6 +181,7 @@ def packed(request: dict[str, Any], text: str | None, code: Path | None = None) 
             "excludes": ["__pycache__"],
             "env_vars": {
                 "RAY_JOB_STOP_WAIT_TIME_S": str(GRACE),
+                "RAY_CHDIR_TO_TRIAL_DIR": "0",  # relative paths refer to the uploaded folder, also in trials
                 reserving.GROUP: f"raysim-{request['id']}",
                 **portable.variables(),
             },

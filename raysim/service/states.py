@@ -75,7 +75,9 @@ class Run:
 
     @property
     def rounds(self) -> str:
-        """Completed and total rounds, such as "3/9"."""
+        """Completed and total rounds, such as "3/9"; for a sweep, "3/9 runs"."""
+        if "progress" in self.facts:
+            return str(self.facts["progress"])
         done, of = self.facts.get("round"), self.facts.get("rounds")
         if of is None and self.job:
             of = self.job.metadata.get("rounds")
@@ -97,8 +99,10 @@ class Run:
     def lost(self) -> str:
         """Return a message that describes a lost run."""
         if self.job is None:
+            work = self.facts.get("work")
+            begun = f"The {work} has not ended" if work else "run.json says the run is in progress"
             return (
-                "run.json says the run is in progress. Check with raysim runs whether another cluster is "
+                f"{begun}. Check with raysim runs whether another cluster is "
                 "running it: resuming it here would take it from its current driver."
             )
         code = self.job.code

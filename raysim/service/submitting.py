@@ -20,8 +20,9 @@ from urllib.parse import urlsplit
 from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths
-from raysim.service import packing, states
+from raysim.service import job_kinds, packing, states
 from raysim.service.cluster import Cluster, Job
+from raysim.spec.yaml_text import read_text
 from raysim.stored.storage import is_url
 from raysim.user_code.import_paths import folder_of, looked_for_in
 
@@ -82,15 +83,46 @@ def submit(
         packing.warn_of_missing(paths(simulation), code)
     text = simulation.to_yaml()
     base = packing.identity(simulation.name, text, code)
+    return _submit(cluster, base, text, simulation.rounds, storage, code, again, name)
+
+
+def submit_tuning(
+    cluster: Cluster,
+    file: Path,
+    overrides: list[str],
+    storage: str | None = None,
+    code: Path | None = None,
+    again: bool = False,
+) -> Submitted:
+    """Submit the sweep or the probe of regimes in a file as one job; see ``submit``."""
+    from raysim.service import tuning_jobs
+
+    with looked_for_in(*([code] if code else []), file.parent):
+        text, name, experiments = tuning_jobs.checked(read_text(file, "The experiment"), overrides, file.stem)
+    for experiment in experiments:
+        _require_uploaded(experiment, code)
+    return _submit(cluster, packing.identity(name, text, code), text, None, storage, code, again)
+
+
+def _submit(
+    cluster: Cluster,
+    base: str,
+    text: str,
+    rounds: int | None,
+    storage: str | None,
+    code: Path | None,
+    again: bool,
+    name: str = "",
+) -> Submitted:
     id, number = base, 1
     while True:
         folder = f"{root_of(storage)}/{name or id}"
         facts = {
-            "rounds": str(simulation.rounds),
+            **({"rounds": str(rounds)} if rounds else {}),
             "experiment": text if len(json.dumps(text)) <= LARGEST_KEPT else "",
         }
         facts |= {"code": "1"} if code else {}
-        request = {"id": id, "folder": folder, "resume": False, "overrides": [], "rounds": simulation.rounds}
+        request = {"id": id, "folder": folder, "resume": False, "overrides": [], "rounds": rounds}
         job = cluster.job(id)
         if job is None and _send(cluster, request, text, facts, code):
             return Submitted(id, folder)
@@ -157,6 +189,7 @@ def stop(cluster: Cluster, id: str) -> str:
         if run.state == states.RUNNING
         else "was stopped before it started"
     )
+    how = "will stop, and keeps the runs that have ended" if "work" in run.facts else how
     return f"{run.id} {how}. Resume it with: raysim submit --resume {run.base}"
 
 
@@ -207,7 +240,12 @@ def _require_complete(base: str, facts: dict[str, str], overrides: list[str], co
         from raysim.simulation import Simulation
 
         with looked_for_in(*([code] if code else [])):
-            Simulation.from_yaml(facts["experiment"], overrides)
+            if job_kinds.of_tree(spec.read(facts["experiment"])) is job_kinds.RUN:
+                Simulation.from_yaml(facts["experiment"], overrides)
+            else:
+                from raysim.service import tuning_jobs
+
+                tuning_jobs.checked(facts["experiment"], overrides)
 
 
 def _require_resumable(cluster: Cluster, job: Job, overrides: list[str]) -> None:
@@ -217,6 +255,12 @@ def _require_resumable(cluster: Cluster, job: Job, overrides: list[str]) -> None
         raise ConfigError(
             f"{job.id} has been {state} since {since(job)}, so it cannot be resumed. See: raysim status {job.id}"
         )
+    if "work" in run.facts and state not in states.RESUMABLE:
+        if not overrides:
+            raise ConfigError(
+                f"{job.id} has ended. To extend it, add overrides, such as more seeds or values."
+            )
+        return
     if state == states.FINISHED and reason and not overrides:
         raise ConfigError(
             f"{job.id} has ended: {reason.rstrip('.')}. To continue it: --resume {states.base_of(job.id)} stop=[]"

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import functools
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
+from raysim.service import job_kinds
 from raysim.web.root_paths import inside
 
 if TYPE_CHECKING:
@@ -103,6 +105,6 @@ def fetch(address: str, id: str, root: str) -> dict[str, str]:
 def _served(folder: str, root: Path) -> str | None:
     """Return the path of a run's folder relative to the served one, if the cluster writes into it."""
     place = Path(folder.removeprefix("file://")).expanduser().resolve()
-    if place.is_relative_to(root) and (place / "run.json").exists():
+    if place.is_relative_to(root) and place.is_dir() and job_kinds.of_folder(os.listdir(place)):
         return place.relative_to(root).as_posix()
     return None

@@ -1,0 +1,40 @@
+"""The kinds of work that a job does, and how their folders and files are recognised."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+
+@dataclass(frozen=True)
+class Kind:
+    """A kind of work.
+
+    Args:
+        word: its name in messages.
+        block: the block that marks its YAML; "" for none.
+        file: holds that YAML in its folder.
+        marks: a folder with any of these entries holds such work.
+    """
+
+    word: str
+    block: str
+    file: str
+    marks: tuple[str, ...]
+
+
+RUN = Kind("run", "", "experiment.yaml", ("run.json",))
+SWEEP = Kind("sweep", "sweep", "sweep.yaml", ("trials.jsonl",))
+REGIMES = Kind("probe", "regimes", "regimes.yaml", ("regimes.json", "tried"))
+KINDS = (RUN, SWEEP, REGIMES)
+
+
+def of_tree(tree: Mapping[str, Any]) -> Kind:
+    """Return the kind of a file's content."""
+    return next((kind for kind in (SWEEP, REGIMES) if kind.block in tree), RUN)
+
+
+def of_folder(entries: Collection[str]) -> Kind | None:
+    """Return the kind of work that has begun in a folder with these entries, if any."""
+    return next((kind for kind in KINDS if any(mark in entries for mark in kind.marks)), None)
