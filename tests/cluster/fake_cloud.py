@@ -10,7 +10,8 @@ from pathlib import Path
 
 import yaml
 
-from tests.processes import kill
+from tests.cluster.launchers import launcher, workers
+from tests.processes import family, kill
 
 IP = "127.0.0.2"  # loopback that Ray does not replace by the machine's own address
 HEAD = "f" * 51 + "00000"  # what the fake provider calls the head
@@ -32,6 +33,17 @@ def node_type(cpus, most, **changes):
     return fields | {"resources": {"CPU": cpus, "object_store_memory": STORE}} | changes
 
 
+def aws_types(started=0):
+    """The spot workers of cluster/aws.yaml, of which so many with CPUs alone are there from the start."""
+    types = {}
+    for name, kind in workers(launcher("aws")).items():
+        if name.endswith("-spot"):
+            resources = kind["resources"] | {"object_store_memory": STORE}
+            types[name] = node_type(0, kind["max_workers"], resources=resources, labels=kind["labels"])
+    types["cpu-spot"]["min_workers"] = started
+    return types
+
+
 class FakeCloud:
     """A head without CPUs and an autoscaler that adds nodes where they are asked for, and takes them away.
 
@@ -41,9 +53,11 @@ class FakeCloud:
         types: worker node types by name.
         provider: class of the node provider.
         idle: minutes until an idle node goes.
+        dashboard: whether it takes jobs, at RAYSIM_ADDRESS.
     """
 
-    def __init__(self, home, port, types, provider=PROVIDER, idle=10.0):
+    def __init__(self, home, port, types, provider=PROVIDER, idle=10.0, dashboard=False):
+        self.dashboard = dashboard
         self.home, self.address, self.idle = Path(home), f"{IP}:{port}", idle
         self.port, self.types, self.provider = port, types, provider
 
@@ -59,6 +73,7 @@ class FakeCloud:
             "RAY_TMPDIR": str(self.home),
             "RAY_USAGE_STATS_ENABLED": "0",
             "RAY_ADDRESS": self.address,
+            "RAYSIM_ADDRESS": f"http://127.0.0.1:{self.port + 1}",
             "RAYSIM_TEST_NO_LINES": "1",
             "RAYSIM_TEST_MARK": str(self.home / "mark"),
             "OMP_NUM_THREADS": "1",
@@ -73,9 +88,16 @@ class FakeCloud:
             "RAY_worker_niceness": "0",
             "RAY_health_check_initial_delay_ms": "1000",
             "RAY_health_check_period_ms": "500",
+            "RAY_prestart_worker_first_driver": "0",  # one for each of a node's CPUs
+            "RAY_enable_worker_prestart": "0",
         }
         options = {"autoscaling-config": config, "node-ip-address": IP, "temp-dir": self.home}
-        options |= {"num-cpus": 0, "num-gpus": 0, "object-store-memory": STORE, "include-dashboard": "false"}
+        options |= {
+            "num-cpus": 0,
+            "num-gpus": 0,
+            "object-store-memory": STORE,
+            "include-dashboard": self.dashboard,
+        }
         options |= {name: self.port + i for i, name in enumerate(PORTS)}
         command = [str(Path(sys.executable).with_name("ray")), "start", "--head", "--disable-usage-stats"]
         command += [f"--{name}={value}" for name, value in options.items()]
@@ -141,7 +163,7 @@ def end(home):
     """End what was started there and nothing else: every process whose command line names the folder."""
     deadline = time.time() + 20
     while (pids := pids_of(home)) and time.time() < deadline:
-        for pid in pids:
+        for pid in {pid for top in pids for pid in family(top)}:  # agents and workers rename themselves
             kill(pid)
         time.sleep(0.1)
 

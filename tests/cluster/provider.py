@@ -1,6 +1,11 @@
 """Node providers of the fake cloud; imported by the autoscaler's own process on the head."""
 
+import ctypes
 import functools
+import os
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from unittest import mock
 
 from ray._private.parameter import RayParams
@@ -23,3 +28,27 @@ class NoSpot(Loopback):
         if labels.get("ray.io/market-type") == "spot":
             raise RuntimeError("InsufficientInstanceCapacity")
         super().create_node_with_resources_and_labels(node_config, tags, count, resources, labels)
+
+
+class Steered(Loopback):
+    """A cloud that obeys files in its folder: ``sold_out`` refuses nodes, and ``disk`` names what workers lack."""
+
+    def create_node_with_resources_and_labels(self, *arguments, **named):
+        home = Path(os.environ["RAY_TMPDIR"])
+        if (home / "sold_out").exists():
+            raise RuntimeError("InsufficientInstanceCapacity")
+        with ThreadPoolExecutor(
+            1
+        ) as thread:  # mounts belong to a thread, and to the processes that it starts
+            if (home / "disk").exists():
+                # Each node unpacks a job's upload, and would replace the head's copy.
+                uploads = home / "session_latest" / "runtime_resources"
+                thread.submit(_hide, (home / "disk").read_text(), uploads).result()
+            thread.submit(super().create_node_with_resources_and_labels, *arguments, **named).result()
+
+
+def _hide(*folders):
+    assert ctypes.CDLL(None).unshare(0x20000) == 0  # CLONE_NEWNS
+    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+    for folder in folders:
+        subprocess.run(["mount", "-t", "tmpfs", "none", folder], check=True)

@@ -1,8 +1,6 @@
 """A real autoscaling cluster on this machine: nodes are refused, come, are lost, go; the numbers never change."""
 
 import json
-import tempfile
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -16,13 +14,6 @@ TYPES = {
     name: node_type(1, 3, labels={"ray.io/market-type": market}, priority=priority)
     for name, (market, priority) in MARKETS.items()
 }
-
-
-@pytest.fixture
-def home():
-    """A folder with a short path, for sockets live in it; empty again afterwards."""
-    with tempfile.TemporaryDirectory(prefix="rc", dir="/tmp", ignore_cleanup_errors=True) as folder:
-        yield Path(folder)
 
 
 @pytest.mark.usefixtures("own_network")
