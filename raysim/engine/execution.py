@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import importlib.util
+import math
 import os
 import shutil
 import warnings
@@ -23,7 +24,7 @@ from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, Plugin
 from raysim.engine.agreement import can_stack
 from raysim.engine.batches import Examples
-from raysim.engine.blocks import choose_block
+from raysim.engine.blocks import choose_block, shares_of
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
 from raysim.engine.forms.fused import lacks
@@ -47,8 +48,9 @@ class Execution(Plugin):
     way. On a CPU, small networks that apply the usual layers one after the other run as ``fused``, unless a round takes
     only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as ``loop``, or as
     ``stacked`` if they are small, train four clients or more in a block, and have no convolutions, recurrent layers or
-    batch normalisation. On a GPU networks run as ``stacked``. The doctor names an experiment's form, and the
-    layer that rules out ``fused``. ``fastest`` times the forms on the first block instead and records its choice.
+    batch normalisation. On a GPU networks run as ``stacked``, or as ``loop`` if a block is a single client with about
+    a million parameters or more. The doctor names an experiment's form, and the layer that rules out ``fused``.
+    ``fastest`` times the forms on the first block instead and records its choice.
     A torch optimiser or a training function in ``Local`` always runs client by client, in the form ``own``, and
     ``Local.privacy`` in the form ``private``.
 
@@ -97,6 +99,7 @@ def choose_execution(
     device: str,
     form: str | None = None,
     waits: bool = True,
+    actors: int = 0,
 ) -> tuple[str, int]:
     """The form and the clients per block that an experiment runs with.
 
@@ -110,6 +113,7 @@ def choose_execution(
         device: "cpu" or "cuda".
         form: the form that a resumed run began with; None for a new run.
         waits: False if clients begin from different models, for which torch takes about twice as long.
+        actors: client actors, among whose GPUs a round is divided.
 
     Returns:
         The form, "fastest" if the forms are still to be timed, and the clients per block.
@@ -134,7 +138,7 @@ def choose_execution(
         form = "private"
     if form is None:
         passes = (1 if waits else 2) * cohort * float((steps_N * batch_N).mean())
-        stack = min(cohort, block_of("stacked"))
+        stack = min(math.ceil(cohort / shares_of(device, actors, execution.block)), block_of("stacked"))
         form = choose_form(execution, network, examples_of(dataset, shards), device, local, passes, stack)
     return form, block_of(form)
 
@@ -176,6 +180,9 @@ SLOW_STACKED = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase)
 
 CACHED = 5 << 17
 """Parameters and activations of a client beyond which no stack pays on a CPU, however many rows it has."""
+
+LARGE_CLIENT = 1 << 20
+"""Parameters from which a client that is alone on a GPU trains in a loop: a stack of one saves no launches."""
 
 BREAK_EVEN, SAVED, FULL_STACK = 3, 1 << 15, 11
 """Where a stack is faster than a loop on a CPU (measured).
@@ -265,7 +272,7 @@ def _by_torch(network: NetworkFunction, device: str, batch: float, stack: int) -
     if network.loss.of_batch:  # stacks pad batches
         return "loop"
     if device != "cpu":
-        return "stacked"
+        return "loop" if stack == 1 and network.P >= LARGE_CLIENT else "stacked"
     most = SAVED * (min(stack, FULL_STACK) - BREAK_EVEN)
     return "stacked" if not network.statistics and suits_a_stack(network, batch, most) else "loop"
 

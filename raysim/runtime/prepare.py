@@ -201,7 +201,16 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     before = known.get("device") or ("cpu" if known.get("form") == "fused" else device)
     kept = known if before == device else {}
     form, block = choose_execution(
-        sim.execution, network, dataset, shards, sim.local, cohort, device, kept.get("form"), sim.rule.waits
+        sim.execution,
+        network,
+        dataset,
+        shards,
+        sim.local,
+        cohort,
+        device,
+        kept.get("form"),
+        sim.rule.waits,
+        sim.placement.actors,
     )
     forms = [form]
     if form == "fastest":

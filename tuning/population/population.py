@@ -277,7 +277,8 @@ class Population:
         ready = prepare(sim)
         # The clients of a single run may be too few for a stack, but here those of all trials share it.
         chosen = ready.form == "loop" and sim.execution.form == "auto"
-        if chosen and suits_a_stack(ready.network, usual_batch(ready.shards, sim.local)):
+        alone_on_gpu = ready.device != "cpu" and ready.block == 1 and not ready.network.loss.of_batch
+        if chosen and (alone_on_gpu or suits_a_stack(ready.network, usual_batch(ready.shards, sim.local))):
             ready = prepare(sim.replaced(execution=replace(sim.execution, form="stacked")))
         if not FORMS[ready.form].stacks:
             raise NotStackable(
