@@ -187,7 +187,7 @@ def answer(host: Host, exchange: Exchange) -> Partial:
 
     with gpu_arithmetic(host.device, host.arithmetic):
         host.expect(plan.ids_C)
-        moved = host.stacks.alone(lambda: [on_device(value, host.device) for value in values])
+        moved = host.stacks.alone(lambda: [on_device(host.server.instead_of(v), host.device) for v in values])
         request = exchange if all(map(operator.is_, moved, values)) else exchange.with_values(moved)
         most = stack_size(host, kind, plan, trial)
         for block, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist()), plan.first):

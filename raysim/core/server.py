@@ -15,6 +15,7 @@ from torch import Tensor
 from raysim.core import vectors
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import at_round
+from raysim.core.server_step import current_stepper
 
 _PLAIN = {
     "optimizer": "optimizer",
@@ -277,13 +278,9 @@ class Server:
         """
         if optimizer is None:
             return self.at(vectors.add(self.x_P, grad_P, -1), **state)
-        x_1P = vectors.copy(self.x_P).unsqueeze(0)
-        rows = optimizer.init(x_1P)
-        for name in rows.keys() & self.state.optimizer.keys():
-            rows[name] = vectors.copy(self.state.optimizer[name]).unsqueeze(0)
-        optimizer.update(x_1P, vectors.copy(grad_P).unsqueeze(0), rows, at_round(optimizer.lr, self.round))
-        after = self.at(self.averaging(x_1P[0], grad_P, -1), **state)
-        kept = {**self.state.optimizer, **{name: value[0] for name, value in rows.items()}}
+        lr = at_round(optimizer.lr, self.round)
+        x_P, kept = current_stepper().step(optimizer, self.x_P, grad_P, self.state.optimizer, lr)
+        after = self.at(self.averaging(x_P, grad_P, -1), **state)
         return replace(after, state=replace(after.state, optimizer=kept))
 
     def averaging(self, x_P: Tensor, change_P: Tensor, times: float = 1) -> Tensor:

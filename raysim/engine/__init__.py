@@ -39,6 +39,7 @@ Memory and machine:
     alignment.py          aligns rows in memory
     allocator.py          makes glibc reuse freed memory
     gpu_choice.py         decides whether a GPU is worthwhile
+    steppers.py           the server's step on several cores or a GPU; server_on_device.py is what stays there
     kernels.py            records the processor, GPU and libraries
     threads.py            sets the number of threads; torch_defaults.py sets torch's default dtype, device and mode
 """

@@ -37,6 +37,7 @@ from raysim.engine.personal_layers import layout_of
 from raysim.engine.round_plan import RoundPlan, Shards, Tasks
 from raysim.engine.row_store import RowStore
 from raysim.engine.sent_updates import SentUpdates
+from raysim.engine.server_on_device import ServerOnDevice
 from raysim.engine.stacks import Stacks, out_of_memory
 from raysim.network.function import FEW, NetworkFacts, NetworkFunction, tensor_named
 from raysim.network.tensors import as_tensor
@@ -131,6 +132,7 @@ class Host:
         """True if the data stay in the host's memory, and batches are sent to the GPU."""
         self._load()
         self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
+        self.server = ServerOnDevice()
         self.layout = layout_of(self.network, setup.keep)
         self.local = self.layout.local(setup.local)
         self.stacks = Stacks(self.device, self.release, self.leave_device)
@@ -214,7 +216,7 @@ class Host:
         return self.by_examples(chunks, part, score)
 
     def _model(self, x: Tensor | np.ndarray) -> Tensor:
-        x_P = x if isinstance(x, Tensor) else as_tensor(x)
+        x_P = self.server.instead_of(x) if isinstance(x, Tensor) else as_tensor(x)
         return self.stacks.alone(lambda: aligned(x_P.to(self.device)))
 
     def by_examples(self, chunks: list[int], part: str, measure: Callable[[Tensor, Tensor], T]) -> list[T]:
@@ -355,7 +357,10 @@ class Host:
         self.examples.release()
 
     def leave_device(self) -> bool:
-        """Move the clients' rows to the host's memory, then the data; return False if both have been moved already."""
+        """Move the server's state to the host's memory, then clients' rows, then the data; False if none is left."""
+        if self.server.state is not None:
+            self.server.leave()
+            return True
         if self.rows.leave_device():
             return True
         if self.device.type == "cpu" or not self.examples.in_memory:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import ClassVar
 
 import torch
@@ -13,6 +15,7 @@ from torch import Tensor
 from raysim.core.norms import rescaled
 from raysim.core.optimizer import SHAPES, Coefficient, Optimizer, Rows, Shapes
 from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
+from raysim.core.server_step import RunJobs
 from raysim.engine.arithmetic import add, is_zero
 from raysim.optimizers.adam import adam_start, adam_step
 
@@ -102,6 +105,12 @@ class Muon(Optimizer):
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient) -> None:
         """Take one step; overwrites the gradient."""
+        self.update_in_jobs(x_CP, grad_CP, state, lr, _in_turn)
+
+    def update_in_jobs(
+        self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Coefficient, run: RunJobs
+    ) -> None:
+        """Take one step, and leave its independent parts to ``run``, with which the server uses its cores."""
         shapes = vars(self).get(SHAPES) or Shapes({"": torch.Size((1, x_CP.shape[1]))}, frozenset([""]))
         runs, alike, first = [], {}, 0  # runs of adjacent layers with one method; the matrices by shape
         for name, shape in shapes.items():
@@ -111,7 +120,8 @@ class Muon(Optimizer):
             begin = runs.pop()[0] if runs and runs[-1][2] == matrix else first
             runs.append((begin, end, matrix))
             first = end
-        for a, b, matrix in runs:
+
+        def follow_gradient(a: int, b: int, matrix: bool) -> None:
             x, grad, mean = x_CP[:, a:b], grad_CP[:, a:b], state["mean"][:, a:b]
             own_lr = lr if matrix else lr * self.adamw_factor
             if not is_zero(self.weight_decay):
@@ -122,19 +132,26 @@ class Muon(Optimizer):
             else:
                 own = {"mean": mean, "square": state["square"][:, a:b], "step": state["step"].clone()}
                 adam_step(x, grad, own, own_lr, self.beta1, self.beta2, self.eps)
+
+        run([partial(follow_gradient, *layers) for layers in runs])
         state["step"].add_(1)
+        jobs = []
         for (rows, columns), directions in alike.items():
             most = max(1, TOGETHER.get(x_CP.device.type, TOGETHER["cuda"]) // (rows * columns))
             for i in range(0, len(directions), most):
-                _orthogonalise(directions[i : i + most], rows, columns)
-        for a, b, matrix in runs:
-            if matrix:
-                add(x_CP[:, a:b], grad_CP[:, a:b], -lr)
+                jobs.append(partial(_orthogonalise, directions[i : i + most], rows, columns))
+        run(jobs)
+        run([partial(add, x_CP[:, a:b], grad_CP[:, a:b], -lr) for a, b, matrix in runs if matrix])
 
     def _is_matrix(self, name: str, shapes: Shapes) -> bool:
         if self.matrices is None or not name:
             return name in shapes.hidden
         return len(shapes[name]) > 1 and any(fnmatchcase(name, pattern) for pattern in self.matrices)
+
+
+def _in_turn(jobs: Iterable[Callable[[], object]]) -> None:
+    for job in jobs:
+        job()
 
 
 def _orthogonalise(directions: list[Tensor], rows: int, columns: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
@@ -108,7 +109,9 @@ class LocalFleet:
         checkpoint.load_rows(self.host.rows, files, self.setup.shards.number)
 
     def close(self) -> None:
-        """See ``RunFleet``. There is nothing to do, since the host lives in this process."""
+        """See ``RunFleet``. The host lives in this process; only the server's state must leave its GPU."""
+        with contextlib.suppress(RuntimeError):  # a GPU that has failed must not hide the run's own error
+            self.host.server.clear()
 
 
 def pooled(parts: list[tuple[float, float | None, int]]) -> tuple[float, float | None]:
