@@ -61,7 +61,7 @@ available_node_types:
           initializeParams:
             diskSizeGb: 100
             diskType: zones/us-central1-a/diskTypes/pd-balanced    # g2 machines do not support standard disks
-            sourceImage: projects/deeplearning-platform-release/global/images/family/common-cu128-ubuntu-2204-nvidia-570
+            sourceImage: projects/deeplearning-platform-release/global/images/family/common-cu129-ubuntu-2204-nvidia-580
       scheduling: &spot
         provisioningModel: SPOT
         instanceTerminationAction: DELETE                  # Ray forgets stopped machines, whose disks would cost money

@@ -190,3 +190,9 @@ def test_the_manuals_commands_exist():
     used = {shlex.split(line, comments=True)[1] for line in block.splitlines() if line.startswith("raysim ")}
     assert used == {"submit", "logs", "fetch"}
     assert all(callable(getattr(jobs, name)) for name in used)
+
+
+def test_google_s_gpu_image_has_a_driver_that_is_still_offered():
+    """The family with driver 570 ended in April 2026, and torch for Blackwell needs 580 too."""
+    (driver,) = re.findall(r"images/family/common-cu\S+-nvidia-(\d+)", text("gcp.yaml"))
+    assert int(driver) >= 580
