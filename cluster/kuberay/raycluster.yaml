@@ -79,7 +79,7 @@ spec:
               - {name: shm, mountPath: /dev/shm}
         volumes: &volumes
           - name: shm
-            emptyDir: {medium: Memory, sizeLimit: 4Gi}     # for the object store; counts as memory of the pod
+            emptyDir: {medium: Memory, sizeLimit: 6Gi}     # Ray's object store takes 30 % of the pod's memory
   workerGroupSpecs:
     - groupName: cpu
       replicas: 0

@@ -186,3 +186,15 @@ def test_docker_finds_no_fault_in_the_dockerfile():
 def test_prometheus_and_grafana_files_are_well_formed():
     assert yaml.safe_load(text("prometheus.yml"))["scrape_configs"]
     assert json.loads(text("grafana.json"))["panels"]
+
+
+@pytest.mark.parametrize("name", RUNS)
+def test_ray_s_object_store_fits_into_shared_memory(name):
+    """Otherwise Ray puts it on the disk."""
+    from ray._private.ray_constants import DEFAULT_OBJECT_STORE_MEMORY_PROPORTION
+
+    for group in groups(name).values():
+        pod = group["template"]["spec"]
+        memory = int(pod["containers"][0]["resources"]["limits"]["memory"].removesuffix("Gi"))
+        (shared,) = (volume["emptyDir"]["sizeLimit"] for volume in pod["volumes"] if volume["name"] == "shm")
+        assert int(shared.removesuffix("Gi")) >= 1.1 * DEFAULT_OBJECT_STORE_MEMORY_PROPORTION * memory
