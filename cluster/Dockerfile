@@ -1,5 +1,6 @@
 # docker build -f cluster/Dockerfile -t raysim:cpu .                           (from the repository's root)
 # docker build -f cluster/Dockerfile -t raysim:cuda --build-arg BUILD=cuda .
+# For Blackwell GPUs (B200, RTX 50, RTX PRO 6000), for which cu126 has no kernels, add: --build-arg CUDA=cu130
 #
 # Costs: about 2 GB of disk (cpu) or 9 GB (cuda), here and in the registry. Remove: docker rmi raysim:cpu
 # Try: docker run --rm --shm-size=2g raysim:cpu raysim run examples/quickstart.yaml
@@ -21,7 +22,7 @@ RUN apt-get update \
 ENV PIP_NO_CACHE_DIR=1 PYTHONUNBUFFERED=1 RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0
 
 # Slow layers come first: they change only with the versions, which are those of setup.sh. The wheels include CUDA's
-# libraries; the host provides the driver: cu126 works from 525, PyPI's own wheels (CUDA 13) need 580.
+# libraries; the host provides the driver: cu126 works from 525, cu130 and PyPI's own wheels need 580.
 RUN case "$BUILD" in \
       cpu) index=https://download.pytorch.org/whl/cpu ;; \
       cuda) index=https://download.pytorch.org/whl/$CUDA ;; \

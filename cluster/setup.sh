@@ -10,8 +10,20 @@ RAY_VERSION=2.60.0
 TORCH_VERSION=2.13.0
 TORCHVISION_VERSION=0.28.0
 CUDA=cu126 # works with drivers from 525; PyPI's own wheels need CUDA 13 and a driver from 580
+CUDA_BLACKWELL=cu130 # cu126 has no kernels for compute capability 10 and above; needs a driver from 580
 UV_VERSION=0.8.22
 build=${1:?"cpu or cuda"}
+if [ "$build" = cuda ]; then
+  gpus=$(nvidia-smi --query-gpu=compute_cap,driver_version --format=csv,noheader 2>/dev/null || true)
+  driver=$(awk -F '[., ]+' '$1 + 0 >= 10 { print $3; exit }' <<<"$gpus")
+  if [ -n "$driver" ]; then
+    CUDA=$CUDA_BLACKWELL
+    if [ "$driver" -lt 580 ]; then
+      echo "setup.sh: this GPU needs torch for $CUDA, and that an NVIDIA driver from 580. Update the driver $driver." >&2
+      exit 2
+    fi
+  fi
+fi
 case $build in
   cpu) index=https://download.pytorch.org/whl/cpu ;;
   cuda) index=https://download.pytorch.org/whl/$CUDA ;;
@@ -41,5 +53,6 @@ uv pip install --quiet ${same[@]+"${same[@]}"} "ray[default,tune]==$RAY_VERSION"
   "${RAYSIM_FROM:-$HOME/raysim}"
 mkdir -p "$HOME/.local/bin" # on the PATH of login shells, where `ray down` and `ray exec` run "ray"
 ln -sf "$VIRTUAL_ENV/bin/ray" "$VIRTUAL_ENV/bin/raysim" "$HOME/.local/bin/"
-[ -z "${3:-}" ] || uv pip freeze | sed -n '/^torch/d; s/^\([A-Za-z0-9_.-]*==[^+]*\).*/\1/p' >"$versions"
+[ -z "${3:-}" ] || uv pip freeze | # each node has its own build of torch, and the libraries of that build
+  sed -n '/^torch/d; /^cuda-/d; /^nvidia-/d; s/^\([A-Za-z0-9_.-]*==[^+]*\).*/\1/p' >"$versions"
 "$VIRTUAL_ENV/bin/python" -c 'import ray, torch, raysim; print("ray", ray.__version__, "torch", torch.__version__)'

@@ -8,7 +8,7 @@ import pytest
 from tests.cluster.launchers import FOLDER, text
 
 UV = """#!/bin/sh
-[ "$2" = freeze ] && printf 'numpy==2.3.1\\ntorch==2.13.0+cpu\\nraysim @ file:///home\\nx==1.0+local\\n'
+[ "$2" = freeze ] && printf 'cuda-toolkit==12.6.3\\nnumpy==2.3.1\\ntorch==2.13.0+cpu\\nraysim @ file:///home\\nx==1.0+local\\n'
 [ "$2" = freeze ] || echo "uv $*"
 """
 AWS = """#!/bin/sh
@@ -58,6 +58,23 @@ def test_setup_installs(tmp_path, words, installed):
         assert (tmp_path / ".local/bin" / name).readlink() == tmp_path / "raysim-env/bin" / name
 
 
+@pytest.mark.parametrize(
+    ("gpus", "said"),
+    [
+        ("9.0, 535.183.01", "whl/cu126"),
+        ("7.0, 580.65.06", "whl/cu126"),
+        ("10.0, 580.65.06", "whl/cu130"),
+        ("8.9, 590.44\n12.0, 590.44", "whl/cu130"),
+        ("12.0, 570.172.08", "Update the driver 570"),
+        ("No devices were found", "whl/cu126"),
+    ],
+)
+def test_setup_installs_a_torch_with_kernels_for_the_gpu(tmp_path, gpus, said):
+    done = ran(tmp_path, "setup.sh", ["cuda"], gpus)
+    assert said in done.stdout + done.stderr
+    assert (done.returncode == 0) == said.startswith("whl")
+
+
 def test_workers_get_the_versions_that_the_head_has(tmp_path):
     versions = tmp_path / "raysim/cluster/versions.txt"
     first = ran(tmp_path, "setup.sh", ["cpu", "s3fs", "aws"])
@@ -97,10 +114,12 @@ def test_roles_and_bucket_are_made_and_left_where_they_are(tmp_path):
     assert "arn:aws:s3:::other/*" in asked
 
 
-def ran(home, name, words):
+def ran(home, name, words, gpus=""):
     """A script, on a machine with nothing but these programs."""
     (home / "raysim/cluster").mkdir(parents=True, exist_ok=True)
-    for path, script in (("bin/uv", UV), ("bin/aws", AWS), ("raysim-env/bin/python", "#!/bin/sh\n")):
+    programs = {"bin/uv": UV, "bin/aws": AWS, "raysim-env/bin/python": "#!/bin/sh\n"}
+    programs["bin/nvidia-smi"] = f"#!/bin/sh\n[ -n '{gpus}' ] && echo '{gpus}'\n"
+    for path, script in programs.items():
         (home / path).parent.mkdir(parents=True, exist_ok=True)
         (home / path).write_text(script)
         (home / path).chmod(0o755)
