@@ -21,7 +21,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.arrow_columns import as_array
 from raysim.data.convert import NUMBERS
-from raysim.files.file_systems import advice, opened, reason, tried
+from raysim.files.file_systems import advice, opened, options_for, reason, tried
 
 ROWS = 256  # examples to read at once, or more if they are small
 _PIECE = 1 << 20  # bytes to read at once
@@ -140,7 +140,7 @@ def _zarr(source: str, name: Name) -> _StoredArray:
         import zarr
     except ImportError:
         raise ConfigError('Zarr files need another package: pip install "raysim[zarr]"') from None
-    stored: Any = zarr.open(source, mode="r")
+    stored: Any = zarr.open(source, mode="r", storage_options=options_for(source) or None)
     if hasattr(stored, "array_keys"):
         stored = stored[_choose_name(source, name, sorted(stored.array_keys()))]
     if stored.ndim == 0 or stored.dtype.kind not in NUMBERS:

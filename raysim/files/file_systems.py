@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -39,7 +40,7 @@ def opened(url: str) -> tuple[Any, str]:
 
     protocol = url.partition("://")[0]
     try:
-        fs, root = fsspec.core.url_to_fs(url)
+        fs, root = fsspec.core.url_to_fs(url, **options_for(url))
     except ImportError as error:
         extra = f"raysim[{EXTRAS[protocol]}]" if protocol in EXTRAS else None
         how = f"pip install '{extra}'" if extra else "see the message"
@@ -56,6 +57,21 @@ def opened(url: str) -> tuple[Any, str]:
     return fs, root.rstrip("/")
 
 
+def options_for(url: str) -> dict[str, Any]:
+    """Return the options of a URL's file system.
+
+    Older versions of adlfs are anonymous by default, and ignore ``az login`` and a machine's identity. They are told to
+    sign in as newer ones do, unless the user has decided this.
+    """
+    from fsspec.config import conf
+
+    azure = [protocol for protocol, extra in EXTRAS.items() if extra == "azure"]
+    if url.partition("://")[0] not in azure:
+        return {}
+    decided = "AZURE_STORAGE_ANON" in os.environ or any("anon" in conf.get(name, {}) for name in azure)
+    return {} if decided else {"anon": False}
+
+
 def tried(act: Callable[[], T], pauses: tuple[float, ...] | None = None) -> T:
     """Return what ``act`` returns, and retry it after errors that may be temporary.
 
@@ -70,7 +86,7 @@ def tried(act: Callable[[], T], pauses: tuple[float, ...] | None = None) -> T:
         try:
             return act()
         except Exception as error:
-            if pause is None or isinstance(error, (PermissionError, FileNotFoundError)):
+            if pause is None or isinstance(error, FileNotFoundError) or _is_forbidden(error):
                 raise StorageError(reason(error)) from error
         time.sleep(pause)
     raise AssertionError
@@ -87,9 +103,15 @@ def advice(error: BaseException) -> str:
     cause = error.__cause__ if isinstance(error, StorageError) else error
     if isinstance(cause, FileNotFoundError):
         return "Create the bucket first, or check its name."
-    if isinstance(cause, PermissionError) or "redential" in type(cause).__name__:
+    if _is_forbidden(cause) or any(word in type(cause).__name__ for word in ("redential", "Authentication")):
         return (
             "The account that runs the experiment must be able to read, write and delete there. Credentials come from "
             "the environment of that process; on a cluster, of its nodes."
         )
     return "Check the address and the network."
+
+
+def _is_forbidden(error: BaseException | None) -> bool:
+    """Return whether the storage refused the account. gcsfs raises a plain OSError for the status 403."""
+    by_google = isinstance(error, OSError) and str(error).startswith("Forbidden: ")
+    return by_google or isinstance(error, PermissionError)
