@@ -8,6 +8,7 @@ The server's half:
     uplink.py             announces the transforms of the clients' rows, and applies their part at the server
     message_names.py      names messages, so that each has its own memory and random numbers
     server_statistics.py  averages the running statistics of batch normalisation
+    held_sums.py          leaves means that are only measured on the hosts, until they are read
     ledger.py             the bits and reports of a round
 
 The clients' half:

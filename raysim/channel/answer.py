@@ -165,6 +165,10 @@ def answer(host: Host, exchange: Exchange) -> Partial:
     Raises:
         ClientError: the function failed for a client.
     """
+    if exchange.collect is not None:
+        return Partial(host.held.pop(exchange.collect), keeps=bool(host.rows.tensors))
+    if exchange.hold:
+        host.held = {ticket: nodes for ticket, nodes in host.held.items() if ticket in exchange.hold.wanted}
     plan, values = exchange.plan, exchange.values
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
     own = host.own_code or global_generators.has_own_code(code)  # it must draw the same numbers on any host
@@ -192,7 +196,15 @@ def answer(host: Host, exchange: Exchange) -> Partial:
         most = stack_size(host, kind, plan, trial)
         for block, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist()), plan.first):
             sums.add(block, host.stacks.over(kind, begin, end, compute, most))
-        return sums.partial(keeps=bool(host.rows.tensors))
+        partial = sums.partial(keeps=bool(host.rows.tensors))
+        return _held(host, partial, exchange.hold.ticket) if exchange.hold else partial
+
+
+def _held(host: Host, partial: Partial, ticket: int) -> Partial:
+    """Keep the sums of an answer on the host, and return it with a bound on them in their place."""
+    host.held[ticket] = partial.nodes
+    extremes = [extreme for parts in partial.nodes.values() for part in parts for extreme in part.aminmax()]
+    return replace(partial, nodes={}, bound=torch.stack(extremes).abs().sum().item())
 
 
 def kind_of(exchange: Exchange) -> Hashable:

@@ -33,6 +33,7 @@ from raysim.channel.downlink import Downlink
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import ROWS_LIMIT, Exchange, Fleet, Partial, ask, require_gatherable, sums_itself
 from raysim.channel.groups import Groups
+from raysim.channel.held_sums import HeldSums
 from raysim.channel.ledger import Ledger, sent_bits
 from raysim.channel.message_names import MessageNames
 from raysim.channel.over_senders import OverSenders
@@ -46,7 +47,7 @@ from raysim.clock.round_clock import RoundClock
 from raysim.core import streams
 from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError
-from raysim.core.server import Server, ServerState
+from raysim.core.server import Deferred, Server, ServerState
 from raysim.engine.cohort import Cohort
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
@@ -76,6 +77,7 @@ class Clients(Ledger):
     Attributes:
         total: number of clients in the experiment.
         reports: what clients reported in this round, by name, [C].
+        held_sums: where ``observed_model`` leaves its mean; None to fetch it at once.
     """
 
     def __init__(
@@ -96,6 +98,7 @@ class Clients(Ledger):
         self.statistics, self.late = statistics, late
         self.total = len(plan.ids_C) if total is None else total
         state = ServerState() if state is None else state
+        self.held_sums: HeldSums | None = None
         self._names = MessageNames()
         self._downlink = Downlink(channel, plan, self.total, state)
         self._uplink = Uplink(channel, plan, self.total, state, self)
@@ -365,6 +368,24 @@ class Clients(Ledger):
         plan = replace(self.plan, weight_C=np.full(self.number, 1 / self.number))
         return _unwrap(self.exchange(Exchange(function, shared, plan), sends=False)[0].parts)
 
+    def observed_model(
+        self, function: Callable[..., Any], *shared: Any, measure: bool = False
+    ) -> Tensor | Deferred:
+        """The uniform mean of models that clients keep, for ``Server.at``. It travels only if somebody reads it.
+
+        Args:
+            function: a client function that returns the models, [C, P]. Nothing is counted as sent for them.
+            shared: values for all clients.
+            measure: as for ``mean``.
+        """
+        if self.held_sums is None:
+            if measure:
+                return self.mean(function, *shared, uniform=True, measure=True)
+            return self.run(function, *shared, look=True)
+        plan = replace(self.plan, weight_C=np.full(self.number, 1 / self.number))
+        request = Exchange(function, shared, plan, "mean", measure)
+        return self.held_sums.mean(request, lambda held: self.exchange(held, sends=False)[0])
+
     @old_names.arguments(name="names")
     def mix(self, names: str | Sequence[str], matrix_CC: csr_array, bits_C: np.ndarray | None = None) -> None:
         """Multiply rows that clients keep by W: x_i <- sum_j w_ij x_j, with one message for each edge.
@@ -473,7 +494,7 @@ class Clients(Ledger):
                 del notes["computing"]
             self.notes |= notes
             state = replace(state, clock=self.clock.state)
-        return Server(server.x_P, server.round, state, server.statistics)
+        return Server(server.x_or_deferred, server.round, state, server.statistics)
 
     def follow(self, message: Clients) -> None:
         """Remember what all clients received before the round was skipped, or the next difference would omit it."""

@@ -47,6 +47,19 @@ class Stage:
 
 
 @dataclass(frozen=True)
+class Hold:
+    """Asks hosts to keep the sums of an exchange instead of sending them (see ``held_sums.py``).
+
+    Args:
+        ticket: the number by which they can be collected.
+        wanted: tickets of earlier sums that hosts must go on keeping.
+    """
+
+    ticket: int
+    wanted: tuple[int, ...]
+
+
+@dataclass(frozen=True)
 class Exchange:
     """A request to all clients of a round. A rule gives the first five fields, and ``Clients.asked`` adds the others.
 
@@ -66,6 +79,8 @@ class Exchange:
         sums: the function may be given the clients' weights, and then returns the sum of its rows.
         wait: see ``Clients.mean``.
         group_N: each client's group, for a sum of each group (see ``added``); None for one sum.
+        hold: hosts keep their sums; None to send them.
+        collect: the ticket of sums that hosts send instead of running the function. The plan must be theirs.
     """
 
     function: Callable[..., Any]
@@ -81,6 +96,8 @@ class Exchange:
     sums: bool = False
     wait: bool = True
     group_N: np.ndarray | None = None
+    hold: Hold | None = None
+    collect: int | None = None
 
     @property
     def values(self) -> tuple[Any, ...]:
@@ -110,6 +127,7 @@ class Partial:
         work: what each client computed.
         weight: sum of its clients' weights.
         moved: index of the part whose last columns are changes of running statistics; None for no such part.
+        bound: no number in the total of the sums that are held has a larger magnitude; NaN if one is NaN.
     """
 
     nodes: dict[Node, tuple[Any, ...]] = field(default_factory=dict)
@@ -121,6 +139,7 @@ class Partial:
     work: Work = field(default_factory=Work)
     weight: float = 0.0
     moved: int | None = None
+    bound: float = 0.0
 
     @property
     def parts(self) -> tuple[Tensor, ...]:
@@ -220,6 +239,7 @@ def joined(partials: list[Partial], blocks: int) -> Partial:
         work=first.work,  # the first clients take the most steps
         weight=sum(p.weight for p in partials),
         moved=first.moved,
+        bound=sum(p.bound for p in partials),
     )
 
 

@@ -7,7 +7,7 @@ import math
 import re
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import torch
 from torch import Tensor
@@ -244,12 +244,33 @@ def _owned(name: str) -> bool:
     return name.partition(".")[0] in OWNERS and "." in name
 
 
+class Deferred:
+    """A model that is known to be finite, and is fetched from the clients' hosts when it is first read.
+
+    Args:
+        fetch: returns it, float32 [P].
+        P: number of parameters.
+    """
+
+    dtype = torch.float32
+
+    def __init__(self, fetch: Callable[[], Tensor], P: int) -> None:
+        self.shape = torch.Size([P])
+        self._model: Tensor | Callable[[], Tensor] = fetch
+
+    def read(self) -> Tensor:
+        """Return the model."""
+        if not isinstance(self._model, Tensor):
+            self._model = self._model()
+        return self._model
+
+
 @dataclass(frozen=True, init=False)
 class Server:
     """The shared model and the server's state. A server is never modified, only replaced.
 
     Args:
-        x_P: parameters of the shared model, float32 [P].
+        x_P: parameters of the shared model, float32 [P]. If they are ``Deferred``, reading them fetches them.
         round: rounds done so far.
         state: named tensors that a rule keeps, or a whole ``ServerState``.
         statistics: number of trailing entries of ``x_P`` that are running statistics, which gradients do not change.
@@ -261,13 +282,36 @@ class Server:
     statistics: int = 0
 
     def __init__(
-        self, x_P: Tensor, round: int = 0, state: Mapping[str, Tensor] | None = None, statistics: int = 0
+        self,
+        x_P: Tensor | Deferred,
+        round: int = 0,
+        state: Mapping[str, Tensor] | None = None,
+        statistics: int = 0,
     ) -> None:
         if not isinstance(state, ServerState):
             state = ServerState.from_stored(state or {})
-        vars(self).update(x_P=x_P, round=round, state=state, statistics=statistics)
+        name = "_deferred" if isinstance(x_P, Deferred) else "x_P"
+        vars(self).update({name: x_P}, round=round, state=state, statistics=statistics)
 
-    def at(self, x_P: Tensor, **state: Tensor) -> Server:
+    if not TYPE_CHECKING:  # they would accept any attribute
+
+        def __getattr__(self, name: str) -> Any:
+            if name == "x_P":
+                self.fetch_model()
+            return object.__getattribute__(self, name)
+
+    def fetch_model(self) -> None:
+        """Bring a deferred model here, so that the server no longer depends on the hosts."""
+        if deferred := vars(self).get("_deferred"):
+            vars(self)["x_P"] = deferred.read()
+            del vars(self)["_deferred"]
+
+    @property
+    def x_or_deferred(self) -> Tensor | Deferred:
+        """The model for another server, without fetching it."""
+        return vars(self).get("_deferred") or self.x_P
+
+    def at(self, x_P: Tensor | Deferred, **state: Tensor) -> Server:
         """The server after a round that ended at ``x_P``, with these entries of its state replaced."""
         return type(self)(x_P, self.round, self.state.updated(state), self.statistics)
 
@@ -311,5 +355,7 @@ class Server:
     @property
     def finite(self) -> bool:
         """True if every parameter is a finite number."""
+        if isinstance(self.x_or_deferred, Deferred):
+            return True
         # The sum is several times as fast, but it may overflow.
         return math.isfinite(self.x_P.sum().item()) or bool(self.x_P.isfinite().all())

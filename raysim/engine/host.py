@@ -132,6 +132,8 @@ class Host:
         """True if the data stay in the host's memory, and batches are sent to the GPU."""
         self._load()
         self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
+        self.held: dict[int, Any] = {}
+        """Sums that the server may still collect, by ticket (see ``channel/held_sums.py``)."""
         self.server = ServerOnDevice()
         self.layout = layout_of(self.network, setup.keep)
         self.local = self.layout.local(setup.local)

@@ -20,7 +20,7 @@ from raysim.core.server import Server
 from raysim.engine.arithmetic import add
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
-from raysim.rules.own import adapt, begin, kept, mean_model, own
+from raysim.rules.own import adapt, begin, kept, observed_mean, own
 
 
 @dataclass(frozen=True)
@@ -79,7 +79,7 @@ class ChocoSGD(Rule):
         bits_C = None if self.compressor is None else clients.sent_bits_C[np.argsort(clients.ids)]
         clients.mix("message", self.topology.mixing(clients.number, server.round), bits_C)
         clients.run(receive)
-        return server.at(mean_model(clients))
+        return server.at(observed_mean(clients))
 
 
 def correct(cohort: Cohort, compressor: Compressor | None, consensus: float) -> None:

@@ -18,7 +18,7 @@ from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
 from raysim.rules.local_checks import require_one_gradient
-from raysim.rules.own import begin, mean_model, own, start_from
+from raysim.rules.own import begin, observed_mean, own, start_from
 
 DENSE = 2000  # largest number of clients for which eigenvalues are computed; it takes a few seconds
 
@@ -81,7 +81,7 @@ class ExactDiffusion(Rule):
         clients.run(adapt_and_correct)
         matrix = self.topology.mixing(clients.number, server.round)
         clients.mix("model", stochastic(matrix, 0.5 if self.lazy else 1.0))
-        return server.at(mean_model(clients))
+        return server.at(observed_mean(clients))
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The corrected models φ_i."""

@@ -17,7 +17,7 @@ from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
 from raysim.rules.local_checks import training_loss
-from raysim.rules.own import adapt, average_all, begin, kept, mean_model, own
+from raysim.rules.own import adapt, average_all, begin, kept, observed_mean, own
 
 
 @dataclass(frozen=True)
@@ -80,8 +80,8 @@ class Gossip(Rule):
             clients.run(keep_change)
             clients.mix("model", matrix)
             clients.run(add_change)
-            return server.at(mean_model(clients))
-        mean_P = clients.run(adapt, look=True)
+            return server.at(observed_mean(clients))
+        mean_P = clients.observed_model(adapt)
         if self.period and (server.round + 1) % self.period == 0:
             return server.at(average_all(clients))
         clients.mix("model", matrix)
@@ -133,7 +133,7 @@ class GossipAGA(Rule):
     def round(self, clients: Clients, server: Server) -> Server:
         """A round of Gossip-PGA with the current period."""
         begin(clients, server)
-        mean_P = clients.run(adapt, look=True)
+        mean_P = clients.observed_model(adapt)
         period = server.state.get("period", torch.tensor(self.period))
         counter = server.state.get("counter", torch.tensor(0)) + 1
         clients.note("period", period.item())

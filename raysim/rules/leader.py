@@ -18,7 +18,7 @@ from raysim.engine.cohort import Cohort, Table
 from raysim.engine.terms import Pull, Term, proximal
 from raysim.rule import Rule
 from raysim.rules.local_checks import training_loss
-from raysim.rules.own import begin, mean_model, own
+from raysim.rules.own import begin, observed_mean, own
 
 Leaders = tuple[Tensor | Table | None, Tensor | None]
 """The leaders that clients follow during local steps: that of their group and the global one; None for no leader."""
@@ -120,9 +120,9 @@ class Leader(Rule):
             state = {"leaders": rows_GP, "groups": torch.from_numpy(group_N)}
             if self.global_pull > 0:
                 state["global_leader"] = top_P if meets else server.state.get("global_leader", server.x_P)
-            return server.at(mean_model(clients), **state)
+            return server.at(observed_mean(clients), **state)
         near = Table(rows_GP, group_N) if self.pull > 0 else None
-        return server.at(clients.run(pull_to_leaders, self, near, top_P if meets else None, look=True))
+        return server.at(clients.observed_model(pull_to_leaders, self, near, top_P if meets else None))
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' models after their local steps, before the communication."""

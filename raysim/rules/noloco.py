@@ -16,7 +16,7 @@ from raysim.engine.arithmetic import add
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
 from raysim.rules.gossip import keep_change
-from raysim.rules.own import begin, kept, mean_model, own
+from raysim.rules.own import begin, kept, observed_mean, own
 from raysim.topologies.random_pairs import RandomPairs
 
 
@@ -64,7 +64,7 @@ class NoLoCo(Rule):
         clients.run(offer)
         clients.mix(("change", "mixed"), self.topology.mixing(clients.number, server.round))
         clients.run(outer_step, at_round(self.lr, server.round), self.momentum, self.pull)
-        return server.at(mean_model(clients))
+        return server.at(observed_mean(clients))
 
 
 def offer(cohort: Cohort) -> None:

@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.server import Server
+from raysim.core.server import Deferred, Server
 from raysim.engine.cohort import Cohort
 
 
@@ -24,6 +24,11 @@ def begin(clients: Clients, server: Server, *names: str) -> None:
 def mean_model(clients: Clients) -> Tensor:
     """The uniform mean of all models, for evaluation; no messages are sent for it."""
     return clients.mean(looked_at, uniform=True, measure=True)
+
+
+def observed_mean(clients: Clients) -> Tensor | Deferred:
+    """As ``mean_model``, for ``Server.at`` alone: the mean stays on the hosts unless somebody reads it."""
+    return clients.observed_model(looked_at, measure=True)
 
 
 def average_all(clients: Clients) -> Tensor:

@@ -51,7 +51,7 @@ class StochasticGradientPush(Rule):
         """Train, and send one row and one number to each neighbour."""
         begin(clients, server)
         matrix = self.topology.mixing(clients.number, server.round)
-        mean_P = clients.run(train, look=True)
+        mean_P = clients.observed_model(train)
         clients.mix(("pushed", WEIGHT), matrix)
         clients.run(weigh)
         return server.at(mean_P)  # pushing does not change the mean

@@ -17,7 +17,7 @@ from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import is_plain
 from raysim.rule import Rule
 from raysim.rules.local_checks import require_one_gradient
-from raysim.rules.own import begin, kept, mean_model, own, start_from
+from raysim.rules.own import begin, kept, observed_mean, own, start_from
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class GradientTracking(Rule):
         matrix = self.topology.mixing(clients.number, server.round)
         clients.run(track)
         clients.mix(("model", "tracker"), matrix)
-        return server.at(mean_model(clients))
+        return server.at(observed_mean(clients))
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The models after the step, x_i - η y_i."""

@@ -12,6 +12,7 @@ import numpy as np
 from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import Fleet
+from raysim.channel.held_sums import HeldSums
 from raysim.channel.server_statistics import ServerStatistics
 from raysim.clock.kinds import SECOND, NoMoreRounds
 from raysim.clock.round_clock import RoundClock
@@ -56,6 +57,16 @@ class Rounds:
         self._expected = secret_size(sim, ready.shards.number)
         self._pool: Pool | None = None  # of the round in progress
         self._asked: Clients | None = None  # its candidates
+        self._held_sums = HeldSums(fleet)
+
+    def defer_model(self, clients: Clients | Arrivals) -> None:
+        """Let a model that the rule only observes stay on the actors, in a round that is not evaluated.
+
+        Running statistics and the record of each round read the model anyway.
+        """
+        is_read = self.ready.statistics or self.recording
+        if type(clients) is Clients and self.ready.simulation.placement.actors and not is_read:
+            clients.held_sums = self._held_sums
 
     def eligible(self, server: Server) -> np.ndarray | None:
         """Return which clients may take part in the round that begins with this server, [N] bool; None for all."""

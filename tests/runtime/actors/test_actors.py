@@ -2,6 +2,7 @@
 
 import os
 import signal
+import threading
 from dataclasses import replace
 
 import pytest
@@ -17,7 +18,7 @@ from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.events import EventLog
-from tests.experiments import arrays, digits, same
+from tests.experiments import arrays, digits, diverging, same, stop_after
 from tests.probes.test_trace import ALL
 from tests.runtime.client_actors import KEPT, conducted, on
 from tests.runtime.config_errors import refused
@@ -53,6 +54,107 @@ def test_probes_measure_the_same(on_two):
     """With models of clients and tensors in the server's state."""
     sim = digits(rule=rs.rules.Leader(pull_at="step"), local=KEPT, cohort=None, rounds=3, probes=ALL)
     assert same(sim.run(None), on_two(sim))
+
+
+def test_the_server_steps_on_no_more_cores_than_its_actors_have(on_two):
+    rule = rs.rules.Averaging(rs.optimizers.Adam(lr=0.01))
+    sim = digits(model=rs.models.MLP(hidden=(8192,)), rule=rule, cohort=2, rounds=2)
+    names = set()
+    threading.setprofile(lambda *_: names.add(threading.current_thread().name))
+    try:
+        result = on_two(sim)
+    finally:
+        threading.setprofile(None)
+    assert "server_0" not in names  # each has half a CPU
+    assert same(sim.run(None), result)
+
+
+# ---- means that stay on the actors ---
+
+
+RING = rs.topologies.Ring()
+GOSSIP = rs.rules.Gossip(RING)
+
+
+def gossiping(rule=GOSSIP, **changes):
+    local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=8)
+    usual = {"partition": rs.partitions.IID(clients=8), "cohort": None, "rounds": 5, "evaluate_every": 4}
+    return digits(rule=rule, local=local, **usual | changes)
+
+
+@pytest.fixture
+def summed(monkeypatch):
+    """The rounds, from 1, whose sums the actors have sent."""
+    exchange = RayFleet.exchange
+    rounds = []
+
+    def watched(self, request):
+        assert request.hold is None or len(request.hold.wanted) <= 1  # older sums are freed
+        answers = exchange(self, request)
+        if answers[0].nodes:
+            rounds.append(request.plan.round + 1)
+        return answers
+
+    monkeypatch.setattr(RayFleet, "exchange", watched)
+    return rounds
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        GOSSIP,
+        rs.rules.Gossip(RING, "combine-then-adapt"),
+        rs.rules.GossipAGA(RING, period=9),
+        rs.rules.StochasticGradientPush(RING),
+        rs.rules.ChocoSGD(RING),
+        rs.rules.ExactDiffusion(RING),
+        rs.rules.GradientTracking(RING),
+        rs.rules.NoLoCo(),
+        rs.rules.Leader(),
+    ],
+    ids=lambda rule: type(rule).__name__,
+)
+def test_a_mean_travels_only_in_rounds_that_measure_it(on_two, summed, rule):
+    assert same(gossiping(rule).run(None), on_two(gossiping(rule)))
+    assert summed == [4, 5]
+
+
+@pytest.mark.parametrize(
+    "sim",
+    [
+        gossiping(stop=[rs.Stop(client_updates=20)]),
+        gossiping(probes=ALL),
+        gossiping(rs.rules.Gossip(RING, period=2)),
+        diverging(rule=GOSSIP, evaluate_every=50),
+    ],
+    ids=["budget", "probes", "period", "divergence"],
+)
+def test_a_mean_is_there_for_whoever_needs_it(on_two, sim):
+    assert same(sim.run(None), on_two(sim))
+
+
+def test_a_mean_is_fetched_for_a_checkpoint_of_any_round(tmp_path, monkeypatch, on_two, summed):
+    with monkeypatch.context() as patch:
+        stop_after(patch, 2)
+        stopped = on_two(gossiping(), tmp_path / "run")
+    assert torch.equal(stopped.x_P, gossiping(rounds=2).run(None).x_P)
+    assert same(gossiping().run(None), on_two(gossiping(), tmp_path / "run", resume=True))
+    assert summed == [2, 4, 5]
+
+
+def test_a_mean_that_is_lost_with_its_actor_is_computed_again(tmp_path, monkeypatch, on_two):
+    exchange = RayFleet.exchange
+    killer = Killer()
+
+    def killing(self, request):
+        if request.collect is not None and request.plan.round == 2:
+            killer.kill(self.actors[1])
+        return exchange(self, request)
+
+    monkeypatch.setattr(RayFleet, "exchange", killing)
+    sim = gossiping(checkpoint_every=1)
+    assert same(sim.run(None), on_two(sim, tmp_path / "run"))
+    assert killer.killed
 
 
 # ---- actors that die -------------------------------------------------------------------------------------------------
