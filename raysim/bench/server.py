@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import statistics
+import sys
 import time
 from collections import Counter
 from typing import Any
@@ -36,7 +37,7 @@ from raysim.runtime.conduct import coordinator_of
 from raysim.simulation import Simulation
 
 OPTIMIZERS = {"Adam": Adam(lr=1e-3), "Muon": Muon(lr=0.02)}
-STEPS = {"Adam": 7, "Muon": 2}
+STEPS = {"Adam": 7, "Muon": 1}
 """Steps that are timed."""
 
 
@@ -80,7 +81,7 @@ class _Copies(TorchDispatchMode):
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = func(*args, **(kwargs or {}))
-        place = {torch.ops.aten._to_copy.default: 0, torch.ops.aten.copy_.default: 1}.get(func)
+        place = {"aten._to_copy.default": 0, "aten.copy_.default": 1}.get(str(func))
         if place is not None and isinstance(args[place], Tensor) and args[place].device != result.device:
             self.numbers[result.device.type] += result.numel()
         return result
@@ -107,20 +108,22 @@ def copies(optimizer: Optimizer | None) -> tuple[float, float]:
 
 def print_copies() -> None:
     """Print the copies in a round as a table."""
-    print("| server optimiser | vectors to the GPU | from the GPU |\n| --- | ---: | ---: |")
+    sys.stdout.write("| server optimiser | vectors to the GPU | from the GPU |\n| --- | ---: | ---: |\n")
     for name, optimizer in {"none": None, **OPTIMIZERS}.items():
-        print(f"| {name} | {' | '.join(f'{number:.2f}' for number in copies(optimizer))} |")
+        sys.stdout.write(f"| {name} | {' | '.join(f'{number:.2f}' for number in copies(optimizer))} |\n")
 
 
 def print_times() -> None:
     """Print the seconds of a step as a table."""
-    print(f"| server optimiser | undivided | 1 core | {cores()} cores |\n| --- | ---: | ---: | ---: |")
+    sys.stdout.write(
+        f"| server optimiser | undivided | 1 core | {cores()} cores |\n| --- | ---: | ---: | ---: |\n"
+    )
     steppers = [Stepper(), CoreStepper(1), CoreStepper(cores())]
     vectors.reuse(True)
     with threads(1), reusing_memory():
         for name, optimizer in OPTIMIZERS.items():
             seconds = timed(optimizer, llama(), steppers, STEPS[name])
-            print(f"| {name} | {' | '.join(f'{taken:.2f} s' for taken in seconds)} |", flush=True)
+            sys.stdout.write(f"| {name} | {' | '.join(f'{taken:.2f} s' for taken in seconds)} |\n")
 
 
 def main() -> None:

@@ -17,7 +17,7 @@ from raysim.engine.threads import threads
 from raysim.optimizers import SGD, Adagrad, Adam, AdamW, MaSS, Muon, Yogi
 from tests.experiments import digits
 
-SHAPES = llama(vocabulary=12_001, width=61, hidden=131, depth=2)
+SHAPES = llama(vocabulary=12_002, width=61, hidden=131, depth=2)
 P = sum(shape.numel() for shape in SHAPES.values())
 
 

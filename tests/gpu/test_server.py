@@ -52,6 +52,7 @@ def test_the_state_does_not_travel():
     assert copies(ADAM) == pytest.approx((1, 2), abs=0.01)
 
 
+@pytest.mark.filterwarnings("ignore:.*began on other hardware")
 def test_a_checkpoint_continues_on_either_device(tmp_path):
     simulation = large(rs.rules.Averaging(ADAM))
     whole = run(simulation)[0]
@@ -59,7 +60,7 @@ def test_a_checkpoint_continues_on_either_device(tmp_path):
     for placement, tolerance in ((CUDA, 0), (CPU, 1e-5)):
         folder = tmp_path / placement.device
         run(simulation.replaced(rounds=2), CUDA, folder)
-        resumed = simulation.replaced(placement=placement).run(folder, resume=True)
+        resumed = rs.resume(folder, simulation.replaced(placement=placement))
         torch.testing.assert_close(resumed.x_P, whole.x_P, rtol=0, atol=tolerance)
 
 
