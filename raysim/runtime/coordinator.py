@@ -24,7 +24,7 @@ from raysim.clock.kinds import NoMoreRounds
 from raysim.clock.round_clock import times_of
 from raysim.core.own_code import NOT_ON_ROWS
 from raysim.core.plugin import ConfigError, shown
-from raysim.core.server import Server
+from raysim.core.server import Deferred, Server
 from raysim.core.tokens import tokens_per_example
 from raysim.engine import global_generators
 from raysim.engine.by_layer import with_layers
@@ -46,6 +46,7 @@ from raysim.runtime.outcome import Outcome, Tally
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.probing import measure
 from raysim.runtime.rounds import Rounds
+from raysim.runtime.server_hardware import stepper_for
 from raysim.runtime.timed_round import TimedRounds
 from raysim.stopping import Ending, require_counted, stops_of
 
@@ -94,6 +95,7 @@ class Coordinator:
         self.ready, self.simulation, self.fleet = ready, ready.simulation, fleet
         self.log, self.record = log or EventLog(), record or RunRecord()
         self.listeners: tuple[Listener, ...] = (self.record, *listeners, self.log)
+        self._stepper = stepper_for(ready, fleet)
         self.evaluator = Evaluator(ready, fleet)
         self.server = Server(ready.initial())
         self._length = tokens_per_example(ready.setup.dataset.y_train)
@@ -151,6 +153,7 @@ class Coordinator:
                 with self.log.warnings_added():
                     if self.ending.reason and self.rows[-1]["round"] < self.server.round:
                         self._evaluate(None)
+                    self.server.fetch_model()
                     self._checkpoint()
             except HostLost as error:
                 self._go_back(error)
@@ -193,6 +196,7 @@ class Coordinator:
         try:
             with self.log.warnings_added():
                 if backup:
+                    self.server.fetch_model()  # undoing the round may replace hosts
                     self.fleet.save_rows(backup)
                 done = self._train()
         except NoMoreRounds as error:
@@ -206,9 +210,10 @@ class Coordinator:
         verdict = self.accept(done.after, done.clients, done.seconds)
         if verdict != "over budget":
             self.cohorts += done.recorded
-        if verdict == "diverged":
-            return self.diverge(done.clients)
         try:
+            if verdict == "diverged":
+                self.server.fetch_model()
+                return self.diverge(done.clients)
             with self.log.warnings_added():
                 if verdict == "over budget":
                     self._undo_rows(backup)
@@ -224,6 +229,8 @@ class Coordinator:
         begin, server = time.perf_counter(), self.server
         with self._seeded(server.round, "cohort"):
             clients = self.clients()
+        if not self.is_evaluated(server.round + 1):
+            self.rounds.defer_model(clients)
         loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
         probed = self.probe(clients, after=False)
         with self._seeded(server.round, "round"):
@@ -261,11 +268,12 @@ class Coordinator:
         else:
             after = self._run_rule(clients, server)
         after = self.rounds.settled(clients, server, after)
-        return Server(after.x_P, server.round + 1, after.state, after.statistics)
+        return Server(after.x_or_deferred, server.round + 1, after.state, after.statistics)
 
     def _run_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
-        begun = Server(server.x_P, server.round, server.state, self.ready.statistics)
-        return clients.settled(server_after(self._rule, clients, begun))
+        begun = Server(server.x_or_deferred, server.round, server.state, self.ready.statistics)
+        with self._stepper.in_use():
+            return clients.settled(server_after(self._rule, clients, begun))
 
     def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:
         """Return the probes' measurements before or after an evaluated round."""
@@ -450,11 +458,12 @@ def server_after(rule: Rule, clients: Any, server: Server) -> Server:
             f"{name} must return the server after the round, got {shown(after)}. End it with 'return "
             "server.at(x_P)', where x_P are the new parameters."
         )
-    got = after.x_P
-    if not isinstance(got, Tensor) or got.shape != server.x_P.shape or got.dtype != server.x_P.dtype:
+    got = after.x_or_deferred
+    before = server.x_or_deferred
+    if not isinstance(got, (Tensor, Deferred)) or got.shape != before.shape or got.dtype != before.dtype:
         kind = (
             f"{str(got.dtype).removeprefix('torch.')} {list(got.shape)}"
-            if isinstance(got, Tensor)
+            if isinstance(got, (Tensor, Deferred))
             else shown(got)
         )
         raise ConfigError(

@@ -123,6 +123,7 @@ def storage(where: str, task: str, name: str) -> list[str]:
     """
     import fsspec
 
+    os.environ.setdefault("AZURE_STORAGE_ANON", "false")  # older adlfs would not sign in
     files, root = fsspec.core.url_to_fs(where)
     if task == "leave":
         files.makedirs(root, exist_ok=True)
