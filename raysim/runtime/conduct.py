@@ -16,8 +16,7 @@ from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.report.events import Ready, Timed, Waiting
 from raysim.runtime import footprint
-from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
-from raysim.runtime.actors.no_hosts import NoHosts
+from raysim.runtime.actors.local_fleet import HostLost, LocalFleet, NoHosts
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device_advice import advice, computes
 from raysim.runtime.events import EventLog, Watch

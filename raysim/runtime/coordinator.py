@@ -33,8 +33,7 @@ from raysim.engine.work import STEPS
 from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 from raysim.rule import Rule
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
-from raysim.runtime.actors.local_fleet import HostLost, RunFleet
-from raysim.runtime.actors.no_hosts import NoHosts
+from raysim.runtime.actors.local_fleet import HostLost, NoHosts, RunFleet
 from raysim.runtime.asynchronous import AsynchronousRounds
 from raysim.runtime.checkpoint_timer import CheckpointTimer
 from raysim.runtime.cohort_table import cohort_table, losses

@@ -106,8 +106,8 @@ def checked(ready: Prepared, near: int) -> int:
     memory.require(what, needed.counted / ERROR, advice)
     if sum(needed) > has:
         warnings.warn(
-            f"{what} will need about {sum(needed) / 1e9:.1f} GB of memory, and this machine has {has / 1e9:.1f} GB. "
-            + advice,
+            f"{what} will need about {sum(needed) / 1e9:.1f} GB of memory, and {memory.owner()} has "
+            f"{has / 1e9:.1f} GB. {advice}",
             stacklevel=2,
         )
     return int(sum(needed))

@@ -160,14 +160,12 @@ def _move(root: Path, to: Path) -> None:
 
 def _same_run(root: Path, to: Path) -> bool:
     """Return whether two folders hold the same run, which may have got more rounds since."""
-    if storage.text(to, "experiment.yaml") == storage.text(root, "experiment.yaml"):
-        return True
-    origin = reading.read_status(to).get("origin")
-    return (
-        origin is not None
-        and _kind(root) is job_kinds.RUN
-        and origin == reading.read_status(root).get("origin")
-    )
+    here = storage.text(to, "experiment.yaml")
+    if here is None or _kind(root) is not job_kinds.RUN:
+        return False
+    origin = reading.read_status(to).get("origin")  # the first release recorded none
+    same_origin = origin is not None and origin == reading.read_status(root).get("origin")
+    return same_origin or here == storage.text(root, "experiment.yaml")
 
 
 def _make_room(kind: job_kinds.Kind, root: Path, to: Path) -> None:

@@ -46,12 +46,13 @@ def test_submit_prints_the_id_and_reports_existing_runs(cluster, command):
     first = command("submit", "tiny.yaml", "rounds=4")
     (id,) = cluster.sent
     assert first.out == f"{id}\n"
-    assert "checkpoint_every is 0" in first.err
+    assert first.err == ""
     assert cluster.sent[id]["request"]["rounds"] == 4
     second = command("submit", "tiny.yaml", "rounds=4")
     assert second.out == f"{id}\n"
     assert "WAITING since" in second.err
     assert command("submit", "tiny.yaml", "rounds=4", "checkpoint_every=1", "--again").err == ""
+    assert "restarts from round 0" in command("submit", "tiny.yaml", "checkpoint_seconds=0").err
     elsewhere = command("submit", "tiny.yaml", "checkpoint_every=1", "placement.address=head:6379")
     assert "placement.address is ignored: the run is on http://fake" in elsewhere.err
 

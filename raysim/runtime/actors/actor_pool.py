@@ -30,8 +30,7 @@ from raysim.engine.kernels import unlike
 from raysim.engine.round_plan import RoundPlan
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.client_actor import ClientActor
-from raysim.runtime.actors.local_fleet import HostLost
-from raysim.runtime.actors.no_hosts import NoHosts
+from raysim.runtime.actors.local_fleet import HostLost, NoHosts
 from raysim.runtime.actors.transport import Line
 from raysim.runtime.cluster import placement_groups, reserving
 

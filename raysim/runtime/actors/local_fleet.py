@@ -24,6 +24,10 @@ class HostLost(RuntimeError):
     """Hosts died during an exchange. They have been replaced by new ones without rows."""
 
 
+class NoHosts(HostLost):
+    """Hosts died, and the run cannot wait any longer for others."""
+
+
 class RunFleet(Fleet, Protocol):
     """A fleet for a whole run, whose clients may keep rows from round to round."""
 
