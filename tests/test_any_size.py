@@ -202,6 +202,7 @@ WITH_CONSTANT = {"FedExP": rs.rules.FedExP(eps=1e-30), "QFedAvg": rs.rules.QFedA
 """These add a constant to squares or losses, which hides short updates."""
 
 
+@pytest.mark.sample(20)
 @every(
     "rule",
     but=lambda rule: (

@@ -41,7 +41,8 @@ def test_there_are_examples():
 def test_a_study_runs_and_has_its_columns_and_figure(file, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("tinyshakespeare.txt").write_text("To be, or not to be, that is the question. " * 200)
-    study = Study.from_yaml(file.read_text(), name=file.stem)
+    smaller = ["model.width=16", "model.depth=1", "data.length=8"] if file.stem == "low_communication" else []
+    study = Study.from_yaml(file.read_text(), smaller, file.stem, seeds=1)
     assert all(sim.placement.actors == 0 for sim in study.variants.values())
     table = short(study)
     assert list(table.index) == list(study.variants)

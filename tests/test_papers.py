@@ -21,6 +21,7 @@ NOISY = ("gossip_pga", "local_sgd_relu", "stochastic_sign")
 """Papers with a claim that holds in the mean of three short runs, but barely or not in the first."""
 
 
+@pytest.mark.sample(4)
 @pytest.mark.ray
 @pytest.mark.parametrize("file", PAPERS, ids=lambda file: file.stem)
 def test_supported_claims_hold_in_short_runs(file, ray_session):

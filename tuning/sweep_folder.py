@@ -233,6 +233,7 @@ class Folder:
             write(self._log, "".join(f"{written(run, digest_of(text))}\n" for run in runs))
             self._store()
             (self.path / NEXT).replace(self.path / "sweep.yaml")
+            self._store()
         except OSError as error:
             raise ConfigError(
                 f"The sweep's folder {self.place} cannot be written: {error}. Free some space, then: {self.again}"

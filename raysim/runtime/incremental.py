@@ -73,12 +73,14 @@ class IncrementalRun:
             "form": ready.form,
             "block": ready.block,
             "device": ready.device,
-            "rows": run.rows,
+            "rows": list(run.rows),
             "tally": dataclasses.asdict(run.tally),
             "measured": run.measured,
         }
         root.mkdir(parents=True, exist_ok=True)
-        checkpoint.save(root, run.server, run.fleet.save_rows, facts)
+        saved = checkpoint.save(root, run.server, run.fleet.save_rows, facts)
+        if run.keeps_rows and self.simulation.placement.actors:
+            self._keep_copy(saved)
 
     @torch_defaults()
     def load(self, root: Path) -> None:
@@ -93,12 +95,15 @@ class IncrementalRun:
         saved = checkpoint.latest(root)
         if saved is None:
             raise manifest.CheckpointError(f"{root} holds no complete checkpoint.")
+        self._keep_copy(saved)
+        self.coordinator.restore()
+
+    def _keep_copy(self, saved: checkpoint.Checkpoint) -> None:
+        """After the loss of an actor the run goes back to this checkpoint, when the original may be gone."""
         self._drop_copy()
-        # The run may go back to it when the original is gone.
         self._copy = tempfile.TemporaryDirectory(prefix="raysim-")
         copy = Path(shutil.copytree(saved.folder, Path(self._copy.name) / saved.folder.name))
         self.coordinator.record.last = checkpoint.Checkpoint(copy, saved.manifest)
-        self.coordinator.restore()
 
     def _drop_copy(self) -> None:
         if self._copy is not None:

@@ -33,6 +33,7 @@ from raysim.clock.devices import Devices
 from raysim.core import streams
 from raysim.core.callable_parts import Called, code_of
 from raysim.core.interfaces import Data, Dataset, Model, Partition
+from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name, shown
 from raysim.data.loading import load
 from raysim.engine import kernels
@@ -107,7 +108,10 @@ def own_code(simulation: Simulation) -> str:
     """Return comments on the user's own code that an experiment names: its fingerprints and folders."""
     parts = [part for part in spec.own_parts(simulation) if part.path and is_own(part.thing.__module__)]
     fingerprints = {part.where: fingerprint(part.thing) for part in parts}
-    return code_lines(fingerprints, sorted({folder for part in parts if (folder := folder_of(part.thing))}))
+    folders = {folder for part in parts if (folder := folder_of(part.thing))}
+    if SUBMITTED in os.environ:  # the next attempt must import from its own upload
+        folders.discard(os.getcwd())
+    return code_lines(fingerprints, sorted(folders))
 
 
 def with_versions(text: str) -> str:

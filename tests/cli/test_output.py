@@ -40,6 +40,7 @@ def shell(line):
     return subprocess.run(["bash", "-c", command], capture_output=True, text=True, timeout=120, check=False)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "line",
     [

@@ -3,9 +3,12 @@
 import re
 import shlex
 import subprocess
+from unittest.mock import Mock
 
 import pytest
+import yaml
 
+from raysim.runtime.cluster import capacity, node_facts
 from tests.cluster.launchers import CLOUDS, FOLDER, RAY_UP, STARTS, comment, launcher, prepared, text, workers
 
 MARKET = "ray.io/market-type"
@@ -196,3 +199,15 @@ def test_google_s_gpu_image_has_a_driver_that_is_still_offered():
     """The family with driver 570 ended in April 2026, and torch for Blackwell needs 580 too."""
     (driver,) = re.findall(r"images/family/common-cu\S+-nvidia-(\d+)", text("gcp.yaml"))
     assert int(driver) >= 580
+
+
+@pytest.mark.parametrize(("joined", "grows"), [(1, True), (2, True), (3, False)])
+def test_a_run_waits_for_listed_machines_that_still_install(tmp_path, monkeypatch, joined, grows):
+    """By the file that `ray up` leaves on the head, in which all three machines have one type without resources."""
+    (tmp_path / "config").write_text(yaml.safe_dump(prepared("local")))
+    monkeypatch.setattr(node_facts, "monitors", lambda _: [{"autoscaling-config": str(tmp_path / "config")}])
+    monkeypatch.setattr("ray._private.state.state.get_cluster_config", lambda: None)
+    monkeypatch.setattr("ray.get_runtime_context", Mock())
+    monkeypatch.setattr("ray.nodes", lambda: [{"Alive": True, "NodeID": "", "Resources": {}}] * joined)
+    most = capacity.growth()
+    assert (most is not None and most.holds([{"CPU": 4}])) == grows

@@ -182,3 +182,29 @@ TROUBLES = {
 )
 def test_work_ends_as_on_one_healthy_machine(trouble, name, home, tmp_path):
     trouble(Work(name, tmp_path / "project"), home)
+
+
+@pytest.mark.exhaustive
+def test_an_actor_joins_again_when_a_node_comes_late(home, tmp_path):
+    work = Work("actors", tmp_path / "project", rounds=400, checkpoint_every=100, evaluate_every=50)
+    arm(home, work)
+    with (
+        cloud(home, started=2) as there,
+        on(there, work, f"placement.cpus_per_actor={NODE}", "placement.wait=2") as command,
+    ):
+        lost = held(home, command)
+        (home / "sold_out").touch()
+        lose(raylet_of(lost))
+        (home / "held").unlink()
+        until(lambda: "continues on 1 of 2 actors" in work.said)
+        (home / "armed").write_text("0")
+        survivor = held(home, command)
+        (home / "sold_out").unlink()
+        while held(home, command) == survivor:  # step by step, until another process trains
+            time.sleep(0.5)
+            (home / "next").write_text("0")
+            (home / "held").unlink()
+            (home / "next").rename(home / "armed")
+        (home / "held").unlink()
+        assert command.wait(LIMIT) == 0
+    work.require_healthy_result()

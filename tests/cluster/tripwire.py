@@ -35,8 +35,8 @@ def _trip(folder, lr):
         raise ValueError("a fault of its own")
     with contextlib.suppress(FileNotFoundError):
         if int((folder / "armed").read_text()) <= next(STEPS):
-            taken = (folder / "armed").rename(folder / "taken")
-            taken.write_text(str(os.getpid()))
-            held = taken.rename(folder / "held")
+            (folder / "armed").unlink()  # which only one process can
+            (folder / "pid").write_text(str(os.getpid()))
+            held = (folder / "pid").rename(folder / "held")
             while held.exists():
                 time.sleep(0.05)

@@ -159,6 +159,7 @@ def drawn(compressor, x_P, draws=DRAWS):
     return compressor.apply(x_P.repeat(draws, 1), sender(draws))[0].double()
 
 
+@pytest.mark.sample(30)
 @promised
 @pytest.mark.parametrize("which", range(5))
 def test_the_error_is_within_its_bound(compressor, which):

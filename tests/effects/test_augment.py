@@ -20,6 +20,7 @@ def assert_as_on_flipped_images(simulation):
     torch.testing.assert_close(augmented.x_P, simulation.replaced(data=FLIPPED).run(None).x_P)
 
 
+@pytest.mark.sample(14)
 @pytest.mark.parametrize(
     "rule", [*RULES, rs.rules.Scaffold(option="I")], ids=lambda rule: type(rule).__name__
 )

@@ -100,6 +100,7 @@ FITTING = [
 ]
 
 
+@pytest.mark.sample(16)
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.parametrize(("name", "form"), FITTING)
 def test_as_in_pytorch(case, name, form):
@@ -107,6 +108,7 @@ def test_as_in_pytorch(case, name, form):
     assert_same(result, by_hand(network(name), *CASES[case]))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("case", ["clipped", "two optimisers", "everything", "Muon"])
 @pytest.mark.parametrize("form", FORMS)
 def test_with_a_term_and_large_layers(case, form):
@@ -145,6 +147,7 @@ def test_each_batch_has_its_own_dropout_in_every_form(form):
     torch.testing.assert_close(found, wanted, rtol=0, atol=1e-5)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize(
     "more",

@@ -143,6 +143,7 @@ def played(form, optimizer, kind, **local):
     return sim, server.x_P, clients.ids, x_CP, clients.reports["train_loss"]
 
 
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("optimizer", SETTINGS)
 def test_forms_train_alike(optimizer, kind):

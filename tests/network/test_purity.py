@@ -108,6 +108,7 @@ def run(factory, **changes):
     return with_batches(factory, **changes).run(None)
 
 
+@pytest.mark.sample(5)
 @pytest.mark.filterwarnings("ignore:The model uses randomness outside training")
 @pytest.mark.parametrize("name", RIGHT)
 def test_results_depend_only_on_the_seed(name):

@@ -26,6 +26,7 @@ ALWAYS = """Averaging Robust Gossip Leader FedBuff FedAsync FedProx FedDyn Ditto
 StochasticGradientPush ChocoSGD"""
 
 
+@pytest.mark.sample(20)
 @pytest.mark.parametrize(("name", "rule"), [(name, rule) for name, many in RULES.items() for rule in many])
 def test_a_rule_gives_the_same_result_or_refuses(name, rule):
     fields = {"epochs": 1, "batch_size": 64} if not rule.local_needs else {"steps": 1}

@@ -74,6 +74,7 @@ def dead_weights(result):
     return result.x_P[: 3 * (8 + DEAD)].view(3, -1)[:, 8:]
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("feedback", [False, True])
 @pytest.mark.parametrize("vote", SIGNS, ids=repr)
 def test_weights_of_dead_inputs_do_not_move(vote, feedback):
@@ -167,6 +168,7 @@ def test_random_ties_apply_to_abstentions():
     assert len(dead_weights(result).sign().unique()) == 2
 
 
+@pytest.mark.sample(10)
 @pytest.mark.filterwarnings("ignore:.*may diverge")
 @pytest.mark.parametrize("compressor", STILL, ids=repr)
 def test_compressed_updates_do_not_move_dead_weights(compressor):

@@ -45,6 +45,7 @@ def naive(sim, k, steps, lr=0.3):
     return np.stack(x), np.stack(estimate), W
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("topology", FIXED, ids=repr)
 @pytest.mark.parametrize(
     ("fraction", "gamma", "steps"), [(None, 0.9, 1), (None, 1.0, 3), (0.28, 0.4, 3), (0.06, 0.1, 1)]

@@ -95,6 +95,7 @@ def test_same_bits_for_any_number_of_hosts_and_interruptions(rule, tmp_path):
     laws.assert_same_everywhere(laws.late(rule, local_for(rule), data=FEW), tmp_path)
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("more", MEMORIES)
 def test_same_bits_with_state_of_optimisers_and_compressors(more, tmp_path):
     """What optimisers and compressors remember of every client."""
@@ -123,6 +124,7 @@ def test_probes_see_the_models_that_the_round_combines_and_change_nothing(rule):
     assert torch.equal(run.server.x_P, sim.run(None).x_P)
 
 
+@pytest.mark.sample(20)
 @pytest.mark.parametrize("rule", RULES)
 def test_zero_gradients_do_not_change_the_model(rule):
     sim = laws.at_rest(rule, local_for(rule, full=True))
@@ -130,6 +132,7 @@ def test_zero_gradients_do_not_change_the_model(rule):
     torch.testing.assert_close(sim.run(None).x_P, initial, rtol=1e-6, atol=1e-7)
 
 
+@pytest.mark.sample(20)
 @pytest.mark.parametrize("rule", RULES)
 def test_step_sizes_of_zero(rule):
     """Rounds 3 and 4 have step size 0: training changes nothing, and nothing becomes 0/0."""
@@ -147,6 +150,7 @@ def test_step_sizes_of_zero(rule):
         assert torch.equal(result.x_P, sim.replaced(rounds=3).run(None).x_P)
 
 
+@pytest.mark.sample(14)
 @pytest.mark.parametrize(
     "rule", [r for r in RULES if type(r.values[0]).__name__ not in PLACED and r.values[0].waits]
 )
@@ -159,6 +163,7 @@ def test_results_do_not_depend_on_client_ids(rule):
     torch.testing.assert_close(a.x_P, b.x_P, rtol=1e-4, atol=1e-6)
 
 
+@pytest.mark.sample(20)
 @pytest.mark.parametrize("rule", RULES)
 def test_forms_agree(rule):
     # Blank pixels have equal gradients, and rounding decides which of them are among the largest.

@@ -8,13 +8,13 @@ import pytest
 import ray
 
 import raysim as rs
+from raysim.report.events import STOP
 from raysim.runtime.actors import actor_pool
 from raysim.runtime.actors.actor_pool import ActorPool
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
 from raysim.runtime.cluster import capacity, placement_groups, reserving
 from raysim.runtime.launch import drive
-from raysim.runtime.on_ray import CoordinatorLost
-from tests.experiments import digits
+from tests.experiments import digits, same
 from tests.runtime.client_actors import reservations
 from tests.runtime.config_errors import refused
 from tests.runtime.failing import Travelling
@@ -22,18 +22,19 @@ from tests.runtime.failing import Travelling
 
 @pytest.mark.slow
 @pytest.mark.ray
-def test_a_killed_coordinator_leaves_no_reservation(ray_session, tmp_path):
+def test_a_killed_coordinator_is_replaced_and_leaves_no_reservation(ray_session, tmp_path):
     from ray._private.state import actors
 
     def watch(event):
         if event["kind"] == "checkpoint" and event["round"] == 1:
             named = [a for a in actors().values() if a["ActorClassName"] == "CoordinatorActor"]
             os.kill(next(a["Pid"] for a in named if a["State"] == "ALIVE"), signal.SIGKILL)
+        return STOP if event["kind"] == "resumed" else None
 
     sim = digits(rounds=100_000, checkpoint_every=1, placement=rs.Placement(actors=1))
-    how = rf"has the checkpoint of round \d+.*raysim resume {tmp_path}/run"
-    with pytest.raises(CoordinatorLost, match=how):
-        drive(sim, tmp_path / "run", watch=watch)
+    result = drive(sim, tmp_path / "run", watch=watch)
+    rounds = int(result.metrics["round"].iloc[-1])
+    assert same(result, digits(rounds=rounds).run(None))
     assert reservations() == []
 
 
@@ -59,7 +60,7 @@ def test_a_run_whose_hosts_die_repeatedly_says_how_to_continue(tmp_path, monkeyp
 
     monkeypatch.setattr(LocalFleet, "exchange", exchange)
     sim = digits(rounds=5, checkpoint_every=2)
-    with pytest.raises(HostLost, match=r"round 2\b.*raysim resume "):
+    with pytest.raises(HostLost, match=r"round 3\b.*raysim resume "):  # the server saves what it has
         sim.run(tmp_path / "run")
     assert rounds.count(3) == 4
     with pytest.raises(HostLost, match="no folder"):
@@ -78,6 +79,7 @@ def test_busy_actors_are_waited_for_together(monkeypatch):
         return calls[:2], calls[2:]
 
     there = ActorPool.__new__(ActorPool)
+    there.absent = {}
     there.actors = [Mock(**{"pid.remote.return_value": name}) for name in ("dead", "alive", "busy", "hung")]
     monkeypatch.setattr(actor_pool.ray, "wait", wait)
     monkeypatch.setattr(actor_pool, "is_alive", lambda call: call == "alive")

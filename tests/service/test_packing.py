@@ -157,3 +157,22 @@ def test_the_command_joins_the_cluster_that_runs_it(tmp_path):
     environment = os.environ | {"RAY_ADDRESS": "127.0.0.1:1"}
     done = subprocess.run(words, env=environment, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, "10.0.0.1:6379\n"), done.stderr
+
+
+def test_the_largest_upload_fits_through_rays_dashboard(tmp_path):
+    """Judged by Ray's own archive, whose headers count when files are many."""
+    from ray._private.ray_constants import DASHBOARD_CLIENT_MAX_SIZE
+    from ray._private.runtime_env.packaging import create_package
+
+    code = tmp_path / "code"
+    code.mkdir()
+    for i in range(1000):
+        (code / f"{i:0200d}").touch()
+    with open(code / "data", "wb") as data:
+        data.truncate(packing.LIMIT - 400_000)
+        with pytest.raises(rs.ConfigError, match="the limit is"):
+            packing.files(code)
+        data.truncate(packing.LIMIT - 480_000)
+    with packing.packed({"id": "a"}, "rounds: 1", code) as environment:
+        create_package(environment["working_dir"], tmp_path / "a.zip", include_gitignore=False)
+    assert packing.LIMIT - 10_000 < (tmp_path / "a.zip").stat().st_size < DASHBOARD_CLIENT_MAX_SIZE

@@ -123,7 +123,9 @@ def test_a_crash_is_shown_and_the_others_go_on(here):
     assert said.startswith("lr=2: failed")
     assert "broken at 2.0" in said
     assert got.best().local.optimizer == Brittle(lr=0.3)
-    assert Path("s/best.yaml").read_text().splitlines()[1].startswith("# Own code: local.optimizer")
+    comments = Path("s/best.yaml").read_text().splitlines()
+    assert comments[1].startswith("# Incomplete: no result for 1 of 3 runs (1 failed)")
+    assert comments[2].startswith("# Own code: local.optimizer")
 
 
 # ---- folders ---------------------------------------------------------------------------------------------------
@@ -246,3 +248,16 @@ def test_the_line_shows_every_value_and_marks_what_diverged():
     assert panel.lines[0].get_xydata().tolist() == [[1, 0.5], [2, 0.25]]
     assert [t.get_text() for t in panel.texts] == ["diverged", "best: lr=2, 0.2500"]
     assert panel.get_xlabel() == LR
+
+
+@pytest.mark.parametrize("field", ["cpus_per_actor", "timeout", "wait"])
+def test_fields_of_the_placement_that_a_sweep_cannot_use_are_named(field):
+    with pytest.warns(UserWarning, match=f"placement.{field} has no effect"):
+        tuning.sweep(tiny(placement=rs.Placement(**{field: 2})), {LR: [0.1]}, folder=None)
+
+
+@pytest.mark.parametrize("how", ["auto", "population"])
+def test_a_sweep_goes_to_its_address(how, closed_port):
+    there = tiny(placement=rs.Placement(address=f"127.0.0.1:{closed_port}"))
+    with refused(f"placement.address.*{closed_port}"):
+        tuning.sweep(there, {LR: [0.1, 0.2]}, folder=None, how=how)

@@ -39,6 +39,7 @@ class Supervisor:
         self._deadline = math.inf
         self._unsaved: set[str] = set()  # trials that ran when the signal came
         self._next_look = 0.0
+        self._earlier = set(ray.util.placement_group_table())  # this program's other work among them
 
     @property
     def stopping(self) -> bool:
@@ -86,7 +87,8 @@ class Supervisor:
         job = ray.get_runtime_context().get_job_id()
         groups = ray.util.placement_group_table().items()
         # The id of a placement group ends with that of its job.
-        states = {group["state"] for id, group in groups if id.endswith(job)} - {"REMOVED"}
+        own = [group for id, group in groups if id.endswith(job) and id not in self._earlier]
+        states = {group["state"] for group in own} - {"REMOVED"}
         if not states or "CREATED" in states:  # a trial is starting
             self._wait.reset()
             return

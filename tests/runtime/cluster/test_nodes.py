@@ -140,6 +140,7 @@ def on(actors):
     return rs.Placement(actors=actors, address=f"{nodes.IP}:{nodes.PORT}")
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("clients", "sums"), [(8, 2), (12, 4)])
 def test_a_model_is_stored_once_a_round_and_a_node_adds_the_sums_of_its_actors(
     cluster, tmp_path, clients, sums
@@ -151,6 +152,24 @@ def test_a_model_is_stored_once_a_round_and_a_node_adds_the_sums_of_its_actors(
     with cluster.start(["-c", COUNTING, str(file)]) as driver:
         assert said(driver.stdout) == {"same": True, "models": 1 + 3, "sums": [sums] * 3}
     assert sums_sent(clients, 2) == sums
+
+
+SHARING = """
+import json, sys, ray
+from raysim.core.placement import Placement
+from raysim.runtime.cluster import placement_groups
+place = Placement(actors=2, address=sys.argv[1])
+placement_groups.connect(place)
+group = placement_groups.reserve(place, print).group
+print("said: " + json.dumps(ray.util.placement_group_table(group)["bundles_to_node_id"]), flush=True)
+"""
+
+
+def test_actors_that_fit_on_one_node_share_it(cluster):
+    until(lambda: cluster.ask("left")["groups"] == 0)
+    with cluster.start(["-c", SHARING, on(2).address]) as driver:
+        first, second = said(driver.stdout).values()
+    assert first == second
 
 
 def test_a_killed_driver_leaves_no_actors_and_its_run_is_resumed(cluster, tmp_path):

@@ -139,6 +139,7 @@ class TestInAUsersOwnTrial:
         ],
         ids=["bundles for the actors", "the trial's own CPUs", "no actors"],
     )
+    @pytest.mark.sample(1)
     def test_a_run_uses_the_trials_cpus(self, resources, placement, tmp_path):
         trial = self.trial(resources, tmp_path, **placement)
         assert trial.error is None

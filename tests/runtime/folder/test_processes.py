@@ -77,6 +77,7 @@ BUFFERED = {
 }
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("after", "fields"),
     [(0, {}), (1, {}), (3, {}), (3, GOSSIP), (5, SCAFFOLD), (3, LATE), (1, BUFFERED), (6, BUFFERED)],

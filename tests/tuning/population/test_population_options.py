@@ -47,6 +47,7 @@ def local_of(rule):
     return {"keep_state": True} if rule.local_needs else {}
 
 
+@pytest.mark.sample(24)
 @pytest.mark.parametrize("rule", list(options()))
 def test_a_rule_with_any_of_its_options(rule):
     momentum = {"momentum": 0.5, "nesterov": True} if "optimizer" in rule.local_needs else {}

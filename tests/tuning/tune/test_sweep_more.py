@@ -1,9 +1,11 @@
 """Sweeps through Ray Tune that go on with more values or samples, or where Ray's own notes cannot be read."""
 
 import pytest
+import ray
 
+import raysim as rs
 import tuning
-from tests.tuning.parts import LR, Counting, training
+from tests.tuning.parts import LR, Counting, refused, tiny, training
 
 pytestmark = [pytest.mark.slow, pytest.mark.ray]
 
@@ -50,3 +52,19 @@ def test_more_samples_of_a_search(go):
     assert len(found.table()) == 5
     assert {run.values[LR] for run in first.runs} | set(started) == {run.values[LR] for run in found.runs}
     assert go(space, search="optuna", samples=5)[1] == []
+
+
+def test_a_sweep_gives_up_on_a_busy_cluster_and_resumes_with_a_smaller_placement(ray_session, tmp_path):
+    def run(threads, **options):
+        placed = tiny(placement=rs.Placement(threads=threads, wait=4))
+        return tuning.sweep(placed, {LR: [0.1]}, how="tune", folder=tmp_path / "s", **options)
+
+    other_work, lines = ray.util.placement_group([{"CPU": 2}]), []
+    try:
+        assert other_work.wait(60)
+        with refused("A trial of this sweep needs 3 CPU.*in use for 4 s"):
+            run(3, tell=lines.append)
+        assert lines[0].startswith("waiting for other work to end (needs 3 CPU")
+        assert not run(1, resume=True).missing()
+    finally:
+        ray.util.remove_placement_group(other_work)
