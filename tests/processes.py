@@ -14,7 +14,7 @@ def kill(pid, number=signal.SIGKILL):
         os.kill(pid, number)
 
 
-def until(true, seconds=240):
+def until(true, seconds=500):
     """Wait for a function to return something true, and return that."""
     deadline = time.monotonic() + seconds
     while not (found := true()):

@@ -134,6 +134,7 @@ class FakeCloud:
 
     def __exit__(self, *_):
         end(self.home)
+        (self.home / "ray_current_cluster").unlink(missing_ok=True)  # or Ray would refuse another head here
 
     def run(self, code, *arguments, timeout=700):
         """What Python code on this cluster prints after ``SAID``, as JSON."""

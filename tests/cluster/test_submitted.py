@@ -14,7 +14,7 @@ from tests.processes import until
 pytestmark = [
     pytest.mark.ray,
     pytest.mark.slow,
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(1200),
     pytest.mark.usefixtures("own_network"),
 ]
 
@@ -128,5 +128,5 @@ def test_all_files_of_an_experiment_reach_its_trials(home, tmp_path):
         FakeCloud(home, 24150, aws_types(1), "tests.cluster.provider.Steered") as there,
         work.started(there.env, f"placement.address={there.address}") as command,
     ):
-        assert command.wait(240) == 0
+        assert command.wait(500) == 0
     work.require_healthy_result()

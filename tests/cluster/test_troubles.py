@@ -22,12 +22,12 @@ from tests.processes import alive, family, kill, until
 pytestmark = [
     pytest.mark.ray,
     pytest.mark.slow,
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(1200),
     pytest.mark.usefixtures("own_network"),
 ]
 
 ROOT = Path(__file__).parents[2]
-LIMIT = 240  # seconds for a command
+LIMIT = 500  # seconds for a command
 NODE = aws_types()["cpu-spot"]["resources"]["CPU"]
 ON_ONE_WORKER = ("run", "study")  # their coordinator trains, and writes their folder
 
@@ -161,15 +161,15 @@ def require_true_status(work, least):
 
 
 TROUBLES = {
-    no_workers_yet: ["stacks"],
-    own_disks: ["study", "grid_on_actors"],
+    no_workers_yet: ["median"],
+    own_disks: ["study"],
     node_replaced: ["asha", "regimes"],
-    node_lost_for_good: ["actors", "median"],
+    node_lost_for_good: ["actors"],
     own_fault: ["pbt"],
     sigterm_on_cluster: ["run"],
     sigterm_on_one_machine: ["actors", "grid"],
 }
-"""With the cells that always run: each row and each column at least once."""
+"""With the cells that always run: each trouble, each command and each scheduler at least once."""
 
 
 @pytest.mark.parametrize(

@@ -135,9 +135,9 @@ def serving() -> Iterator[DriverNode]:
         yield DriverNode()
         return
     here = ray.get_runtime_context().get_node_id()
-    options = {"num_cpus": 0, "max_concurrency": THREADS, "max_restarts": -1}
-    strategy = NodeAffinitySchedulingStrategy(here, soft=False)
-    actor: Any = ray.remote(scheduling_strategy=strategy, **options)(DriverFiles).remote(os.getcwd())
+    options: dict[str, Any] = {"num_cpus": 0, "max_concurrency": THREADS, "max_restarts": -1}
+    options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(here, soft=False)
+    actor = ray.remote(**options)(DriverFiles).remote(os.getcwd())
     try:
         yield DriverNode(actor, here)
     finally:
