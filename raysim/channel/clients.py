@@ -371,7 +371,7 @@ class Clients(Ledger):
     def observed_model(
         self, function: Callable[..., Any], *shared: Any, measure: bool = False
     ) -> Tensor | Deferred:
-        """The uniform mean of models that clients keep, for ``Server.at``. It travels only if somebody reads it.
+        """The uniform mean of models that clients keep, for ``Server.at``. It travels only if it is read.
 
         Args:
             function: a client function that returns the models, [C, P]. Nothing is counted as sent for them.

@@ -101,6 +101,8 @@ def submit_tuning(
         text, name, experiments = tuning_jobs.checked(read_text(file, "The experiment"), overrides, file.stem)
     for experiment in experiments:
         _require_uploaded(experiment, code)
+    if code:
+        packing.warn_of_missing(paths(experiments[0]), code)
     return _submit(cluster, packing.identity(name, text, code), text, None, storage, code, again)
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from raysim import spec
 from raysim.service import job_kinds
+from raysim.simulation import Simulation
 from raysim.stored import storage
 from raysim.tuning import Regimes, Sweep, definition, sweep_folder, sweep_outline
 
@@ -17,7 +18,7 @@ Log = Callable[..., None]
 """Writes a line of the job's log, from an event and further fields."""
 
 
-def checked(text: str, overrides: list[str], name: str = "") -> tuple[str, str, list[Any]]:
+def checked(text: str, overrides: list[str], name: str = "") -> tuple[str, str, list[Simulation]]:
     """Check the file of a sweep or probe, without reading its data.
 
     Returns:

@@ -42,6 +42,7 @@ class RayFleet:
         self.keeps_rows = False
         self.owner_N = np.full(setup.shards.number, -1, np.int64)
         """The actor that has each client's rows; -1 for none."""
+        self._holders: dict[int, list[tuple[int, RoundPlan]]] = {}  # of the sums that actors hold, by ticket
 
     @classmethod
     def start(
@@ -88,6 +89,9 @@ class RayFleet:
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """See ``Fleet``."""
         try:
+            if exchange.collect is not None:  # other actors may have joined since
+                holders = self._holders[exchange.collect]
+                return [partial for partial, _ in self.pool.exchange(exchange, holders)]
             self.pool.admit()
             parts = self.assigned(exchange.plan)
             if self.keeps_rows:
@@ -95,6 +99,9 @@ class RayFleet:
             answers = self.pool.exchange(exchange, parts)
         except LOST as error:
             raise self._lost(error) from None
+        if hold := exchange.hold:
+            self._holders = {ticket: held for ticket, held in self._holders.items() if ticket in hold.wanted}
+            self._holders[hold.ticket] = parts
         for (i, part), (partial, texts) in zip(parts, answers, strict=True):
             self.keeps_rows = self.keeps_rows or partial.keeps
             if partial.keeps:

@@ -137,7 +137,8 @@ def serving() -> Iterator[DriverNode]:
     here = ray.get_runtime_context().get_node_id()
     options: dict[str, Any] = {"num_cpus": 0, "max_concurrency": THREADS, "max_restarts": -1}
     options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(here, soft=False)
-    actor = ray.remote(**options)(DriverFiles).remote(os.getcwd())
+    remote: Any = ray.remote(**options)(DriverFiles)
+    actor = remote.remote(os.getcwd())
     try:
         yield DriverNode(actor, here)
     finally:
