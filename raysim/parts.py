@@ -57,7 +57,7 @@ from raysim.core.plugin import (
     Schedule,
     at_round,
 )
-from raysim.core.server import Server, ServerState
+from raysim.core.server import Deferred, Server, ServerState
 from raysim.data.augmentations.augmentation import Augmentation, Levels
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary, plain
 from raysim.engine.client_state import ClientState
@@ -116,6 +116,7 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "RuleTraits",
     "Server",
     "ServerState",
+    "Deferred",
     "Table",
     "Term",
     "correction",
