@@ -41,7 +41,12 @@ def bucket(folder):
             until(lambda: _listens(options["s3.port"]) or server.poll() is not None)
             assert server.poll() is None, (folder / "log").read_text()
             s3fs.S3FileSystem.clear_instance_cache()
-            fsspec.filesystem("s3").mkdir("bucket")
+            files = fsspec.filesystem("s3")
+            files.mkdir("bucket")
+            # While the server creates its volumes a write may stall until s3fs repeats it, and still land later, on top
+            # of a newer version. So these writes go first.
+            for i in range(20):
+                files.pipe_file(f"bucket/warm-up/{i}", bytes(2000))
             yield "s3://bucket"
         finally:
             server.kill()

@@ -1,7 +1,8 @@
 """A plug-in of pytest: seeded samples of the cases of large tests, and a record of what each test takes.
 
 A test marked ``sample(n)`` runs n of its cases, or more if its parameters are crossed and need more for each value of
-each to appear. Cases marked ``exhaustive`` do not run. ``--all-cases`` runs everything.
+each to appear. Tests marked ``sample(n, of=NAME)`` make one check on different parts, and share a sample. Cases marked
+``exhaustive`` do not run. ``--all-cases`` runs everything.
 """
 
 import hashlib
@@ -40,8 +41,8 @@ def pytest_collection_modifyitems(config, items):
     left_out = {item for item in items if item.get_closest_marker("exhaustive")}
     tests = defaultdict(list)
     for item in items:
-        if item.get_closest_marker("sample"):
-            tests[item.function].append(item)
+        if mark := item.get_closest_marker("sample"):
+            tests[mark.kwargs.get("of", item.function)].append(item)
     for cases in tests.values():
         [number] = cases[0].get_closest_marker("sample").args
         kept = sample({case.nodeid: _values(case) for case in cases}, number, config.option.sample_seed)
@@ -52,7 +53,7 @@ def pytest_collection_modifyitems(config, items):
 
 def _values(case):
     """What a case covers: its value of each of several ``parametrize``, or the entries of its ``choice``."""
-    given = case.callspec.params
+    given = case.callspec.params if hasattr(case, "callspec") else {}
     if isinstance(given.get("choice"), dict):
         return set(given["choice"].items())
     crossed = len(list(case.iter_markers("parametrize"))) > 1

@@ -16,6 +16,10 @@ def test_crossed(a, b): pass
 @pytest.mark.exhaustive
 def test_rare(): pass
 def test_plain(): pass
+@pytest.mark.sample(1, of="both")
+def test_one(): pass
+@pytest.mark.sample(1, of="both")
+def test_other(): pass
 """
 
 
@@ -30,7 +34,7 @@ def test_other_seeds_reach_all_cases():
 def test_pytest_runs_the_sample_or_everything(tmp_path):
     (tmp_path / "test_some.py").write_text(TESTS)
     env = {"PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    for option, number in (("--sample-seed=1", 5 + 1), ("--all-cases", 15 + 2)):
+    for option, number in (("--sample-seed=1", 5 + 2), ("--all-cases", 15 + 4)):
         words = [sys.executable, "-m", "pytest", "-p", "tests.sampling", option, f"--seconds={number}.tsv"]
         subprocess.run(words, cwd=tmp_path, env=env, check=True, capture_output=True)
         assert (tmp_path / f"{number}.tsv").read_text().count("\tcall\tpassed") == number

@@ -239,6 +239,7 @@ def test_dropout_is_off_unless_it_is_asked_for(encoder):
     assert not torch.allclose(without, dropped, atol=1e-4)
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.ray
 def test_the_same_bits_on_actors(encoder, ray_session):

@@ -194,7 +194,7 @@ def test_refusals(attack, fields, words):
         experiment(Backdoor(0.5, **attack), **fields).load()
 
 
-@pytest.mark.sample(1)
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.parametrize("on_disk", [False, True])

@@ -163,11 +163,11 @@ def require_true_status(work, least):
 TROUBLES = {
     no_workers_yet: ["median"],
     own_disks: ["study"],
-    node_replaced: ["asha", "regimes"],
+    node_replaced: ["asha"],
     node_lost_for_good: ["actors"],
     own_fault: ["pbt"],
     sigterm_on_cluster: ["run"],
-    sigterm_on_one_machine: ["actors", "grid"],
+    sigterm_on_one_machine: ["regimes", "grid"],
 }
 """With the cells that always run: each trouble, each command and each scheduler at least once."""
 

@@ -321,6 +321,7 @@ def test_other_data_do_not_resume(tmp_path):
         assert len(rs.Result.read(folder, sim).metrics) == 4
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")

@@ -125,6 +125,7 @@ def test_a_run_resumes_with_the_same_numbers(tmp_path):
     assert same(rs.resume(tmp_path / "run", simulation=simulation), simulation.run(None))
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")

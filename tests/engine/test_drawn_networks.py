@@ -28,6 +28,7 @@ def assert_near(got_P, expected_P, initial_P):
     assert (got_P - expected_P).norm() <= 1e-3 * (expected_P - initial_P).norm() + 2e-7 * initial_P.norm()
 
 
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("seed", range(40))
 def test_forms_agree(seed):
     w = steady(drawn(seed, small=True))

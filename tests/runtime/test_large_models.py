@@ -59,6 +59,7 @@ def print_growth(rule, folder):
     print(json.dumps((marks[-1] - marks[0]) / VECTOR))
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize(

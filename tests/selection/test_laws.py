@@ -68,6 +68,7 @@ def test_the_same_bits_on_any_number_of_hosts(selection, tmp_path):
     laws.assert_same_everywhere(timed(selection, rule=rs.rules.Scaffold(), rounds=3), tmp_path)
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.ray
 def test_the_same_bits_on_actors(ray_session):

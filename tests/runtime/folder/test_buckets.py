@@ -71,7 +71,7 @@ def act(what, sim, place, stop):
     return None
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(15))
 def test_runs_stops_resumes_and_fetches(bucket, tmp_path, seed):
     draw, names = random.Random(seed), NAMES[seed % len(NAMES)]

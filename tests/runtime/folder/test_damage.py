@@ -26,6 +26,7 @@ EACH = 6  # folders for each kind of damage; more with: python -m tests.runtime.
 LAST = "checkpoints/000004"
 
 
+@pytest.mark.sample(9)
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__)
 def test_damaged_folders_are_refused_or_end_in_the_same_bits(bench, damage):
     outcomes = [bench.tried(damage, seed) for seed in range(EACH)]
