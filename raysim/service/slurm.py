@@ -100,10 +100,11 @@ def _node(head: str | None) -> Iterator[str]:
     )
     with local_ray.shielded(), local_ray.without_api_server():
         node = Node(options, head=head is None, shutdown_at_exit=False)
+    local_ray.end_by_sigkill(node)
     try:
         yield node.gcs_address
     finally:
-        node.kill_all_processes(check_alive=False, allow_graceful=False)
+        node.kill_all_processes(check_alive=False, allow_graceful=True)
 
 
 def _outlast_signals() -> None:

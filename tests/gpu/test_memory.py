@@ -218,6 +218,6 @@ def test_a_share_has_room_for_the_context(share):
 
 def test_trials_that_share_a_gpu_are_limited():
     place, block = SimpleNamespace(threads=None, actors=0), SimpleNamespace(gpus=0.25)
-    definition = SimpleNamespace(base=SimpleNamespace(placement=place), block=block)
+    definition = SimpleNamespace(base=SimpleNamespace(placement=place, checkpoint_seconds=0), block=block)
     object.__new__(SweepTrial).setup({"point": {"trial": 0, "seeds": "0"}}, definition)
     assert 0.125 < torch.cuda.get_per_process_memory_fraction() < 0.25

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import functools
 import logging
 import os
 import shutil
@@ -11,7 +12,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import ray
@@ -50,7 +51,7 @@ def start(cpus: int = 1) -> None:
     resources = {"num_cpus": max(cpus, cores()), "num_gpus": gpus, "object_store_memory": object_store()}
     with _on_this_machine_only(), without_api_server(), shielded():
         ray.init(address="local", include_dashboard=False, **resources, **_folders(), **quiet)
-    _end_by_sigkill()
+    end_by_sigkill(worker._global_node)
     _started.append(ray.get_runtime_context().gcs_address)
 
 
@@ -111,12 +112,22 @@ def shield_only_this_process() -> None:
         os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
 
 
-def _end_by_sigkill() -> None:
-    """Spare ``ray.shutdown`` the second that it would wait for each shielded process."""
-    node: Any = worker._global_node
+def end_by_sigkill(node: Any) -> None:
+    """Let a node of Ray end its shielded processes at once; it would send each a SIGTERM and wait."""
     for kind in node.all_processes.values():
         for started in kind:
-            started.process.terminate = started.process.kill
+            started.process.terminate = functools.partial(_kill_with_children, started.process.pid)
+
+
+def _kill_with_children(pid: int) -> None:
+    """The agents of a killed raylet would try for minutes to report its death."""
+    import psutil  # Ray brings it along
+
+    with suppress(psutil.NoSuchProcess):
+        parent = psutil.Process(pid)
+        for process in [parent, *parent.children()]:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
 
 
 @contextmanager
