@@ -23,12 +23,10 @@ LARGEST_ANSWER = 64 << 20  # bytes
 class HelperProcess:
     """Calls functions in another process, one at a time.
 
-    Args:
-        niceness: added to the process's niceness, 0 to 19.
+    The process has the server's priority: with a lower one, calls would pass their time limit on a busy machine.
     """
 
-    def __init__(self, niceness: int = 5) -> None:
-        self.niceness = niceness
+    def __init__(self) -> None:
         self._process: asyncio.subprocess.Process | None = None
         self._free = asyncio.Lock()
 
@@ -62,7 +60,7 @@ class HelperProcess:
     async def _exchange(self, request: bytes) -> bytes:
         if self._process is None:
             self._process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", __name__, str(self.niceness)),
+                *(sys.executable, "-m", __name__),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 limit=LARGEST_ANSWER,
@@ -85,7 +83,6 @@ class HelperProcess:
 
 def answer_calls() -> None:
     """Serve calls in the helper process until its input closes, which happens when the server exits."""
-    os.nice(int(sys.argv[1]))
     answers = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # keeps printed text out of the answers
     warnings.simplefilter("ignore")

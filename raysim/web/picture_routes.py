@@ -130,7 +130,7 @@ class Drawings:
     """Calls functions of ``picture_calls.py`` in a helper process, one at a time, and caches their results."""
 
     def __init__(self) -> None:
-        self.process = HelperProcess(niceness=10)
+        self.process = HelperProcess()
         self._free = asyncio.Lock()
         self._kept: dict[str, tuple[Stamps, float, str, str]] = {}  # most recent last
 

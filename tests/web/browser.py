@@ -76,4 +76,4 @@ class Watched:
 
     def close(self):
         self.context.close()
-        assert self.complaints == []
+        assert not self.complaints, self.complaints

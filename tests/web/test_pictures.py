@@ -3,6 +3,7 @@
 import asyncio
 import importlib
 import json
+import os
 import subprocess
 import sys
 import time
@@ -20,6 +21,7 @@ import raysim as rs
 import tuning
 from raysim.core.plugin import ConfigError
 from raysim.web import picture_calls, picture_routes
+from raysim.web.helper_process import HelperProcess
 from raysim.web.index.run_index import RunIndex
 from raysim.web.site import SITE, Site
 from tests.experiments import digits
@@ -42,7 +44,7 @@ SHAPES = {"svg", "defs", "style", "g", "path", "use", "clipPath", "rect", "image
 class Here:
     """Stands for the process beside the server: calls functions in this one, with the same JSON."""
 
-    def __init__(self, niceness):
+    def __init__(self):
         self.calls = []
 
     async def call(self, function, *arguments, seconds):
@@ -384,6 +386,16 @@ def test_a_slow_figure_is_given_up_and_the_next_one_drawn(root, monkeypatch):
             drawn(await ask(question[0], **question[1]))
 
     asyncio.run(look())
+
+
+def test_figures_get_their_share_of_a_busy_machine():
+    async def niceness(process):
+        try:
+            return await process.call("os:nice", 0)
+        finally:
+            await process.close()
+
+    assert asyncio.run(niceness(HelperProcess())) == os.nice(0)
 
 
 def test_the_server_does_not_import_torch_or_matplotlib():
