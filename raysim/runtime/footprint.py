@@ -17,17 +17,8 @@ from raysim.engine import memory
 from raysim.engine.file_array import FileArray
 from raysim.engine.measured_sets import examples_in_chunk
 from raysim.engine.round_plan import number_of_blocks
+from raysim.runtime.least_memory import CHECKS, ERROR, LIBRARIES, PROCESS, RAY
 from raysim.runtime.prepare import Prepared
-
-# Bytes, as measured:
-LIBRARIES = 0.4e9  # their code, once for all processes
-PROCESS = 0.42e9  # Python with torch
-RAY = 0.6e9  # Ray's own processes, and the user's, which only watches
-
-CHECKS = 10
-"""Vectors that the checks of a network take before the run, with its copies."""
-ERROR = 1.2
-"""Factor by which the estimate may be too high."""
 
 
 class Footprint(NamedTuple):

@@ -47,6 +47,7 @@ from raysim.runtime.client_groups import client_groups
 from raysim.runtime.device import choose_device, device_of
 from raysim.runtime.example_privacy import with_example_noise
 from raysim.runtime.idle_rounds import idle_rounds
+from raysim.runtime.least_memory import require_for_checks
 from raysim.runtime.statistics_fit import fit_statistics
 from raysim.runtime.torch_check import agreeing_forms, is_users
 from raysim.selection import fitting
@@ -171,6 +172,7 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     sim, known = simulation, known or {}
     dataset, shards = sim.load()
     given = sim.given_model(dataset)
+    require_for_checks(given)
     module = copy_network(given)
     use_torch_kernels(module)
     network = prove_network(module, dataset, known.get("network"), sim.model.output, not sim.local.is_own)

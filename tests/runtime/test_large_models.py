@@ -87,6 +87,13 @@ def test_the_copies_of_a_network_share_their_initial_parameters():
     assert torch.equal(run.ready.initial(), before)
 
 
+def test_a_job_that_is_too_small_is_refused_before_the_network_is_called(monkeypatch):
+    monkeypatch.setenv("SLURM_MEM_PER_NODE", "800")
+    called = torch.nn.modules.module.register_module_forward_pre_hook(lambda *_: pytest.fail("called"))
+    with called, pytest.raises(ConfigError, match=r"parameters, would need at least"):
+        experiment().run(None)
+
+
 def test_a_run_that_does_not_fit_is_refused_and_one_that_may_not_is_warned(monkeypatch):
     sim = experiment()
     needed = footprint.footprint(prepare(sim), 0)
@@ -99,6 +106,7 @@ def test_a_run_that_does_not_fit_is_refused_and_one_that_may_not_is_warned(monke
         sim.replaced(rounds=1).run(None)
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.ray
 @pytest.mark.usefixtures("ray_session")
