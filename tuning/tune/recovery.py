@@ -9,6 +9,7 @@ from typing import Any
 from unittest import mock
 
 from ray.exceptions import OutOfMemoryError, RayError, RayTaskError
+from ray.tune.execution.tune_controller import TuneController
 from ray.tune.experiment import Trial
 from ray.tune.schedulers import PopulationBasedTraining
 
@@ -39,7 +40,7 @@ def recovering(tell: Callable[[Any, str], object]) -> Iterator[None]:
     Args:
         tell: called with each trial that continues, and what it has lost.
     """
-    handle_error = Trial.handle_error
+    handle_error, pause_trial = Trial.handle_error, TuneController.pause_trial
     losses: Counter[tuple[str, str | None, str | None]] = Counter()
 
     def decide(trial: Any, exc: Any = None) -> None:
@@ -51,7 +52,16 @@ def recovering(tell: Callable[[Any, str], object]) -> Iterator[None]:
         else:
             handle_error(trial, exc)
 
-    with mock.patch.object(Trial, "handle_error", decide):
+    def pause(self: Any, trial: Any, should_checkpoint: bool = True) -> None:
+        pause_trial(self, trial, should_checkpoint)
+        if not should_checkpoint:
+            # PBT may replace a trial while it saves. Tune then notes "stop", and would do so at its next checkpoint.
+            self._cached_trial_decisions.pop(trial.trial_id, None)
+
+    with (
+        mock.patch.object(Trial, "handle_error", decide),
+        mock.patch.object(TuneController, "pause_trial", pause),
+    ):
         yield
 
 

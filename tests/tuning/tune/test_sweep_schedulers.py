@@ -4,6 +4,7 @@ import re
 
 import numpy as np
 import pytest
+from ray.tune.execution.tune_controller import TuneController
 
 import raysim as rs
 import tuning
@@ -13,6 +14,7 @@ from tuning.tune import runner
 pytestmark = pytest.mark.ray
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "scheduler", [{"name": "asha", "grace": 2, "reduction": 2}, {"name": "median", "grace": 4}]
 )
@@ -52,6 +54,36 @@ def test_a_population_goes_on_from_its_best(ray_session, tmp_path):
     assert runs[0].rows[4]["loss"] != runs[2].rows[4]["loss"]
     alone = training(rs.optimizers.SGD(lr=1e-4), rounds=6).run(None)
     assert runs[0].rows[-1]["loss"] < alone.metrics["loss"].iloc[-1]
+
+
+@pytest.mark.slow
+def test_a_trial_that_is_replaced_while_it_writes_a_checkpoint_runs_to_its_end(
+    ray_session, tmp_path, monkeypatch
+):
+    saved, lost = TuneController._on_saving_result, []
+
+    def slowly(controller, trial, result):
+        """The worse trial's checkpoint before the replacement never ends."""
+        if trial.config["point"][LR] == 1e-4 and trial.last_result["round"] == 3:
+            lost.append(trial)
+        else:
+            saved(controller, trial, result)
+
+    def after_the_worse(controller, trial, train=TuneController._schedule_trial_train):
+        if lost or trial.config["point"][LR] == 1e-4:
+            train(controller, trial)
+        else:
+            again = lambda trial, _: after_the_worse(controller, trial)
+            controller._schedule_trial_task(trial, "get_config", on_result=again)
+
+    monkeypatch.setattr(TuneController, "_on_saving_result", slowly)
+    monkeypatch.setattr(TuneController, "_schedule_trial_train", after_the_worse)
+    scheduler = {"name": "pbt", "every": 3, "resample": 0}
+    found = tuning.sweep(
+        tiny(rounds=6, checkpoint_every=1), {LR: [1e-4, 0.3]}, scheduler=scheduler, folder=tmp_path / "s"
+    )
+    assert lost
+    assert [(run.status, run.round) for run in found.runs] == [("finished", 6)] * 2
 
 
 @pytest.mark.slow
