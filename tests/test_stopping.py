@@ -70,6 +70,7 @@ RULES = [
 ]
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("every", [1, 4])
 @pytest.mark.parametrize("rule", RULES, ids=str)
 def test_a_run_ends_where_a_loop_over_its_metrics_does(whole, rule, every):

@@ -39,6 +39,7 @@ def test_plain_imports_work_in_the_environment_of_the_readme():
     python("import torchvision; from transformers import GPT2LMHeadModel, ViTModel")
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 def test_a_resnet_comes_back_from_actors():
     """This process first imports torchvision when it unpickles the result."""

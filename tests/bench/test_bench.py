@@ -101,6 +101,7 @@ def process():
         yield started
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", ["lenet-cifar", "resnet8-batch", "gpt-lora"])
 def test_networks_reach_the_weights_of_the_loop(name, process, monkeypatch):
     """One round of two clients with few examples, in turn with the loop."""

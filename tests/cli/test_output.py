@@ -40,7 +40,7 @@ def shell(line):
     return subprocess.run(["bash", "-c", command], capture_output=True, text=True, timeout=120, check=False)
 
 
-@pytest.mark.sample(1)
+@pytest.mark.sample(1, of="a closed output")
 @pytest.mark.parametrize(
     "line",
     [
@@ -63,6 +63,7 @@ def test_letters_that_the_terminal_lacks_are_replaced(here, monkeypatch):
     assert facts("ünï")["status"] == "finished"
 
 
+@pytest.mark.sample(1, of="a closed output")
 def test_a_study_continues_without_a_reader_of_its_output(here):
     Path("s.yaml").write_text(
         f"{THREE_CLIENTS}rounds: 4\nstudy: {{variants: {{a: {{}}, b: {{local.steps: 2}}}}}}\n"

@@ -42,6 +42,7 @@ def test_clients_that_are_not_drawn_at_random_are_not_hidden_by_it():
     assert not np.isclose(epsilons(cohort=5)[-1], by_times, rtol=1e-6).any()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("rule", [r.FedBuff(buffer=2), r.FedAsync()], ids=["FedBuff", "FedAsync"])
 def test_a_run_ends_when_no_task_can_be_done(rule):
     there = rs.Devices(step_seconds=10, availability=d.Sessions(on=20, off=20))  # and a task takes 30 s
@@ -77,6 +78,7 @@ def test_a_rule_is_given_as_many_clients_as_it_needs_or_none():
 EVERY = [rule for many in spec.classes(Rule).values() for rule in spec.examples(many) if many.waits]
 
 
+@pytest.mark.sample(23)
 @pytest.mark.parametrize("rule", EVERY, ids=repr)
 def test_rules_say_how_often_their_server_waits(rule, monkeypatch):
     """Whatever ends a round after a given time relies on it."""

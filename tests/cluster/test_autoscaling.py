@@ -16,6 +16,7 @@ TYPES = {
 }
 
 
+@pytest.mark.exhaustive  # tests/cluster/test_troubles.py always loses nodes
 @pytest.mark.usefixtures("own_network")
 def test_a_run_gets_its_nodes_on_demand_loses_one_and_ends_in_the_same_bits(home):
     """No worker at first, and no spot to be had: Ray alone asks for it again and again. With cluster/fallback.py what

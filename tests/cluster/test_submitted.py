@@ -96,6 +96,7 @@ print("said: " + json.dumps(said))
 """
 
 
+@pytest.mark.exhaustive  # a sweep always waits for such machines above
 def test_work_whose_machines_cannot_start_ends_and_says_why(home):
     (home / "sold_out").touch()
     with FakeCloud(home, 24150, aws_types(), "tests.cluster.provider.Steered") as there:

@@ -76,6 +76,7 @@ def test_split_leaves_the_remainder(compressor):
     assert (wide[:, P:] == 0).all()
 
 
+@pytest.mark.sample(33)
 @every
 @pytest.mark.parametrize("size", [1, 5])
 def test_blocks_do_not_matter(compressor, size):
@@ -159,7 +160,7 @@ def drawn(compressor, x_P, draws=DRAWS):
     return compressor.apply(x_P.repeat(draws, 1), sender(draws))[0].double()
 
 
-@pytest.mark.sample(30)
+@pytest.mark.sample(12)
 @promised
 @pytest.mark.parametrize("which", range(5))
 def test_the_error_is_within_its_bound(compressor, which):

@@ -47,6 +47,7 @@ def python(code, *before, **variables):
     return done.stdout.strip().splitlines()[-1]
 
 
+@pytest.mark.sample(1, of="bits on other CPUs")
 def test_libraries_use_portable_kernels():
     there = python(STUDY, RAYSIM_PORTABLE="1").split(";")
     assert there[:2] == ["DEFAULT", "any x86-64"]
@@ -86,6 +87,7 @@ print(hashlib.sha256(sim.run(None).x_P.numpy().tobytes()).hexdigest())
 """
 
 
+@pytest.mark.sample(1, of="bits on other CPUs")
 @pytest.mark.skipif(
     platform.machine() not in ("x86_64", "AMD64"), reason="names the oldest of such processors"
 )

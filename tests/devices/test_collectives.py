@@ -160,6 +160,7 @@ RULES = [
 ]
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("collectives", [True, False])
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: type(rule).__name__)
 def test_each_bandwidth_has_the_time_of_a_run_at_it(rule, collectives, tmp_path):

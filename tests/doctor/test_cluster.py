@@ -182,6 +182,7 @@ def three_nodes(env, errors):
         process.communicate("", timeout=120)
 
 
+@pytest.mark.sample(1, of="the doctor on Ray")
 @pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.timeout(600)

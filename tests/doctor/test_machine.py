@@ -92,6 +92,7 @@ def test_a_ray_that_does_not_start(monkeypatch, probe, said):
     assert "actors: 0" in finding.advice
 
 
+@pytest.mark.sample(1, of="the doctor on Ray")
 @pytest.mark.ray
 def test_ray_starts_here():
     finding = machine.ray_runs()

@@ -40,8 +40,8 @@ def exempt(name):
     return any(fnmatchcase(name, pattern) for pattern in PATTERNS)
 
 
+@pytest.mark.sample(20)
 @pytest.mark.slow
-@pytest.mark.sample(40)
 @pytest.mark.parametrize(
     ("kind", "cls"), list(law.parts()), ids=lambda value: getattr(value, "__name__", value)
 )

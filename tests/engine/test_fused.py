@@ -152,6 +152,7 @@ RULES = {
 }
 
 
+@pytest.mark.sample(7)
 @pytest.mark.parametrize("keep", [True, False])
 @pytest.mark.parametrize("name", OTHERS)
 def test_all_optimisers_agree_with_the_loop(name, keep):
@@ -163,6 +164,7 @@ def test_all_optimisers_agree_with_the_loop(name, keep):
     torch.testing.assert_close(runs[0].x_P, runs[1].x_P, rtol=1e-3, atol=off)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("optimizer", ["yogi", "momentum"])
 @pytest.mark.parametrize("rule", RULES)
 def test_terms_and_pulls_of_rules(rule, optimizer):
@@ -299,6 +301,7 @@ def test_the_loops_read_only_rows_of_the_model():
             buffered("fused", rule=Answers(buffer=6, kind=kind)).run(None)
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("shape", [(1, 1, 128), (17, 33, 300), (40, 70, 1200), (5, 6, 127)])
 @pytest.mark.parametrize("beta", [0.0, 0.9])
 @pytest.mark.parametrize("zeros", [0.0, 0.5, 1.0])

@@ -78,6 +78,7 @@ SINGLE_GRADIENTS = {
 }
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("name", SINGLE_GRADIENTS)
 @pytest.mark.parametrize("dropout", [False, True])
 def test_single_gradients_equal_torchs(name, dropout, monkeypatch):

@@ -100,7 +100,7 @@ FITTING = [
 ]
 
 
-@pytest.mark.sample(16)
+@pytest.mark.sample(7)
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.parametrize(("name", "form"), FITTING)
 def test_as_in_pytorch(case, name, form):

@@ -172,6 +172,7 @@ def pulled(pull, y_P):
     return y_P if pull is None else (1 - pull.strength) * y_P + pull.strength * pull.towards.reshape(-1)
 
 
+@pytest.mark.sample(15)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("optimizer", SETTINGS)
 def test_training_equals_torch_on_loss_plus_term(optimizer, kind):

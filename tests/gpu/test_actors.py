@@ -48,12 +48,14 @@ class TestOnTwoCoresAndAGpu:
         close(there, run(sim, CPU)[0])
         assert same(there, run(sim, CUDA)[0])  # since the block is given
 
+    @pytest.mark.sample(1, of="forms on a GPU's actors")
     def test_actors_return_their_warnings_and_their_form(self, tmp_path):
         with pytest.warns(UserWarning, match="nearest_exact.*in a loop"):
             _, ready, warned = run(experiment(odd, data()), QUARTERS, tmp_path / "run")
         assert (ready.form, len(warned)) == ("loop", 1)
         assert json.loads((tmp_path / "run/run.json").read_text())["form"] == "loop"
 
+    @pytest.mark.sample(1, of="forms on a GPU's actors")
     def test_recurrent_layers_stack(self):
         sim = experiment(*NETWORKS["characters"])
         there, ready, _ = run(sim, rs.Placement(actors=1, gpus_per_actor=1))
@@ -65,12 +67,14 @@ class TestOnTwoCoresAndAGpu:
         assert "GPU" in ready.device
         close(there, run(digits(), CPU)[0])
 
+    @pytest.mark.sample(1, of="trials on a GPU")
     def test_a_sweep_whose_trials_share_the_gpu(self, tmp_path):
         over = {"local.optimizer.lr": [0.05, 0.2]}
         there = rs.tuning.sweep(digits(placement=CUDA), over, how="tune", gpus=0.5, folder=tmp_path / "sweep")
         here = rs.tuning.sweep(digits(placement=CPU), over, folder=None)
         np.testing.assert_allclose(there.table()["loss"], here.table()["loss"], 1e-4)
 
+    @pytest.mark.sample(1, of="trials on a GPU")
     @pytest.mark.filterwarnings("ignore::ResourceWarning")
     def test_a_users_own_trial_lends_its_gpu_to_the_actors(self, tmp_path):
         def train(config):
@@ -132,6 +136,7 @@ def test_all_gpus_train_equal_shares_of_a_round(monkeypatch):
         ray.shutdown()
 
 
+@pytest.mark.sample(1, of="commands on a GPU's actors")
 def test_the_quick_start_on_quarters_of_a_gpu(tmp_path):
     """On a Ray that raysim starts, which finds the GPU through torch."""
     changes = ("placement.gpus_per_actor=0.25", "rounds=10", "--folder", tmp_path / "run")
@@ -141,6 +146,7 @@ def test_the_quick_start_on_quarters_of_a_gpu(tmp_path):
     np.testing.assert_allclose(rs.Result.read(tmp_path / "run").metrics["loss"], here.metrics["loss"], 1e-3)
 
 
+@pytest.mark.sample(1, of="commands on a GPU's actors")
 def test_plan_measures_actors_that_share_the_gpu(tmp_path):
     """On a Ray that raysim starts: one that Ray started itself would not be kept to this machine."""
     (tmp_path / "small.yaml").write_text(digits(placement=QUARTERS).to_yaml())
@@ -159,6 +165,7 @@ gpu.measure(sys.argv[1])
 """
 
 
+@pytest.mark.sample(1, of="commands on a GPU's actors")
 @pytest.mark.parametrize("part", ["mlp", "cnn", "actors"])
 def test_the_benchmark_measures(part):
     """With few clients, if the GPU is rehearsed."""

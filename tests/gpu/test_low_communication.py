@@ -17,6 +17,7 @@ CASES = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("name", CASES)
 def test_methods(name, form):

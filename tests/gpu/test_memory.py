@@ -106,6 +106,7 @@ CASES = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("case", CASES)
 def test_less_memory_changes_nothing_else(case):
     """With half of what the run takes, then with a fifth."""

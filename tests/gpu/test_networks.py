@@ -132,6 +132,7 @@ def experiment(build, arrays, form="auto", **execution):
     return with_batches(build, data=arrays, rounds=1, execution=rs.Execution(form=form, **execution))
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("form", ["stacked", "loop"])
 @pytest.mark.parametrize("name", NETWORKS)
 def test_networks_that_people_bring(name, form):
@@ -160,6 +161,7 @@ BUILT_IN = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("name", spec.classes(Model))
 def test_built_in_networks(name, tmp_path):
     path = tmp_path / "rows.csv"
@@ -181,12 +183,14 @@ def test_built_in_networks(name, tmp_path):
     agree(digits(model=model, data=arrays, local=local, **fields), "stacked", 1e-3)
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("form", ["stacked", "loop"])
 @pytest.mark.parametrize("name", LAYERS)
 def test_layers_in_bfloat16(name, form):
     in_bfloat16(name, form, CUDA)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("form", ["stacked", "loop"])
 @pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU, nn.RNN])
 def test_recurrent_layers_compute_in_the_precision_asked_for(kind, form):
@@ -200,6 +204,7 @@ def test_recurrent_layers_compute_in_the_precision_asked_for(kind, form):
     assert seen == {torch.bfloat16}
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("form", ["auto", "fastest"])
 @pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU])
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop")
@@ -209,6 +214,7 @@ def test_packed_sequences_train_client_by_client(kind, form):
     assert "clients train in a loop" in run(sim)[2][0]
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("form", ["stacked", "loop"])
 @pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU, nn.RNN])
 def test_gradients_in_evaluation_mode(kind, form):

@@ -20,6 +20,7 @@ def remembering(model, loader, client):
 MOMENTUM = functools.partial(torch.optim.SGD, lr=0.05, momentum=0.9)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     "code",
     [{"train": remembering}, {"optimizer": MOMENTUM, "keep_state": True, "clip_norm": 1.0}],

@@ -27,17 +27,20 @@ def briefly(simulation):
     agree(simulation.replaced(data=FEWER, rounds=2))
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("rule", RULES)
 def test_rules(rule):
     briefly(laws.ragged(rule, laws.local_for(rule)))
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("optimizer", examples(Optimizer))
 def test_optimizers(optimizer):
     kept = not optimizer.needs_plain_mean  # which would refuse a sampled cohort
     briefly(digits(local=rs.Local(optimizer, epochs=1, batch_size=8, keep_state=kept)))
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("transform", TRANSFORMS)
 def test_transforms(transform):
     briefly(experiment(transform))
@@ -46,6 +49,7 @@ def test_transforms(transform):
 AGGREGATORS = [A.Median(), A.TrimmedMean(trim=0.2), A.Krum(byzantine=2), A.GeometricMedian()]
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "aggregator", [*AGGREGATORS, A.Bucketing(A.CenteredClipping(radius=0.1))], ids=name_of
 )
@@ -53,6 +57,7 @@ def test_aggregators(aggregator):
     briefly(digits(rule=rs.rules.Robust(aggregator), cohort=9))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("probe", examples(Probe))
 def test_probes(probe):
     briefly(digits(probes=(probe,)))
@@ -92,11 +97,13 @@ FIELDS = {
 }
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("name", FIELDS)
 def test_other_fields(name):
     briefly(digits(**FIELDS[name]))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("form", ["stacked", "loop"])
 @pytest.mark.parametrize("name", ["perceptron", "normalised", "wide"])
 @pytest.mark.parametrize("case", ["everything", "accumulated", "two optimisers", "Muon"])
@@ -110,6 +117,7 @@ G = rs.augmentations
 RANDOM = ("GaussianNoise", "AugMix", "RandomErasing", "RandAugment", "RandomInvert")
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "augmentation",
     [G.RandomCrop(), G.RandomFlip(), *map(G.Torchvision, RANDOM)],

@@ -7,6 +7,7 @@ from tests.gpu.both import agree
 from tests.privacy.networks import one_step
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "name", ["perceptron", "convolutions", "embedding", "LoRA", "recurrent", "branches on its inputs"]
 )

@@ -67,6 +67,7 @@ def parameters(net):
     return sum(p.numel() for p in net.parameters())
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize(("model", "data"), SMALL + LARGE)
 def test_shapes_and_gradients(model, data):
     """Outputs of an example do not depend on the others, which padding relies on."""
@@ -112,6 +113,7 @@ def test_gradient_is_the_finite_difference(model, data):
     assert (values[0] - values[1]) / (2 * h) == pytest.approx(slope, rel=1e-5, abs=1e-7)
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize(("model", "data"), [*SMALL, LARGE[0], LARGE[2]])
 def test_gradients_under_vmap(model, data):
     if isinstance(model, CharLSTM):

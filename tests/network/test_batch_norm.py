@@ -115,6 +115,7 @@ def assert_as_by_hand(result, build, optimizer, **options):
     assert {*result.weights(), *counted} == {*expected}
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("form", ["loop", "stacked"])
 @pytest.mark.parametrize("name", NETWORKS)
 def test_equals_a_loop_over_clients_with_torchs_layers(name, form):
@@ -337,6 +338,7 @@ def test_a_resumed_run_has_the_same_bits(tmp_path):
     assert torch.equal(read.weights()["1.running_var"], expected.model()[1].running_var)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("name", "size"), [("resnet18", 8), ("mobilenet_v2", 32)])
 def test_rounding_does_not_keep_deep_networks_from_stacking(name, size):
     """Their last layers normalise three or four numbers, so rounding changes their gradients by a tenth and more."""

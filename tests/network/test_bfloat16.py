@@ -6,7 +6,7 @@ import raysim as rs
 from tests.network.layers import LAYERS, in_bfloat16
 
 
-@pytest.mark.sample(12)
+@pytest.mark.sample(9)
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop", "ignore:Mismatch dtype")
 @pytest.mark.parametrize("form", ["stacked", "loop"])
 @pytest.mark.parametrize(

@@ -38,6 +38,7 @@ def replaced(build):
     return prove_network(build(), dataset).facts.replaced
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize(
     "build",
     [

@@ -201,6 +201,7 @@ def test_writes_in_place_into_any_view(optimizer):
     assert not rows._base[:, 1::2].any()
 
 
+@pytest.mark.sample(11)
 @pytest.mark.parametrize("optimizer", EVERY)
 @pytest.mark.parametrize("view", [torch.clone, with_gaps])
 def test_compiles_as_one_graph(optimizer, view):

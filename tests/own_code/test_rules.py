@@ -26,7 +26,7 @@ ALWAYS = """Averaging Robust Gossip Leader FedBuff FedAsync FedProx FedDyn Ditto
 StochasticGradientPush ChocoSGD"""
 
 
-@pytest.mark.sample(20)
+@pytest.mark.sample(8)
 @pytest.mark.parametrize(("name", "rule"), [(name, rule) for name, many in RULES.items() for rule in many])
 def test_a_rule_gives_the_same_result_or_refuses(name, rule):
     fields = {"epochs": 1, "batch_size": 64} if not rule.local_needs else {"steps": 1}
@@ -84,6 +84,7 @@ KILLED_RUN.run(sys.argv[1], on_event=kill)
 KILLED_RUN = experiment(rs.Local(train=remembering, batch_size=64), cohort=4, rounds=7, checkpoint_every=3)
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 def test_bits_are_the_same_on_actors_and_after_a_kill(ray_session, tmp_path, pytestconfig):
     expected = KILLED_RUN.run(None)

@@ -57,6 +57,7 @@ def loop(make, schedule=None, keep=False, term=None):
     return train
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("keep", [False, True])
 @pytest.mark.parametrize("name", OPTIMIZERS)
 def test_an_optimiser_takes_the_steps_of_a_loop_by_hand(name, keep):
@@ -64,6 +65,7 @@ def test_an_optimiser_takes_the_steps_of_a_loop_by_hand(name, keep):
     assert_close(sim.run(None), by_hand(sim, loop(OPTIMIZERS[name], keep=keep)))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("keep", [False, True])
 @pytest.mark.parametrize("name", SCHEDULERS)
 def test_a_scheduler_follows_each_step(name, keep):

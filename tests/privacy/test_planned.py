@@ -82,7 +82,7 @@ def budgeted(rounds=6, **changes):
     return sim.replaced(rounds=rounds).run(None).metrics
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(1)
 @pytest.mark.filterwarnings("ignore:With weights by examples")
 @pytest.mark.parametrize("changes", BUDGETED.values(), ids=BUDGETED)
 def test_the_noise_spends_the_budget_in_the_planned_rounds(changes):

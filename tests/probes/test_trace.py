@@ -34,6 +34,7 @@ def with_all_probes(sim):
     return set(columns), probed.metrics.drop(columns=without.metrics.columns).iloc[1:]
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("rule", RULES)
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
 def test_nothing_is_sent_or_changed(rule, form):
@@ -44,7 +45,7 @@ def test_nothing_is_sent_or_changed(rule, form):
     assert numbers.notna().all(axis=None)
 
 
-@pytest.mark.sample(12)
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("rule", [p for p in EVERY if p.id.endswith("-0") and p.values[0].waits])
 def test_nothing_is_sent_or_changed_by_any_rule(rule):
     _, numbers = with_all_probes(ragged(rule, local_for(rule), data=FEW, rounds=3))

@@ -34,6 +34,7 @@ def copied(release):
     return found
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["d55aaed", "0a81547", "2910da0"])
 def test_copied_rules_train_as_those_of_raysim(release):

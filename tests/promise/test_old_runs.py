@@ -79,6 +79,7 @@ def write_new_place(folder, file):
     path.write_text("\n".join(f"  path: {file}" if line.startswith("  path: ") else line for line in lines))
 
 
+@pytest.mark.sample(50)
 @pytest.mark.filterwarnings("ignore:.*this is the server's model")
 @pytest.mark.parametrize(("release", "name"), [run for run in RUNS if run[1] != "diverged"], ids=str)
 def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name):

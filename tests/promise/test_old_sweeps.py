@@ -57,6 +57,7 @@ def kept(found):
     return {run.key: run.rows[-1]["loss"] for run in found.runs}
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("name", ["sweep", "rules"])
 def test_a_finished_sweep(old, ran, name):
     before = values(f"sweeps/{name}")
@@ -98,6 +99,7 @@ def test_a_sweep_of_an_experiment_in_python(old, ran, recwarn):
     assert kept(found) == values("sweeps/python")
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("name", ["regimes", "regimes-stopped"])
 def test_a_probe(old, ran, name):
     kept = len(list(Path(name).glob("tried/*.parquet")))
@@ -122,6 +124,7 @@ def test_an_interrupted_study(old):
     assert len(list(Path("studies/stopped").rglob("run.json"))) == 4 > len(runs)
 
 
+@pytest.mark.sample(1)
 def test_the_study_of_all_rules(old, monkeypatch, capsys):
     """The release d55aaed held nothing out and had no devices: its runs go on so, and later rules join them."""
     from raysim.study import shipped

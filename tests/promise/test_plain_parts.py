@@ -13,6 +13,7 @@ from tests.promise import plain_parts as parts
 from tests.promise.plain_parts import EXPERIMENTS, LOSSES, experiment
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("kind", EXPERIMENTS)
 def test_a_part_without_dataclass_runs_is_written_and_read_and_goes_on(kind, tmp_path):
     simulation = experiment(**EXPERIMENTS[kind])

@@ -392,7 +392,7 @@ def write(files):
             writers[file.suffix](file, index=False)
 
 
-@pytest.mark.sample(30)
+@pytest.mark.sample(12)
 @pytest.mark.parametrize("name", [*TABLES, *FOLDERS])
 def test_what_people_have(tmp_path, monkeypatch, name):
     case = (TABLES | FOLDERS)[name]

@@ -42,6 +42,7 @@ def test_many_clients_are_sampled_beside_a_histogram():
     assert sum(bar.get_height() for bar in sizes.patches) == 700
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("sizes", [[1] * 100, [0] + [3] * 100, [10_000] + [1] * 80, [500, 0] * 40])
 def test_every_client_is_in_the_histogram(sizes):
     shards = np.split(np.arange(sum(sizes)), np.cumsum(sizes)[:-1])

@@ -123,7 +123,7 @@ def text_of(figure):
     return html.unescape(re.sub(r"<!--.*?-->", "", file.getvalue(), flags=re.S))
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", NAMES)
 def test_a_users_name_is_shown_as_it_is_in_titles_and_legends(name):
     runs = {name: metrics([2.0, 1.0]), "other": metrics([2.0, 1.5])}

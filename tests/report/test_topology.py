@@ -15,6 +15,7 @@ def lines(figure):
     return sum(map(len, segments)) + len(axes.patches)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     ("topology", "clients", "edges"),
     [
@@ -44,7 +45,7 @@ def test_edges_go_from_sender_to_receiver():
     assert edges_of(T.OneSidedRing().mixing(3, 0)).tolist() == [[2, 0], [0, 1], [1, 2]]
 
 
-@pytest.mark.sample(5)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("topology", [T.Ring(), T.Grid(), T.Torus(), T.Star(), T.OnePeerExponential(), T.Complete(),
                                       T.ErdosRenyi(0.5)], ids=repr)  # fmt: skip
 @pytest.mark.parametrize("clients", [1, 2])

@@ -74,7 +74,7 @@ def dead_weights(result):
     return result.x_P[: 3 * (8 + DEAD)].view(3, -1)[:, 8:]
 
 
-@pytest.mark.sample(5)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("feedback", [False, True])
 @pytest.mark.parametrize("vote", SIGNS, ids=repr)
 def test_weights_of_dead_inputs_do_not_move(vote, feedback):

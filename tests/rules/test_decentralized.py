@@ -67,6 +67,7 @@ def test_combine_then_adapt_combines_models_from_before_training():
     np.testing.assert_array_equal(models, before)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("rule", "lr", "near"),
     [

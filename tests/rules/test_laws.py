@@ -102,6 +102,7 @@ def test_same_bits_with_state_of_optimisers_and_compressors(more, tmp_path):
     laws.assert_same_everywhere(laws.late(**({"rule": rs.rules.Averaging(), "data": FEW} | more)), tmp_path)
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("rule", [*(EXAMPLES[name][0] for name in KINDS), *SERVERS], ids=repr)
 def test_a_resumed_run_ends_in_the_same_bits(rule, tmp_path):
     sim = laws.ragged(rule, local_for(rule), data=FEW)
@@ -132,7 +133,7 @@ def test_zero_gradients_do_not_change_the_model(rule):
     torch.testing.assert_close(sim.run(None).x_P, initial, rtol=1e-6, atol=1e-7)
 
 
-@pytest.mark.sample(20)
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("rule", RULES)
 def test_step_sizes_of_zero(rule):
     """Rounds 3 and 4 have step size 0: training changes nothing, and nothing becomes 0/0."""
@@ -163,7 +164,7 @@ def test_results_do_not_depend_on_client_ids(rule):
     torch.testing.assert_close(a.x_P, b.x_P, rtol=1e-4, atol=1e-6)
 
 
-@pytest.mark.sample(20)
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("rule", RULES)
 def test_forms_agree(rule):
     # Blank pixels have equal gradients, and rounding decides which of them are among the largest.

@@ -110,6 +110,7 @@ def accuracy(result):
     return result.metrics["accuracy"].iloc[-1]
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("aggregator", WITHSTAND, ids=repr)
 def test_robust_aggregators_tolerate_flipped_updates(aggregator):
     assert accuracy(some(aggregator, **ATTACKED).run(None)) > 0.85

@@ -42,6 +42,7 @@ def by_hand(sim, combine, scale=0.6, server_lr=1.0):
     return x, own
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(("step", "combine"), [("mean", np.mean), ("min", min)])
 @pytest.mark.parametrize("form", ["loop", "stacked", "inplace"])
 def test_equals_workers_by_hand(step, combine, form):

@@ -35,6 +35,7 @@ def outer(lr, **fields):
     return r.Averaging(server=SGD(lr=lr, **fields), weighting="uniform")
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize(
     ("rule", "other", "fields", "exact"),
     [

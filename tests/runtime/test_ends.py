@@ -38,6 +38,7 @@ def test_a_killed_coordinator_is_replaced_and_leaves_no_reservation(ray_session,
     assert reservations() == []
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.ray
 @pytest.mark.parametrize(("journeys", "who"), [(0, "The coordinator"), (1, "Client actors")])

@@ -194,6 +194,7 @@ def test_decay_on_the_server_names_a_parameter_without_a_gradient():
         experiment(UNUSUAL["no_grad"], rule=rule).run(None)
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop")
 def test_hooks_of_a_given_network_reach_actors():

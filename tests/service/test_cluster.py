@@ -132,6 +132,7 @@ def _is_of(pid, id):
         return f"RAYSIM_GROUP=raysim-{id}\0" in file.read()
 
 
+@pytest.mark.exhaustive  # jobs always wait in tests/cluster/test_submitted.py
 def test_runs_queue_for_two_cores(laptop, tmp_path, cluster):
     """Both want both cores at once: neither gets one and waits for the other."""
     ids = []
@@ -145,6 +146,7 @@ def test_runs_queue_for_two_cores(laptop, tmp_path, cluster):
     assert laptop("runs").count(states.FINISHED) >= 2
 
 
+@pytest.mark.exhaustive  # a killed run is the loss that is always tried
 def test_a_failing_run_and_a_head_that_is_lost(laptop, cluster, tmp_path, monkeypatch):
     """A head without authentication: what fails there, and what it leaves to the next head."""
     monkeypatch.delenv("RAY_AUTH_TOKEN_PATH")

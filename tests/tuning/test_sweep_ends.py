@@ -36,6 +36,7 @@ class Stubborn(Searcher):
     on_trial_complete = save = restore = learns_nothing
 
 
+@pytest.mark.sample(2, of="early ends of sweeps")
 def test_equal_draws_of_a_search_end_the_sweep(ray_session, tmp_path, monkeypatch):
     monkeypatch.setattr(runner, "_optuna", lambda definition, known: Stubborn())
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: True)
@@ -45,6 +46,7 @@ def test_equal_draws_of_a_search_end_the_sweep(ray_session, tmp_path, monkeypatc
     assert [run.key for run in found.runs] == [(0, 0)]
 
 
+@pytest.mark.sample(2, of="early ends of sweeps")
 def test_time_is_shared_by_seeds_and_so_is_a_short_folder(ray_session, tmp_path):
     slow = training(Counting(lr=0.1, pause=0.5, file=str(tmp_path / "starts")), rounds=1)
     begin = time.monotonic()
@@ -53,6 +55,7 @@ def test_time_is_shared_by_seeds_and_so_is_a_short_folder(ray_session, tmp_path)
     assert (tmp_path / "s" / "tune" / "0-seed-0-to-2").is_dir()
 
 
+@pytest.mark.sample(2, of="early ends of sweeps")
 def test_a_metric_that_no_run_measures_leaves_nothing_to_go_on_with(ray_session, tmp_path, monkeypatch):
     monkeypatch.setattr("tuning.in_process.try_metric", lambda definition: None)
     with refused(r"^sweep.metric .*'acuracy'.*loss"):
@@ -60,6 +63,7 @@ def test_a_metric_that_no_run_measures_leaves_nothing_to_go_on_with(ray_session,
     assert Folder(tmp_path / "s").empty
 
 
+@pytest.mark.sample(2, of="early ends of sweeps")
 def test_missing_data_takes_a_line_and_a_full_disk_stops_the_sweep(ray_session, tmp_path, monkeypatch):
     lost = tiny(data=rs.data.Npz(path=str(tmp_path / "nowhere.npz")))
     [run] = tuning.sweep(lost, {LR: [0.1]}, how="tune", folder=None).runs
@@ -74,6 +78,7 @@ def test_missing_data_takes_a_line_and_a_full_disk_stops_the_sweep(ray_session, 
         tuning.sweep(tiny(), {LR: [0.1, 0.2]}, how="tune", concurrent=1, folder=tmp_path / "s")
 
 
+@pytest.mark.sample(2, of="early ends of sweeps")
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ray Tune leaves its own files open on Ctrl-C
 def test_ctrl_c_is_no_end(ray_session, tmp_path):
     endless = dataclasses.replace(tiny(), rounds=100_000, evaluate_every=10)

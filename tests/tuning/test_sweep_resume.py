@@ -118,6 +118,7 @@ def test_how_far_it_is_and_how_long_it_takes(monkeypatch):
     assert "4 of 12 runs, 1 diverged, 1 failed" in drawn
 
 
+@pytest.mark.exhaustive  # tests/cluster/test_troubles.py always stops a sweep and continues it
 @pytest.mark.ray
 @pytest.mark.slow
 def test_through_ray_tune(tmp_path, ray_session):

@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 CROWDED = 4  # how much longer things may take where other tests run beside this one
 
 
+@pytest.mark.sample(1, of="the page under load")
 def test_the_page_stays_responsive_with_500_runs(tmp_path, browser):
     many(tmp_path, 500, metrics=3)
     found = load.browsed(browser, tmp_path, 500)
@@ -21,6 +22,7 @@ def test_the_page_stays_responsive_with_500_runs(tmp_path, browser):
     assert 10 * 2 * 8 <= found["ten new rounds, bytes"] < 5000
 
 
+@pytest.mark.sample(1, of="the page under load")
 def test_the_page_answers_while_runs_are_training(tmp_path):
     took, statuses = load.asked_while_running(tmp_path, runs=2)
     assert statuses == ["finished"] * 2

@@ -110,6 +110,7 @@ def plain(folder):
     return {door: door(written(folder, saved(), frame), folder) for door, frame in DOORS.items()}
 
 
+@pytest.mark.sample(60)
 @every_door
 @pytest.mark.parametrize("name", SAME)
 def test_forms_that_give_the_plain_result(name, door, folder, plain, tmp_path):

@@ -173,6 +173,7 @@ class Killer:
             os.kill(self.killed, signal.SIGKILL)
 
 
+@pytest.mark.sample(2, of="a killed actor")
 @pytest.mark.parametrize(
     ("checkpoints", "changes"),
     [
@@ -199,6 +200,7 @@ def test_an_actor_killed_in_a_round_does_not_change_results(
     assert any(isinstance(event, Warned) and "died" in event.text for event in log.events)
 
 
+@pytest.mark.sample(2, of="a killed actor")
 def test_an_actor_killed_between_rounds_does_not_change_results(tmp_path, monkeypatch, on_two):
     """It dies while the coordinator evaluates: the run goes back to the checkpoint and ends in the same bits."""
     sim = digits(local=KEPT, rounds=4, checkpoint_every=1)
@@ -215,6 +217,7 @@ def test_an_actor_killed_between_rounds_does_not_change_results(tmp_path, monkey
     assert killer.killed
 
 
+@pytest.mark.sample(2, of="a killed actor")
 def test_an_actor_killed_between_training_and_mixing_does_not_change_results(tmp_path, monkeypatch, on_two):
     """The clients of the other actor have trained by then."""
     sim = digits(

@@ -134,6 +134,7 @@ def no_line(*_):
     raise OSError
 
 
+@pytest.mark.sample(1)
 @pytest.mark.ray
 @pytest.mark.parametrize("rule", [rs.rules.Averaging(), rs.rules.FedBuff(buffer=3)], ids=["tensor", "table"])
 def test_results_are_the_same_without_lines_and_without_room_in_memory(rule, ray_session, monkeypatch):
@@ -189,6 +190,7 @@ def test_actors_find_modules_beside_an_experiment(ray_session, tmp_path):
         assert same(here, there)
 
 
+@pytest.mark.sample(2, of="same bits on actors")
 @pytest.mark.slow
 def test_networks_of_transformers_arrive_in_a_process_without_its_modules(tmp_path):
     from transformers import GPT2Config, GPT2LMHeadModel

@@ -172,6 +172,7 @@ def test_actors_that_fit_on_one_node_share_it(cluster):
     assert first == second
 
 
+@pytest.mark.exhaustive  # a killed job always resumes in tests/service/test_cluster.py
 def test_a_killed_driver_leaves_no_actors_and_its_run_is_resumed(cluster, tmp_path):
     """Three actors on two nodes, neither the coordinator's: their rows reach the checkpoints and come back."""
     sim, file = written(tmp_path, rounds=2000, placement=on(3))
@@ -195,6 +196,7 @@ def test_a_killed_driver_leaves_no_actors_and_its_run_is_resumed(cluster, tmp_pa
     assert same(short.replaced(placement=rs.Placement()).run(None), rs.Result.read(folder))
 
 
+@pytest.mark.exhaustive  # tests/cluster/test_troubles.py always loses nodes
 def test_a_coordinator_moves_when_its_node_is_lost_and_gives_up_without_any(cluster, tmp_path):
     sim, file = written(tmp_path, rounds=30_000, placement=replace(on(0), wait=3))
     url = f"file://{tmp_path}/there"

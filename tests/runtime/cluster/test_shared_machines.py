@@ -130,6 +130,7 @@ class TestInAUsersOwnTrial:
         (trial,) = tune.Tuner(trainable, param_space=space, run_config=tune.RunConfig(**options)).fit()
         return trial
 
+    @pytest.mark.sample(1, of="in a user's trial")
     @pytest.mark.parametrize(
         ("resources", "placement"),
         [
@@ -139,19 +140,20 @@ class TestInAUsersOwnTrial:
         ],
         ids=["bundles for the actors", "the trial's own CPUs", "no actors"],
     )
-    @pytest.mark.sample(1)
     def test_a_run_uses_the_trials_cpus(self, resources, placement, tmp_path):
         trial = self.trial(resources, tmp_path, **placement)
         assert trial.error is None
         alone = digits(rounds=1).replaced({"local.optimizer.lr": 0.3}).run(None)
         assert trial.metrics["loss"] == alone.metrics["loss"].iloc[-1]
 
+    @pytest.mark.sample(1, of="in a user's trial")
     def test_the_example_on_the_page_of_sweeps(self, tmp_path, monkeypatch):
         monkeypatch.chdir(tmp_path)
         blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/sweeps.md").read_text(), re.S)
         exec("\n".join(blocks), scope := {})
         assert scope["best"] == {"local.optimizer.lr": 0.3}
 
+    @pytest.mark.sample(1, of="in a user's trial")
     def test_a_group_that_is_too_small_is_named(self, tmp_path):
         halves = tune.PlacementGroupFactory([{"CPU": 2}, {"CPU": 2}])
         trial = self.trial(halves, tmp_path, actors=1, cpus_per_actor=3)

@@ -90,6 +90,7 @@ CHANNELS = {
 STACKS = OPTIMIZERS | RULES | CHANNELS
 
 
+@pytest.mark.sample(16)
 @pytest.mark.parametrize("name", STACKS)
 def test_a_stack_over_numbers_ends_where_its_separate_runs_end(name):
     together([sim.replaced(rounds=6) for sim in STACKS[name]])

@@ -83,6 +83,7 @@ def shortened(name, examples, changes):
     return Regimes.from_yaml((EXAMPLES / f"{name}.yaml").read_text(), overrides, name).run().findings
 
 
+@pytest.mark.sample(1, of="regimes as in theory")
 def test_sgd_and_mass_on_gaussian_data_stop_to_gain_where_theory_says():
     """L1 / L = 4 and κ̃ = 66, each within a factor of two; the full comparison is the example itself."""
     changes = ["values=[1,2,4,8,16,64,256]", "seeds=1", "target=0.002", "steps.log_grid=[0.8,1.6,3]"]
@@ -97,6 +98,7 @@ def test_sgd_and_mass_on_gaussian_data_stop_to_gain_where_theory_says():
     assert exact["MaSS"] == pytest.approx((4, 66), rel=0.15)
 
 
+@pytest.mark.sample(1, of="regimes as in theory")
 def test_sgd_and_mass_on_decoupled_data_have_one_critical_size():
     """L1 / L = κ̃ = 96."""
     changes = ["values=[1,8,64,128,512]", "seeds=1", "steps.log_grid=[0.8,2,4]"]

@@ -26,6 +26,7 @@ def go(ray_session, tmp_path):
     return run
 
 
+@pytest.mark.sample(1, of="a changed sweep resumes in Tune")
 def test_one_more_value_and_then_notes_of_ray_that_cannot_be_read(go, tmp_path):
     scheduler = {"name": "asha", "grace": 3}
     first, _ = go([0.1, 0.2], resume=False, scheduler=scheduler)
@@ -54,6 +55,7 @@ def test_more_samples_of_a_search(go):
     assert go(space, search="optuna", samples=5)[1] == []
 
 
+@pytest.mark.sample(1, of="a changed sweep resumes in Tune")
 def test_a_sweep_gives_up_on_a_busy_cluster_and_resumes_with_a_smaller_placement(ray_session, tmp_path):
     def run(threads, **options):
         placed = tiny(placement=rs.Placement(threads=threads, wait=4))
