@@ -26,6 +26,8 @@ class Abstaining(Compressor):
         vote: the compressor that turns numbers into ±1, or ± a scale.
     """
 
+    quantises = True
+
     vote: Compressor
 
     @property

@@ -41,6 +41,7 @@ from raysim.channel.recorded import COMPARED, compared
 from raysim.channel.sending import honest_rows
 from raysim.channel.server_statistics import ServerStatistics
 from raysim.channel.transforms import Compressor
+from raysim.channel.uncounted import timed_work, warn_of_free_tensors
 from raysim.channel.uplink import Uplink
 from raysim.clock.collectives import Collective, all_gather, all_reduce
 from raysim.clock.round_clock import RoundClock
@@ -130,19 +131,25 @@ class Clients(Ledger):
             self.statistics.take_out(answer)
         if not exchange.measure:
             self._exchanges += 1
+            work = self._checked(exchange, answer)
             self._continue_reports(answer)
             self.count([answer], sends and not self._on_ring)  # reports, work, and bits to the server
             sent: float | np.ndarray | Collective | None = None
             if sends:
                 self._uplink.count(answer)
-                sent = (
-                    self._passed(self._collective(answer, exchange)) if self._on_ring else sent_bits(answer)
-                )
+                sent = self._passed(self._collective(answer, request)) if self._on_ring else sent_bits(answer)
             if self.clock:
-                self.clock.exchange(
-                    self.received - before, answer.work, sent, self._drawn(answer), exchange.wait
-                )
+                self.clock.exchange(self.received - before, work, sent, self._drawn(answer), exchange.wait)
         return [answer]
+
+    def _checked(self, exchange: Exchange, answer: Partial) -> Work:
+        """Return the work for the clock, and warn of work and traffic that are not counted."""
+        if self.round.bit_count() <= 1:  # ever more rarely, since small rounds take only microseconds
+            warn_of_free_tensors(exchange, self._downlink.values_sent, self._P)
+        asynchronous = self.plan.tasks.version_C is not None
+        return timed_work(
+            answer, asynchronous or self.clock is not None, asynchronous or self.late is not None
+        )
 
     def _continue_reports(self, answer: Partial) -> None:
         """Make the reports of some of a round's steps cover the earlier ones too."""
@@ -154,10 +161,14 @@ class Clients(Ledger):
                 reports[STEPS] = reports[STEPS] + self.reports[STEPS]
 
     def _collective(self, answer: Partial, exchange: Exchange) -> Collective:
-        """Return how rows travel without a server. Only rows of plain numbers can be added on their way."""
-        bits_C, dense = np.broadcast_to(sent_bits(answer), self.number), FLOAT * answer.width
-        if exchange.reduce != "rows" and (bits_C == dense).all():
-            return all_reduce(dense, self.number)
+        """Return how rows travel without a server. Only dense rows can be added on their way."""
+        bits_C = np.broadcast_to(sent_bits(answer), self.number)
+        compressors = [
+            stage.transform for stage in exchange.uplink if isinstance(stage.transform, Compressor)
+        ]
+        dense = all(c.dense for c in compressors) if compressors else (bits_C == FLOAT * answer.width).all()
+        if exchange.reduce != "rows" and dense:
+            return all_reduce(float(bits_C.max()), self.number)
         return all_gather(bits_C, self.ids)
 
     def _passed(self, collective: Collective) -> Collective:

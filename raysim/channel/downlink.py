@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections import OrderedDict
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -188,3 +189,14 @@ class Downlink:
         self.copies |= {at: rows[0] for at, rows in fetched.items()}
         self.copies[f"{name}.copy"] = copy_P + sent_1P[0]
         return self.copies[f"{name}.copy"], int(bits)
+
+
+def leaves(value: Any) -> Iterator[Any]:
+    """Yield the values inside the tuples, lists and dictionaries that ``Downlink.send`` opens."""
+    if type(value) in (dict, OrderedDict, ServerState):
+        value = list(value.values())
+    if type(value) in (tuple, list) or (isinstance(value, tuple) and hasattr(value, "_fields")):
+        for part in value:
+            yield from leaves(part)
+    else:
+        yield value

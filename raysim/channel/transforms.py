@@ -94,6 +94,15 @@ class Compressor(Transform):
     on_zero: ClassVar[Literal["abstain", "vote"] | None] = None
     """Default handling of zeros, if the compressor turns zero into ±1; None for other compressors."""
 
+    quantises: ClassVar[bool] = False
+    """True if its message has every number of a row, in fewer bits."""
+
+    @property
+    def dense(self) -> bool:
+        """True if a ring can add messages piece by piece: it quantises, or wraps a ``compressor`` that does."""
+        inner = getattr(self, "compressor", None)
+        return self.quantises or (isinstance(inner, Compressor) and inner.dense)
+
     def cautions(self, shapes: list[torch.Size]) -> list[str]:
         """Warnings for the user about this compressor with this model."""
         return []

@@ -156,6 +156,8 @@ class ClientTimes:
         for k, gradients in enumerate(work.steps):
             if gradients:
                 amount_C = amount_C + gradients * (first(k + 1) - first(k))
+        if work.factor_C is not None:
+            amount_C = amount_C * work.factor_C
         amount_C = amount_C + work.passes * (per_epoch_C if by_steps else sizes_C)
         jitter = 1.0 if round_C is None else self.jitter(ids_C, round_C)
         return seconds * amount_C / self.speed_N[ids_C] * jitter

@@ -30,8 +30,8 @@ class Devices(Plugin):
 
     With ``collectives`` there is no server. M clients form a ring in the order of their ids, and each computes the
     server's step itself. A sum of rows of S bits is an all-reduce: 2 (M - 1) (latency + S / (M B)) seconds over links
-    of B bits per second. Compressed messages cannot be added on their way, so they are an all-gather, as are rows that
-    a rule needs one by one: (M - 1) (latency + S / B), with the longest message as S. Both begin when the last client
+    of B bits per second, also if they are quantised. Sparse and low-rank messages are an all-gather, as are rows that
+    a rule needs one by one: (M - 1) (latency + S / B). S is the longest message. Both begin when the last client
     is ready, and go at the pace of the slowest link. ``bits_up`` and ``bits_down`` then count what passes the ring.
 
     Numbers are the same for all clients, or drawn for each (``LogNormal``, ``Pareto``, ``Tiers``, ...), or read from a
@@ -43,8 +43,8 @@ class Devices(Plugin):
 
     Args:
         step_seconds: duration of a local step on a device of speed 1; it is never measured. A step that takes several
-            gradients (Adversarial, SequentialGradAlign) lasts as many times as long. Trials of a line search take no
-            time.
+            gradients (Adversarial, SequentialGradAlign) lasts as many times as long. A trial of a line search takes
+            a third of a step.
         example_seconds: instead of step_seconds, the duration of one example, forward and backward.
         speed: speed of each device, relative to 1.
         jitter: factor for the computing time, drawn for every task; None for none.
@@ -60,7 +60,8 @@ class Devices(Plugin):
         server_down: bits per second that the server sends to all clients together, shared in the same way; None for no
             limit. Messages between clients, as in gossip, use neither link.
         flops: instead of step_seconds, the floating-point operations per second that a device of speed 1 sustains. An
-            example takes three times the operations of the network's matrix products, convolutions and attention.
+            example takes three times the operations of the network's matrix products, convolutions and attention,
+            or with frozen parameters those that are counted in both passes.
         collectives: clients exchange on a ring, without a server. All of them take part in every round.
         overlap: share of its last step during which a client already sends in a collective, as data-parallel training
             does during the backward pass, which is about 2/3.

@@ -40,6 +40,7 @@ class Bins(Compressor):
         span: width of all bins together, in deviations, above 0.
     """
 
+    quantises = True
     example_fields = ({}, {"bits": 3, "span": 4.0})
 
     bits: Annotated[int, Limits(ge=1, le=8)] = 2

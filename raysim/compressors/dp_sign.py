@@ -43,6 +43,7 @@ class DPSign(Compressor):
         sensitivity: Δ, above 0, in the unit of the numbers that are sent.
     """
 
+    quantises = True
     example_fields = ({"epsilon": 0.5, "delta": 0.001, "sensitivity": 0.1},)
 
     epsilon: Positive

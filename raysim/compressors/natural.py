@@ -34,6 +34,7 @@ class Natural(Compressor):
     https://arxiv.org/abs/1905.10988.
     """
 
+    quantises = True
     unbiased: ClassVar[bool] = True
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:

@@ -41,6 +41,7 @@ class QSGD(Compressor):
         norm: "l2" for the Euclidean norm, "max" for the largest magnitude.
     """
 
+    quantises = True
     unbiased: ClassVar[bool] = True
     example_fields = (
         {"levels": 1, "bucket": None},

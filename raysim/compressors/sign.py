@@ -37,6 +37,7 @@ class Sign(Compressor):
         scale: the mean magnitude of each "layer" (a parameter tensor) or of the whole "row", or "none".
     """
 
+    quantises = True
     on_zero: ClassVar[Literal["abstain", "vote"] | None] = "abstain"
     example_fields = ({}, {"scale": "row"}, {"scale": "none"})
 

@@ -40,6 +40,7 @@ class StochasticSign(Compressor):
         scaled: decode the bits to ±b instead of ±1.
     """
 
+    quantises = True
     on_zero: ClassVar[Literal["abstain", "vote"] | None] = "vote"
     example_fields = ({"bound": "max", "scaled": True}, {"bound": "max"}, {"bound": 0.5, "scaled": True})
 

@@ -35,6 +35,7 @@ class Ternary(Compressor):
         per_layer: use one scale for each parameter tensor instead of one for the row.
     """
 
+    quantises = True
     unbiased: ClassVar[bool] = True
     example_fields = ({}, {"per_layer": False})
 

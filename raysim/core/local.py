@@ -38,7 +38,8 @@ class Local(Plugin):
         steps: steps per round; 0 returns the model unchanged, to measure overhead.
         epochs: passes over the client's data per round, instead of ``steps``.
         batch_size: examples per batch; None for all of the client's data.
-        shuffle: use a new random order in each epoch; False uses the stored order.
+        shuffle: use a new random order in each epoch; False uses the stored order, in which a client's
+            ``steps`` go on where its last round stopped.
         keep_state: keep the optimiser's state, such as momentum, from round to round.
         head_steps: first steps of a round, which train only the layers in ``Simulation.keep``; the remaining steps
             train only the shared layers, as in FedRep. 0 trains all layers in every step.
@@ -143,9 +144,15 @@ class Local(Plugin):
 
     @property
     def remembers(self) -> bool:
-        """True if clients may keep something of their training: the optimiser's state, or ``client.state``."""
+        """True if clients may keep something of their training: optimiser's state, place, or ``client.state``."""
         codes = (self.optimizer, self.scheduler, self.train)
-        return self.keep_state or any(isinstance(code, OwnCode) and code.takes_client for code in codes)
+        own = any(isinstance(code, OwnCode) and code.takes_client for code in codes)
+        return self.keep_state or self.keeps_place or own
+
+    @property
+    def keeps_place(self) -> bool:
+        """True if clients remember where in the stored order of their examples they have stopped."""
+        return bool(self.steps and self.batch_size) and not self.shuffle and self.train is None
 
     @property
     def undeclared(self) -> bool:

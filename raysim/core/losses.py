@@ -58,6 +58,8 @@ HIDDEN = -100  # label of tokens that do not count, as in torch and transformers
 class MarkedCrossEntropy(CrossEntropy):
     """Cross-entropy averaged over the positions of a sequence whose label is not -100.
 
+    A local step takes the mean over all such positions of its examples, as torch does.
+
     Paper: none; torch's ``ignore_index``.
     """
 

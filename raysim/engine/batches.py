@@ -157,6 +157,14 @@ class Batches:
         part.next = lambda: (after := self.next()) and after.during(steps)
         return part
 
+    def from_batch(self, local: Local, start_C: np.ndarray, first_C: np.ndarray) -> Batches:
+        """The same steps in stored order, from batch ``first_C`` of the examples that begin at ``start_C``."""
+        later = copy.copy(self)
+        index_KCB = later._index(local, start_C, self.weight_CKB is not None, first_C)
+        later.index_KCB = index_KCB.to(self.index_KCB.device)
+        later.next = lambda: None  # the next block's places are not known yet
+        return later
+
     def repeated(self, times: int) -> Batches:
         """The same batches with every client repeated, its copies one after the other."""
         if times == 1:
@@ -170,7 +178,9 @@ class Batches:
         more.next = lambda: (after := following()) and after.repeated(times)
         return more
 
-    def _index(self, local: Local, start_C: np.ndarray, padded: bool) -> Tensor:
+    def _index(
+        self, local: Local, start_C: np.ndarray, padded: bool, first_C: np.ndarray | None = None
+    ) -> Tensor:
         """Return the examples of every step, [K, C, B], and set their weights if batches are padded."""
         device, batch = self.key_C.device, local.examples_per_step
         each = np.array([self.size_C, start_C, -(-self.size_C // (batch or 1))])[:, None, :, None]
@@ -180,7 +190,10 @@ class Batches:
         count: Any = np.arange if on_cpu else functools.partial(torch.arange, device=device)
         step_K11 = count(1 if self.full else self.steps).reshape(-1, 1, 1)
         # Positions in the epoch's order, and then in the client's data.
-        place_KCB = step_K11 % per_epoch_1C1 * (batch or 0) + count(self.width)
+        batch_KC1 = step_K11
+        if first_C is not None:
+            batch_KC1 = step_K11 + (first_C if on_cpu else torch.from_numpy(first_C).to(device))[:, None]
+        place_KCB = batch_KC1 % per_epoch_1C1 * (batch or 0) + count(self.width)
         if batch and self.width > batch:  # only padding beyond the batch
             place_KCB[..., batch:] = int(self.size_C.max())
         chosen_KCB = place_KCB

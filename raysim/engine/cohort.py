@@ -38,6 +38,7 @@ from raysim.engine.per_row import cut
 from raysim.engine.private.lots import GRADIENTS, Lots, Sampler
 from raysim.engine.round_plan import RoundPlan, Shards
 from raysim.engine.statistics import BlockStatistics
+from raysim.engine.stored_order import steps_before
 from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
 from raysim.engine.work import FORWARD, Work
@@ -48,6 +49,10 @@ from raysim.network.running_statistics import row_of
 ONE_STEP_SIZE = (
     "{} needs one step size for all layers, but Local.layers gives some their own. Set only weight_decay by layer, or "
     "use a rule that only needs the clients' updates, such as Averaging."
+)
+BY_HAND = (
+    "This rule computes with Cohort.data or Cohort.module, which takes no simulated time and adds nothing to "
+    "examples_seen. Say what clients compute, as in cohort.count(trainings=1) or cohort.count(passes=1 / 3)."
 )
 UNPROTECTED = (
     "This rule or selection uses {}, which Local.privacy does not protect: only the gradients of local steps are "
@@ -101,7 +106,7 @@ class Cohort:
         self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
         self._step_losses: Tensor  # sum and count, over steps of which a rule takes gradients
         self._steps_seen: set[int] = set()
-        self._trains = False
+        self._trains = self._declared = False
         self._first_step = 0  # of the training in progress
         self._deliveries: list[Callable[[tuple[Tensor, ...]], Any]] = []
 
@@ -159,6 +164,7 @@ class Cohort:
             x_P: the shared parameters.
             client: position in the block of the client whose own layers it has, with ``Simulation.keep``.
         """
+        self._by_hand()
         module = move(copy_network(self.host.module, share_frozen=True), self.device)
         row, whole_P = row_of(module), self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
         for name, value in self.host.network.named(whole_P).items():
@@ -414,7 +420,7 @@ class Cohort:
         """This round's batches of the block's clients a..b-1."""
         host = self.host
         if host.local.privacy is None:
-            return host.batches(self.plan, self.begin + a, self.begin + b)
+            return self._continued(host.batches(self.plan, self.begin + a, self.begin + b), a, b)
         key_C = host.keys(self.round, self.ids_C, self.tasks)
         if self._sampler is None:
             own_C = streams.key(key_C, "private", self._exchange)
@@ -422,6 +428,15 @@ class Cohort:
             # The report shares its memory with the count.
             self.report(f"{GRADIENTS} {self._exchange}", torch.from_numpy(self._sampler.drawn_C))
         return Lots(self._sampler, np.arange(a, b), self.steps_C[a:b], key_C[a:b])
+
+    def _continued(self, batches: Batches, a: int, b: int) -> Batches:
+        """Return the batches of clients a..b-1 from where they have stopped, if they keep their place."""
+        host, round_C = self.host, self.tasks.round_C
+        if not host.local.keeps_place:
+            return batches
+        round_C = np.full(len(self), self.round) if round_C is None else round_C
+        first_C = steps_before(self.state, round_C, self.steps_C, self.device)
+        return batches.from_batch(host.local, host.examples.shards.start_N[self.ids_C[a:b]], first_C[a:b])
 
     def optimizer_state(self) -> dict[str, Tensor]:
         """The rows that the local optimiser keeps with ``Local.keep_state``, by name. They may be written."""
@@ -481,7 +496,7 @@ class Cohort:
         return found_CP if weight_C is None else weighted_sum(found_CP, weight_C)
 
     def _all_examples(self, augment: bool) -> Batch:
-        batch, change = self.data(), self.host.examples.augment
+        batch, change = whole(self.host.examples, self.ids_C), self.host.examples.augment
         if change is None or not augment:
             return batch
         return replace(batch, x_CB=change(batch.x_CB, self.key("augment")))
@@ -504,7 +519,7 @@ class Cohort:
         """Loss on all of each client's examples, [C], without the objective, at one row [P] or rows [C, P]."""
         self._require_unprotected("a client's loss")
         self.work.passes += FORWARD
-        return self.host.form.value(self._whole(at), self.data())
+        return self.host.form.value(self._whole(at), whole(self.host.examples, self.ids_C))
 
     # ---- their data and messages -----------------------------------------------------------------------------
 
@@ -520,7 +535,28 @@ class Cohort:
         1 / n for each of a client's n examples and 0 for padding; otherwise it is None.
         """
         self._require_unprotected("a client's examples themselves")
+        self._by_hand()
         return whole(self.host.examples, self.ids_C)
+
+    def count(self, trainings: int = 0, passes: float = 0.0) -> None:
+        """Count what each client computes with ``data`` and ``module``, for simulated time and ``examples_seen``.
+
+        Args:
+            trainings: times that it takes the local steps of ``Local``.
+            passes: forward and backward passes over all of its examples; a forward pass alone is 1 / 3.
+        """
+        if not (trainings >= 0 and trainings % 1 == 0 and 0 <= passes < math.inf):
+            raise ConfigError(
+                f"Cohort.count needs a whole number of trainings and a number of passes, both at least 0, got "
+                f"{trainings} and {passes}."
+            )
+        self.work.rounds += int(trainings)
+        self.work.passes += passes
+        self.work.uncounted, self._declared = "", True
+
+    def _by_hand(self) -> None:
+        if not self._declared:
+            self.work.uncounted = BY_HAND
 
     def _require_unprotected(self, what: str) -> None:
         """Refuse to use examples outside private gradients, unless the simulator only measures."""

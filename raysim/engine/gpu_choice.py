@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import warnings
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -47,20 +49,51 @@ class _Operations(TorchDispatchMode):
 def operations(network: NetworkFunction, dataset: Dataset) -> tuple[int, int]:
     """Return how many operations a network starts, and how many floating-point operations they are for one example."""
     x_P, inputs = network.initial(), as_tensor(dataset.x_train[:1])
+    with _counting() as counter:
+        network.predicted(x_P, inputs)
+    return counter.number, counter.flops
+
+
+@contextlib.contextmanager
+def _counting() -> Iterator[_Operations]:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # torch warns about settings of Intel GPUs
         # oneDNN would compute a recurrent layer as one operation, without a formula for its size.
         with torch.backends.mkldnn.flags(enabled=False), _Operations() as counter:
-            network.predicted(x_P, inputs)
-    return counter.number, counter.flops
+            yield counter
+
+
+def has_frozen(network: NetworkFunction) -> bool:
+    """Return whether some parameters of a network are not trained."""
+    return any(name not in network.names for name, _ in network.module.named_parameters())
+
+
+def _forward_and_back(network: NetworkFunction, dataset: Dataset) -> int:
+    """Return the floating-point operations of both passes for one example."""
+    network.train(False)
+    with (
+        network.parameters.at(network.named(network.initial()), train=True) as state,
+        torch.enable_grad(),
+        _counting() as counter,
+    ):
+        total = network.outputs(state, as_tensor(dataset.x_train[:1]), None).sum()
+        if total.requires_grad:
+            torch.autograd.grad(total, [state[name] for name in network.columns], allow_unused=True)
+    return counter.flops
 
 
 def training_flops(network: NetworkFunction, dataset: Dataset) -> int:
-    """Return the floating-point operations of training on one example: three times those of the forward pass."""
+    """Return the floating-point operations of training on one example.
+
+    They are three times those of the forward pass; with frozen parameters the backward pass is counted itself.
+    """
     fast = torch.backends.mha.get_fastpath_enabled()
     torch.backends.mha.set_fastpath_enabled(False)
     try:
         with sdpa_kernel(SDPBackend.MATH):  # torch has no formulas for the fused kernels of CPUs
+            if has_frozen(network):
+                with contextlib.suppress(RuntimeError):  # it may have no gradient outside training
+                    return _forward_and_back(network, dataset)
             return 3 * operations(network, dataset)[1]
     finally:
         torch.backends.mha.set_fastpath_enabled(fast)

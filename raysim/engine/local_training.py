@@ -18,6 +18,7 @@ from raysim.engine.per_row import cut
 from raysim.engine.round_plan import Tasks
 from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
+from raysim.engine.work import Work
 
 
 @dataclass(frozen=True)
@@ -126,6 +127,7 @@ class Participants(Protocol):
     ids_C: np.ndarray
     tasks: Tasks
     state: ClientState
+    work: Work
 
     def key(self, purpose: str) -> Tensor:
         """A random key for each client, [C], for one purpose in this round."""

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+import numpy as np
+
 # As a fraction of a full pass: the backward pass takes about twice as long as the forward pass.
 FORWARD = 1 / 3
 
 STEPS, EXAMPLES = "local_steps", "local_examples"
-"""Reports of the form "own": the batches and the examples that each client has drawn."""
+"""Reports of the form "own": each client's steps and their examples."""
+PASSES = "passes in a step"
+"""A report for the clock alone: the passes through the network that were counted, for each one in ``Work``."""
 
 
 @dataclass
@@ -20,12 +24,16 @@ class Work:
         steps: gradients on the batch of each local step, for clients that take that step.
         passes: forward and backward passes over all of the client's examples.
         trained: how many of ``steps`` are local training, if a rule takes only part of a round's.
+        uncounted: a warning about computation that has no simulated time; "" if there is none.
+        factor_C: the cohort's report ``PASSES``, which the server adds; None for 1.
     """
 
     rounds: int = 0
     steps: tuple[int, ...] = ()
     passes: float = 0.0
     trained: int = 0
+    uncounted: str = ""
+    factor_C: np.ndarray | None = None
 
     def take(self, step: int, gradients: int) -> None:
         """Count gradients on the batch of a local step."""

@@ -23,9 +23,8 @@ class ModelLoss(Loss):
     """The loss that the network computes itself from the targets, as networks of transformers do.
 
     The network is called with ``labels=`` and returns its loss as ``loss``, or as the only scalar. It is called on each
-    example separately, so a batch's loss is the mean over its examples, even if they differ in the number of tokens
-    that are not ignored. If the data have an input ``labels``, it is passed instead of the targets, with -100 for
-    tokens to ignore.
+    example separately. If the data have an input ``labels``, it is passed instead of the targets, with -100 for tokens
+    to ignore. If the network's loss of a batch is the mean over the other tokens, so is that of a local step.
 
     A network that mixes, compares or weights the examples of a batch (mixup, a contrastive loss, class weights, batch
     normalisation) needs ``on_batches``. Its tests are still of single examples, so in evaluation mode it should return

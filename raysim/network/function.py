@@ -25,7 +25,14 @@ from raysim import old_names
 from raysim.core import streams
 from raysim.core.gpu_arithmetic import Strictly
 from raysim.core.interfaces import Input, Loss
-from raysim.core.losses import CrossEntropy, name_of, require_per_example, unwritten
+from raysim.core.losses import (
+    HIDDEN,
+    CrossEntropy,
+    MarkedCrossEntropy,
+    name_of,
+    require_per_example,
+    unwritten,
+)
 from raysim.core.plugin import ConfigError
 from raysim.network.batch import Batch
 from raysim.network.chain import find_chain
@@ -68,6 +75,8 @@ class NetworkFacts:
         output: its scores or predictions among what it returns.
         replaced: some layers may use faster functions on a CPU (see ``CpuLayers``).
         unused: trainable parameters that got no gradient, as under ``torch.no_grad``.
+        labels: start and end of the columns of the inputs over which its own loss is a mean, leaving out -100; ()
+            if all examples weigh alike.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()
@@ -80,6 +89,7 @@ class NetworkFacts:
     output: Output = None
     replaced: bool = False
     unused: tuple[str, ...] = ()
+    labels: tuple[int, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
         """Return plain data."""
@@ -99,6 +109,7 @@ class NetworkFacts:
             output=tree.get("output"),
             replaced=bool(tree.get("replaced", False)),
             unused=tuple(tree.get("unused", ())),
+            labels=tuple(tree.get("labels", ())),
         )
 
 
@@ -208,6 +219,30 @@ class NetworkFunction:
         parts = torch.split(x_P, self.sizes)
         return {n: part.view(s) for n, part, s in zip(self.names, parts, self.shapes, strict=True)}
 
+    @property
+    def by_token(self) -> bool:
+        """Whether a batch's loss is a mean over the labels that are not -100, so that examples differ in weight."""
+        return bool(self.facts.labels) or isinstance(self.loss, MarkedCrossEntropy)
+
+    def tokens(self, x: Tensor, y: Tensor) -> Tensor:
+        """Return the number of each example's labels that count, if ``by_token``: [B] or [C, B]."""
+        labels = x[..., slice(*self.facts.labels)] if self.facts.labels else y
+        return (labels != HIDDEN).sum(-1)
+
+    def mean(self, loss_B: Tensor, x_B: Tensor, y_B: Tensor, weight_B: Tensor | None = None) -> Tensor:
+        """Return a batch's loss from those of its examples, as torch does; arguments as for ``loss_at``."""
+        if not self.by_token:
+            return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
+        tokens_B = self.tokens(x_B, y_B) * (1.0 if weight_B is None else weight_B)
+        return (loss_B * tokens_B).sum() / tokens_B.sum().clamp(min=1e-30)  # all may be padding
+
+    def shares(self, x_B: Tensor, y_B: Tensor, size: int) -> list[float]:
+        """Return the share in a step's loss of each of its batches of this size."""
+        if not self.by_token:
+            return [len(y) / len(y_B) for y in y_B.split(size)]
+        tokens_B = self.tokens(x_B, y_B).cpu()
+        return [int(some.sum()) / int(tokens_B.sum()) for some in tokens_B.split(size)]
+
     def loss_at(
         self,
         state: dict[str, Tensor],
@@ -215,6 +250,7 @@ class NetworkFunction:
         y_B: Tensor,
         weight_B: Tensor | None,
         key: Tensor | None,
+        by_example: bool = False,
     ) -> Tensor:
         """Return one client's loss on a batch.
 
@@ -224,6 +260,7 @@ class NetworkFunction:
             y_B: labels or targets.
             weight_B: weight of each example; None means 1/B each.
             key: for the network's random numbers in training; None outside training.
+            by_example: do not weigh examples by their tokens, since the gradient of each is needed.
         """
         half = torch.autocast(self.device.type, torch.bfloat16) if self.autocast else contextlib.nullcontext()
         real_B = None if weight_B is None or not self.statistics else weight_B > 0
@@ -240,7 +277,9 @@ class NetworkFunction:
             return F.cross_entropy(outputs, y_B)
         loss_B = self._on_device(self.loss.per_example, outputs, unwritten(self.loss, y_B))
         require_per_example(self.loss, loss_B, len(x_B))
-        return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
+        if by_example:
+            return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
+        return self.mean(loss_B, x_B, y_B, weight_B)
 
     def loss_of(self, module: nn.Module, x_B: Tensor, y_B: Tensor) -> Tensor:
         """Return the mean loss on a batch of an ordinary copy of the network, which is called as it is."""
@@ -253,7 +292,7 @@ class NetworkFunction:
             return self.loss.whole_batch(out, y_B.clone()).sum()
         if type(self.loss) is CrossEntropy and y_B.dim() == 1:
             return F.cross_entropy(out, y_B)
-        return self.loss.per_example(out, y_B.clone()).mean()
+        return self.mean(self.loss.per_example(out, y_B.clone()), x_B, y_B)
 
     def outputs(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None = None

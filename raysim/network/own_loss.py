@@ -122,7 +122,7 @@ def check_single_examples(plain: PlainSteps, dataset: Dataset, x_n: Tensor) -> N
 
 
 def _equally_hidden(dataset: Dataset, x_n: Tensor) -> Tensor:
-    """Ignore more labels, so that as many count in each example: ModelLoss weighs examples alike by definition."""
+    """Ignore more labels, so that as many count in each example, and all examples weigh alike."""
     x_n = x_n.clone()
     labels_nL = x_n[:, columns(dataset.inputs)[vars(dataset.loss)["labels"]]]
     if labels_nL.shape[1] > 1 and (labels_nL == HIDDEN).any():

@@ -115,9 +115,10 @@ class PlainSteps:
             return self._drawing(x_B, key)
         if loss.of_network:  # which is defined on single examples
             each = [self._drawing(x[None], streams.key(key, "example", b)) for b, x in enumerate(x_B)]
-            return torch.stack(each).mean()
-        of = loss.whole_batch if loss.of_batch else loss.per_example
-        return of(self._drawing(x_B, key), y_B.clone()).mean()
+            return self.network.mean(torch.stack(each), x_B, y_B)
+        if loss.of_batch:
+            return loss.whole_batch(self._drawing(x_B, key), y_B.clone()).mean()
+        return self.network.mean(loss.per_example(self._drawing(x_B, key), y_B.clone()), x_B, y_B)
 
     def _drawing(self, x_B: Tensor, key: Tensor) -> Tensor:
         """Return outputs with the random numbers that raysim draws from a key."""

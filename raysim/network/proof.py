@@ -23,6 +23,7 @@ from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, name_of, require_no_weights, require_per_example, unwritten
 from raysim.core.plugin import ConfigError
 from raysim.network import torch_generator
+from raysim.network.counted_tokens import counted_labels
 from raysim.network.errors import first_call, first_line, gradient_explained
 from raysim.network.function import FEW, NetworkFacts, NetworkFunction, Output, selected
 from raysim.network.modes import warn_of_evaluation_mode
@@ -71,13 +72,18 @@ def prove_network(
         network = build(NetworkFacts.from_json(known))
         if "unused" not in known:  # of an earlier release
             _check_gradient(network, dataset)
+        if "labels" not in known:
+            _find_labels(network, dataset)
         return network
     with torch.random.fork_rng(devices=[]):
         network = _fitting(build, dataset, output, pure)
         if not pure:  # nothing is known of it, so it is called in the safest way
-            return build(dataclasses.replace(network.facts, writes_inputs=True, channels_last=False))
+            network = build(dataclasses.replace(network.facts, writes_inputs=True, channels_last=False))
+            _find_labels(network, dataset)
+            return network
         if network.chain is None:
             network = _pure(network, build, x_n)
+        _find_labels(network, dataset)
         _check_gradient(network, dataset)
     if network.held:
         network.module.train(True)
@@ -88,6 +94,10 @@ def prove_network(
             stacklevel=3,
         )
     return network
+
+
+def _find_labels(network: NetworkFunction, dataset: Dataset) -> None:
+    network.set_facts(dataclasses.replace(network.facts, labels=counted_labels(network, dataset)))
 
 
 def _shortened(dataset: Dataset) -> Dataset:

@@ -305,7 +305,7 @@ _TRAINING = Group(
         ),
         Column(
             "local_steps",
-            "steps that a client took, or batches that its training function drew, as the mean over the cohort.",
+            "steps that a client took, or backward passes of its training function, as the mean over the cohort.",
             unit="steps",
             when="with a torch optimiser or ``Local.train``",
         ),

@@ -29,8 +29,8 @@ from typing_extensions import NotRequired, TypedDict
 from raysim.core.plugin import ConfigError
 from raysim.stored import storage
 
-FORMAT = 4
-"""Version of manifest.json, which identifies the release. The first wrote none, the second 2, the third 3."""
+FORMAT = 5
+"""Version of manifest.json, which identifies the release. The first wrote none, the second 2, and so on."""
 
 LARGEST = 10**30
 """Largest plausible count. Long runs send 10^19 bits."""

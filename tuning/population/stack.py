@@ -147,7 +147,7 @@ class StackedCohort(Cohort):
         T, begin, end = len(self.stack.trials), self.begin + a, self.begin + b
         first, last = begin // T, -(-end // T)
         clients = self.host.batches(self.stack.base, first, last)
-        return clients.repeated(T).part(begin - first * T, end - first * T)
+        return self._continued(clients.repeated(T).part(begin - first * T, end - first * T), a, b)
 
 
 class Sums:

@@ -1,7 +1,7 @@
 """A step's examples in several batches, of which one at a time passes through the network (``Local.accumulate``).
 
-The step's loss and gradient are means over all of its examples. Each batch has random numbers of its own, and is
-normalised by its own statistics.
+The step's loss and gradient are means over all of its examples, or of its tokens that count. Each batch has random
+numbers of its own, and is normalised by its own statistics.
 """
 
 from __future__ import annotations
@@ -36,11 +36,12 @@ def key_of(key: Tensor, number: int) -> Tensor:
 
 
 def batches_of(
-    x_B: Tensor, y_B: Tensor, key: Tensor | None, at_once: int | None
+    network: NetworkFunction, x_B: Tensor, y_B: Tensor, key: Tensor | None, at_once: int
 ) -> Iterator[tuple[Tensor, Tensor, Tensor | None, float]]:
-    """Yield inputs, targets and key of each batch in one client's step, and its share of the step's examples."""
-    for number, (x, y) in enumerate(zip(*(t.split(at_once or len(t)) for t in (x_B, y_B)), strict=True)):
-        yield x, y, None if key is None else key_of(key, number), len(y) / len(y_B)
+    """Yield inputs, targets and key of each batch in one client's step, and its share of the step's loss."""
+    shares = network.shares(x_B, y_B, at_once)
+    for number, (x, y) in enumerate(zip(x_B.split(at_once), y_B.split(at_once), strict=True)):
+        yield x, y, None if key is None else key_of(key, number), shares[number]
 
 
 class _Piece(NamedTuple):
@@ -53,10 +54,13 @@ class _Piece(NamedTuple):
     share_A1: Tensor
 
 
-def _pieces(step: Batch) -> Iterator[_Piece]:
+def _pieces(network: NetworkFunction, step: Batch) -> Iterator[_Piece]:
     (C, B), weight_CB, at_once = step.y_CB.shape[:2], step.weight_CB, step.at_once
     assert at_once is not None
     sizes = [B] * C if weight_CB is None else (weight_CB > 0).sum(1).tolist()  # padding comes last
+    tokens_CB = None
+    if network.by_token:
+        tokens_CB = network.tokens(step.x_CB, step.y_CB) * (1.0 if weight_CB is None else weight_CB)
     for number, first in enumerate(range(0, max(sizes), at_once)):
         clients, places = [c for c in range(C) if sizes[c] > first], slice(first, first + at_once)
         rows = slice(None) if len(clients) == C else torch.tensor(clients, device=step.y_CB.device)
@@ -66,6 +70,8 @@ def _pieces(step: Batch) -> Iterator[_Piece]:
         else:
             share_A1 = weight_CB[rows, places].sum(1, keepdim=True)
             weight_AB = weight_CB[rows, places] / share_A1
+        if tokens_CB is not None:
+            share_A1 = tokens_CB[rows, places].sum(1, keepdim=True) / tokens_CB[rows].sum(1, keepdim=True)
         key_A = None if step.key_C is None else key_of(step.key_C[rows], number)
         yield _Piece(Batch(x_AB, y_AB, weight_AB, key_A, step.normalises), clients, rows, places, share_A1)
 
@@ -77,7 +83,7 @@ def gradient(form: _Form, x_CP: Tensor, step: Batch) -> tuple[Tensor, Tensor]:
     S, loss_C, total_CP = form.network.statistics, x_CP.new_zeros(len(x_CP)), torch.zeros_like(x_CP)
     x_CP = x_CP.clone() if S else x_CP  # each batch continues from the running statistics of the last
     unused: list[Any] | None = None
-    for batch, clients, rows, _, share_A1 in _pieces(step):
+    for batch, clients, rows, _, share_A1 in _pieces(form.network, step):
         loss_A, grad_AP = form.gradient(x_CP[rows], batch)
         if S:
             x_CP[rows, -S:] = grad_AP[:, -S:]
@@ -105,7 +111,7 @@ def value(form: _Form, x_CP: Tensor, step: Batch) -> Tensor:
     if step.at_once is None:
         return form.value(x_CP, step)
     loss_C = x_CP.new_zeros(len(x_CP))
-    for batch, _, rows, _, share_A1 in _pieces(step):
+    for batch, _, rows, _, share_A1 in _pieces(form.network, step):
         loss_C[rows] += form.value(x_CP[rows], batch) * share_A1[:, 0]
     return loss_C
 
@@ -115,6 +121,6 @@ def input_gradient(form: _Form, x_CP: Tensor, step: Batch) -> Tensor:
     if step.at_once is None:
         return form.input_gradient(x_CP, step)
     grad_CB = torch.zeros_like(step.x_CB)
-    for batch, _, rows, places, _ in _pieces(step):
+    for batch, _, rows, places, _ in _pieces(form.network, step):
         grad_CB[rows, places] = form.input_gradient(x_CP[rows], batch)
     return grad_CB

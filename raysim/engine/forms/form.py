@@ -15,9 +15,11 @@ from raysim.engine.batches import Batches
 from raysim.engine.by_layer import by_layer_in
 from raysim.engine.clipping import clip
 from raysim.engine.forms import accumulation
+from raysim.engine.formulas import needs_loss
 from raysim.engine.local_training import LocalStep, LocalTraining, Trained, weighted_sum
 from raysim.engine.private.lots import Lot
 from raysim.engine.terms import Term
+from raysim.engine.work import FORWARD, PASSES
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 
@@ -46,6 +48,7 @@ class Form:
     def __init__(self, network: NetworkFunction, objective: Objective | None = None) -> None:
         self.network, self.objective = network, objective
         self._gradients = torch.empty(0)
+        self._passes_C: Tensor | None = None  # of the training in progress, if its optimiser decides on them
         self.unused = [(slice(None), network.columns[name]) for name in network.facts.unused]
         """Rows and columns of the parameters that got no gradient in the last call of ``gradient``."""
 
@@ -134,11 +137,21 @@ class Form:
         for name in step.optimizer.counted:
             state[name].zero_()
         shared_P = begin if begin.dim() == 1 else None
+        self._passes_C = None
         total_C = self.train_steps(x_CP, state, training.batches, step, shared_P)
         if training.change:
             x_CP.sub_(begin)
         reported = {name: state[name][:, 0].clone() for name in step.optimizer.reported}
+        reported |= self._counted(step.optimizer, training.batches)
         return training.trained(mean_loss(total_C, training.batches) | reported)
+
+    def _counted(self, optimizer: Optimizer, batches: Batches) -> dict[str, Tensor]:
+        """Return the report ``PASSES``, if ``train_steps`` has counted them."""
+        if self._passes_C is None:
+            return {}
+        more = self.objective.gradients if self.objective else 0
+        each_C = self._passes_C / torch.from_numpy(batches.steps_C).to(self._passes_C)
+        return {PASSES: (each_C + more) / (optimizer.gradients + more)}
 
     def train_steps(
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
@@ -156,11 +169,15 @@ class Form:
             Each client's losses summed over its steps, [C], without the term.
         """
         total_C = x_CP.new_zeros(len(x_CP))
+        passes_C = torch.zeros_like(total_C, dtype=torch.float64) if needs_loss(step.optimizer) else None
+        self._passes_C = passes_C
         for k in range(batches.steps):
             C = batches.active(k)
             now, x = step.rows(0, C).at(k), x_CP[:C]
             batch = self.perturbed(x, batches.at(k))
             on_batch = BatchObjective(self, batch, now.term, now.optimizer.reads, now.clip_norm)
+            if passes_C is not None:
+                on_batch.passes = passes_C, torch.arange(C, device=x.device)
             total_C[:C] += on_batch.step(now.optimizer, x, {n: r[:C] for n, r in state.items()}, now.lr)
             if now.pull is not None:
                 now.pull.apply(x)
@@ -208,6 +225,12 @@ class BatchObjective:
     after_CS: Tensor | None = None  # running statistics after the batch, at that point
     moving: tuple[Optimizer, Tensor, Rows] | None = None  # the step that is being taken
     skipped: Saved = ()  # its parameters and state that have no gradient, as they were
+    passes: tuple[Tensor, Tensor] | None = None  # counts of the whole stack, and these clients' places in it
+
+    def _count(self, passes: float) -> None:
+        if self.passes is not None:
+            passes_C, index_A = self.passes
+            passes_C[index_A] += passes
 
     def step(self, optimizer: Optimizer, x_CP: Tensor, state: Rows, lr: Coefficient) -> Tensor:
         """Take a step in place, and return the loss before it, [C], without the term."""
@@ -220,6 +243,7 @@ class BatchObjective:
 
     def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
         """Loss [C] and gradient [C, P] at ``x_CP``."""
+        self._count(1)
         loss_C, grad_CP = accumulation.gradient(self.form, x_CP, self.batch)
         after_CS = self.form.network.without_statistics(grad_CP)
         if self.loss_C is None:
@@ -234,6 +258,7 @@ class BatchObjective:
 
     def value(self, x_CP: Tensor) -> Tensor:
         """Loss [C] at ``x_CP``."""
+        self._count(FORWARD)
         loss_C = accumulation.value(self.form, x_CP, self.batch)
         return loss_C if self.term is None else loss_C + self._added(self.term, x_CP)
 
@@ -261,4 +286,7 @@ class BatchObjective:
         if len(index_A) == len(self.batch.y_CB):
             return self
         term = self.term and self.term.picked(index_A)
-        return BatchObjective(self.form, self.batch.picked(index_A), term, self.whole, self.clip_norm)
+        passes = self.passes and (self.passes[0], self.passes[1][index_A])
+        return BatchObjective(
+            self.form, self.batch.picked(index_A), term, self.whole, self.clip_norm, passes=passes
+        )

@@ -97,7 +97,7 @@ class Loop(Form):
             if at_once is None:
                 loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key if draws else None)
             else:
-                batches = batches_of(x_B, y_B, key if draws else None, at_once)
+                batches = batches_of(network, x_B, y_B, key if draws else None, at_once)
                 loss, gradients, after_S = self._accumulated(parameters, x_1P, batches)
             self.unused = [(slice(None), network.columns[name]) for name in network.unused]
             skipped = self.without_gradient(step.optimizer, x_1P, state) if skips else ()
@@ -161,7 +161,9 @@ class Loop(Form):
         def of_client(c: int, x_P: Tensor) -> Tensor:
             x_B = batch.x_CB[c].detach().requires_grad_()
             with torch.enable_grad(), network.parameters.at(network.named(x_P)):
-                total = network.loss_at(network.named(x_P), x_B, batch.y_CB[c], one_CB[c], _at(key_C, c))
+                total = network.loss_at(
+                    network.named(x_P), x_B, batch.y_CB[c], one_CB[c], _at(key_C, c), by_example=True
+                )
                 return torch.autograd.grad(total, x_B, materialize_grads=True)[0]
 
         return torch.stack([network.strictly(of_client, c, x_P) for c, x_P in enumerate(x_CP)])

@@ -23,10 +23,20 @@ from raysim.engine.own.additions import Additions
 from raysim.engine.own.client import Client
 from raysim.engine.own.loader import OwnItems, StoredItems, loader_of
 from raysim.engine.own.modules import Modules
+from raysim.engine.own.passes import Passes
 from raysim.engine.own.returned import metrics_of
 from raysim.engine.own.stepping import Stepper
-from raysim.engine.work import EXAMPLES, STEPS
+from raysim.engine.work import EXAMPLES, PASSES, STEPS
 from raysim.network.function import NetworkFunction
+
+NOT_SEEN = (
+    "raysim sees no backward pass through model(...) in the function in Local.train, so simulated time takes each "
+    "batch that it draws for a step, or else Local.steps or epochs. Call the model itself to have its passes counted."
+)
+SAME_BATCHES = (
+    "With Local.shuffle False the loader of Local.train begins with the same batches in every round, and the function "
+    "leaves the others out. Shuffle, or keep a place in client.state."
+)
 
 
 class Own(Loop):
@@ -98,8 +108,12 @@ class Own(Loop):
         if not client.steps:
             return {STEPS: 0}
         own = ((x_B, y_B) for x_B, y_B, _ in itertools.islice(steps, client.steps))
-        total = self._stepper.train(model, client, own, step, additions, kept)
-        return {"train_loss": float(total) / client.steps, STEPS: client.steps}
+        total, gradients = self._stepper.train(model, client, own, step, additions, kept)
+        return {
+            "train_loss": float(total) / client.steps,
+            STEPS: client.steps,
+            PASSES: gradients / client.steps,
+        }
 
     def _call(
         self, training: LocalTraining, c: int, client: Client, model: nn.Module, additions: Additions
@@ -112,24 +126,32 @@ class Own(Loop):
         else:
             data = OwnItems(self._items(first, end))
         assert self._function is not None
-        with additions.in_all_steps():
+        batch = min(local.batch_size or len(data), len(data))
+        passes = Passes(batch)
+        with additions.in_all_steps(), passes.counting(model):
             returned = self._function(
                 model, loader_of(data, local.batch_size, local.shuffle, key), client=client
             )
-        batch = min(local.batch_size or len(data), len(data))
         steps, seen = data.drawn(batch)
+        if steps and seen <= len(data) - batch and not local.shuffle and not self._keeps:
+            warnings.warn(SAME_BATCHES, stacklevel=2)
+        if passes.steps:
+            steps, seen = passes.steps, passes.backward
+        else:
+            assert training.clients is not None
+            training.clients.work.uncounted = NOT_SEEN
         if not steps:  # it reads other data, or reads in other processes
             epochs, rest = divmod(client.steps, -(-len(data) // batch))
             steps, seen = client.steps, epochs * len(data) + rest * batch
         elif steps != client.steps and not local.undeclared:
             field = "steps" if local.epochs is None else "epochs"
             warnings.warn(
-                f"The function in Local.train draws {'more' if steps > client.steps else 'fewer'} batches than "
+                f"The function in Local.train trains on {'more' if steps > client.steps else 'fewer'} batches than "
                 f"Local.{field} declares. That field does not change the loader; deadlines and asynchronous rules "
-                "take a client's time from it. The metric local_steps has what is drawn.",
+                "take a client's time from it. The metric local_steps has their number.",
                 stacklevel=2,
             )
-        return metrics_of(returned, model) | {STEPS: steps, EXAMPLES: seen}
+        return metrics_of(returned, model) | {STEPS: steps, EXAMPLES: seen, PASSES: passes.in_a_step}
 
     def _finish(self, model: nn.Module, begin_P: Tensor, end_P: Tensor, change: bool, first: bool) -> None:
         """Write a trained module, or its change, to ``end_P``, which may be the row that it began from."""

@@ -98,7 +98,7 @@ class Stacked(Form):
         return self.network.loss_at(state, x_B, y_B, weight_B, key), self.network.running.after(state)
 
     def _sum_at(self, x_B: Tensor, x_P: Tensor, y_B: Tensor, one_B: Tensor, key: Tensor | None) -> Tensor:
-        return self._loss(x_P, x_B, y_B, one_B, key)
+        return self.network.loss_at(self.network.named(x_P), x_B, y_B, one_B, key, by_example=True)
 
 
 def _client_axes(batch: Batch, key_C: Tensor | None) -> tuple[int | None, ...]:

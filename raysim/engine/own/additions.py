@@ -35,14 +35,18 @@ class Additions:
         return x_1P
 
     @torch.no_grad()
-    def add_gradient(self, chosen: Callable[[Tensor], bool] = lambda p: True) -> Tensor | float:
-        """Add the term's gradient to that of the chosen parameters, and return the term's value."""
+    def add_gradient(
+        self, chosen: Callable[[Tensor], bool] = lambda p: True, scale: Tensor | None = None
+    ) -> Tensor | float:
+        """Add the term's gradient, times ``scale``, to that of the chosen parameters; return the term's value."""
         if self.term is None:
             return 0.0
         network = self._modules.network
         x_1P = self._row()[:, : network.P - network.statistics]
         grad_1P = torch.zeros_like(x_1P)
         self.term.add_gradient(x_1P, grad_1P)
+        if scale is not None:
+            grad_1P.mul_(scale.to(grad_1P))
         for p, part in zip(self._trained, network.columns.values(), strict=True):
             if p.requires_grad and chosen(p):
                 more = grad_1P[0, part].view(p.shape).to(p)
@@ -96,7 +100,8 @@ class _Hooks:
         self._depth += bool(mine)
         if not mine or self._depth > 1:  # as Lookahead calls its inner optimiser: the outer step has the term
             return None
-        add = lambda: self.additions.add_gradient(lambda p: id(p) in mine)
+        scale = getattr(optimizer, "grad_scale", None)  # GradScaler leaves the division to a fused optimiser
+        add = lambda: self.additions.add_gradient(lambda p: id(p) in mine, scale)
         if not callable(closure):
             add()
             return None
@@ -115,4 +120,5 @@ class _Hooks:
         self._depth -= bool(mine)
         if mine and not self._depth:
             self.steps += 1
-            self.additions.move(lambda tensor: id(tensor) in mine or id(tensor) not in self._all)
+            if not getattr(optimizer, "found_inf", False):  # or it has skipped the step, as GradScaler asked
+                self.additions.move(lambda tensor: id(tensor) in mine or id(tensor) not in self._all)

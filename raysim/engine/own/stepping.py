@@ -41,8 +41,8 @@ class Stepper:
         step: LocalStep,
         additions: Additions,
         kept: dict[str, Any],
-    ) -> Tensor:
-        """Train a module, and return its losses summed over the steps, without the term.
+    ) -> tuple[Tensor, int]:
+        """Train a module. Return its losses summed over the steps, without the term, and the number of gradients.
 
         Args:
             model: the module.
@@ -55,6 +55,7 @@ class Stepper:
         optimizer, scheduler = self._created(model, client, float(step.lr), kept)
         rates = [group.get("lr") for group in optimizer.param_groups]
         wants_closure, total = _wants_closure(type(optimizer)), torch.zeros((), device=client.device)
+        gradients = 0
         _switch(optimizer, "train")
         for k, (x_B, y_B) in enumerate(batches):
             if step.factor_CKG is not None:
@@ -71,12 +72,13 @@ class Stepper:
                 scheduler.step()
             additions.move()
             total += losses[0]
+            gradients += len(losses)
         _switch(optimizer, "eval")
         if self._local.keep_state:
             kept["optimizer"] = optimizer.state_dict()
             if scheduler is not None:  # its constructor makes its functions again
                 kept["scheduler"] = {k: v for k, v in scheduler.state_dict().items() if not callable(v)}
-        return total
+        return total, gradients
 
     def _gradient(
         self, model: nn.Module, x_B: Tensor, y_B: Tensor, additions: Additions, losses: list[Tensor]
@@ -84,10 +86,11 @@ class Stepper:
         """Compute a step's gradient, append its loss to ``losses``, and return the loss with the term."""
         model.zero_grad()
         parts, size = [], self._local.batch_size or len(y_B)
-        for x, y in zip(x_B.split(size), y_B.split(size), strict=True):  # several under ``accumulate``
+        shares = self._network.shares(x_B, y_B, size)  # several under ``accumulate``
+        for x, y, share in zip(x_B.split(size), y_B.split(size), shares, strict=True):
             with torch.enable_grad():
                 loss = self._network.loss_of(model, x, y)
-                loss = loss if len(y) == len(y_B) else loss * (len(y) / len(y_B))
+                loss = loss if len(y) == len(y_B) else loss * share
                 loss.backward()
             parts.append(loss.detach())
         losses.append(functools.reduce(torch.add, parts))

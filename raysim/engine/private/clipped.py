@@ -99,7 +99,7 @@ class ClippedSums:
         network.train(True)
         network.on_cpu.active = not network.facts.replaced  # replaced functions have no formulas
         with network.parameters.at(network.named(x_P), train=True) as state:
-            loss = lambda: network.loss_at(state, x_B, y_B, None, key) * len(y_B)
+            loss = lambda: network.loss_at(state, x_B, y_B, None, key, by_example=True) * len(y_B)
             return network.strictly(example_gradients, loss, state, len(y_B))
 
     def stacked(self, x_P: Tensor, x_B: Tensor, y_B: Tensor, key: Tensor | None) -> Found:

@@ -47,6 +47,7 @@ from raysim.rules import (
     SharedStep,
     SlowMo,
 )
+from raysim.runtime.folder.cost_corrections import wrong_costs_in_fourth
 from raysim.runtime.torch_check import is_users
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import Origin
@@ -79,6 +80,7 @@ def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoin
         *(_wrong_in_first(last, ready) if format < 2 else ()),
         *(_wrong_in_second(ready) if format < 3 else ()),
         *(_wrong_in_third(ready) if format < 4 else ()),
+        *(wrong_costs_in_fourth(ready) if format < 5 else ()),
     ]
     for fault in faults:
         warnings.warn(

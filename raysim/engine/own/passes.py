@@ -1,0 +1,92 @@
+"""Counts the passes of a training function through its network, and through copies of it."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import warnings
+from collections.abc import Iterator
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.autograd.graph import register_multi_grad_hook
+
+from raysim.engine.work import FORWARD
+from raysim.network.function import parts
+
+MARK = "_raysim_counts"
+"""An attribute of the network, which copies keep. With a hook of its own it could not be pickled or scripted."""
+HOOK = -1
+"""The hook's place in torch's tables. A new one for each client would make ``torch.compile`` compile again."""
+_OF_HOOKS = (
+    ".*when there are global hooks on modules"  # a warning of compiled modules, which is not about this hook
+)
+_counting: list[Passes] = []
+
+
+class Passes:
+    """What has gone through a network.
+
+    Args:
+        batch: examples in a call whose arguments show no number.
+
+    Attributes:
+        steps: backward passes.
+        backward: their examples.
+        forward: examples in forward passes.
+    """
+
+    def __init__(self, batch: int) -> None:
+        self.steps = self.backward = self.forward = 0
+        self._batch = batch
+
+    @property
+    def in_a_step(self) -> float:
+        """All passes for each step, where a forward and a backward pass together count 1."""
+        return 1 + FORWARD * (self.forward / self.backward - 1) if self.backward else 1.0
+
+    @contextlib.contextmanager
+    def counting(self, model: nn.Module) -> Iterator[None]:
+        """Count the calls of a network inside the context."""
+        vars(model)[MARK] = True
+        if not any(getattr(rule[1], "pattern", "") == _OF_HOOKS for rule in warnings.filters):
+            warnings.filterwarnings("ignore", _OF_HOOKS)
+        tables = vars(nn.modules.module)
+        hooks, with_kwargs = tables["_global_forward_hooks"], tables["_global_forward_hooks_with_kwargs"]
+        hooks[HOOK], with_kwargs[HOOK] = _hook, True
+        _counting.append(self)
+        try:
+            yield
+        finally:
+            _counting.remove(self)
+            if not _counting:
+                del hooks[HOOK], with_kwargs[HOOK]
+
+    def called(self, args: Any, kwargs: Any, out: Any) -> None:
+        """Count a forward pass, and later the backward passes through its outputs."""
+        examples = next((len(t) for t in _tensors((args, kwargs)) if t.dim()), self._batch)
+        self.forward += examples
+        back = functools.partial(self._back, examples)
+        outputs = [t for t in _tensors(out) if t.grad_fn is not None]
+        if len(outputs) == 1:  # several times as fast
+            outputs[0].register_hook(back)
+        elif outputs:
+            register_multi_grad_hook(outputs, back, mode="any")
+
+    def _back(self, examples: int, gradient: Any) -> None:
+        self.steps += 1
+        self.backward += examples
+
+
+def _hook(module: nn.Module, args: Any, kwargs: Any, out: Any) -> None:
+    if not torch.compiler.is_compiling() and MARK in vars(module):
+        _counting[-1].called(args, kwargs, out)
+
+
+def _tensors(value: Any, depth: int = 4) -> Iterator[Tensor]:
+    if isinstance(value, Tensor):
+        yield value
+    elif depth:
+        for part in parts(value).values():
+            yield from _tensors(part, depth - 1)

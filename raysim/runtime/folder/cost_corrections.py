@@ -1,0 +1,58 @@
+"""What release 0.4.0 and those before it got wrong in local training, and in its time and bits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from raysim.channel.transforms import Compressor
+from raysim.core.own_code import OwnOptimizer
+from raysim.engine.formulas import needs_loss
+from raysim.engine.gpu_choice import has_frozen
+from raysim.rules import AsyncDiLoCo, Averaging, Scaffnew
+
+if TYPE_CHECKING:
+    from raysim.runtime.prepare import Prepared
+    from raysim.simulation import Simulation
+
+SAME_BATCHES = "clients without shuffling began with the same batches in every round"
+
+
+def wrong_costs_in_fourth(ready: Prepared) -> Iterator[str]:
+    """Yield the faults that a run had, or may have had in its user's code."""
+    simulation, local, devices = ready.simulation, ready.simulation.local, ready.simulation.devices
+    if local.keeps_place:
+        batches_N = -(-ready.shards.sizes_N // (local.examples_per_step or 1))
+        if (
+            (local.steps_of(batches_N) % batches_N.clip(1)).any()
+            or local.work != "equal steps"
+            or isinstance(simulation.rule, (Scaffnew, AsyncDiLoCo))
+        ):
+            yield SAME_BATCHES
+    if ready.network.by_token and local.privacy is None:
+        yield "sequences with labels of -100 all weighed alike in a step, whatever their number of tokens"
+    if devices and devices.flops and has_frozen(ready.network):
+        yield "frozen layers took the simulated time of trained ones"
+    yield from (fault for fault in wrong_in_experiment(simulation) if fault != SAME_BATCHES)
+
+
+def wrong_in_experiment(simulation: Simulation) -> Iterator[str]:
+    """Yield those faults that are known without data and network."""
+    local, devices, rule = simulation.local, simulation.devices, simulation.rule
+    if local.keeps_place:
+        yield SAME_BATCHES
+    if local.train:
+        yield "the steps of a training function were the batches that it drew, and not its passes through the network"
+        if type(rule) is not Averaging:
+            yield "a rule's term had no effect if the function used GradScaler with a fused optimiser"
+    if devices is None:
+        return
+    optimizer = local.optimizer
+    own = needs_loss(optimizer) and not type(optimizer).__module__.startswith("raysim.")
+    closure = isinstance(optimizer, OwnOptimizer) and "LBFGS" in repr(optimizer)
+    planned = simulation.waiting or devices.loses or not rule.waits
+    if (optimizer.searches or own or closure) and not planned:
+        yield "an optimiser's further passes in a step, as in a line search, took no simulated time"
+    parts = (*simulation.uplink, *vars(rule).values())
+    if devices.collectives and any(isinstance(part, Compressor) and part.dense for part in parts):
+        yield "quantised messages on a ring had the time and bits of an all-gather"

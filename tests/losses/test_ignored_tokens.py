@@ -1,0 +1,87 @@
+"""With labels of -100, a step is that of torch and transformers: on the mean over the tokens that count."""
+
+import copy
+import functools
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional as F
+from torch.nn.utils import parameters_to_vector
+
+import raysim as rs
+
+X, Y = np.random.default_rng(0).integers(0, 20, (2, 11, 12))
+Y[np.arange(12) < np.arange(11)[:, None]] = -100
+CLIENTS = np.arange(11) % 2  # six examples and five, so that one client is padded
+
+
+class Tagger(nn.Sequential):
+    def __init__(self, by_sequence=False):
+        super().__init__(nn.Embedding(20, 8), nn.Linear(8, 20))
+        self.by_sequence = by_sequence
+
+    def forward(self, x, labels=None):
+        scores = super().forward(x)
+        if labels is None:
+            return scores
+        loss_BL = F.cross_entropy(scores.mT, labels, reduction="none")
+        axes = 1 if self.by_sequence else (0, 1)
+        return {"loss": (loss_BL.sum(axes) / (labels >= 0).sum(axes)).mean()}
+
+
+def llama():
+    import transformers
+
+    sizes = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
+    return transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=20, **sizes))
+
+
+KINDS = {
+    "scores": (Tagger, None),
+    "own loss": (Tagger, rs.losses.ModelLoss()),
+    "own loss by sequence": (functools.partial(Tagger, True), rs.losses.ModelLoss()),
+    "shifted": (llama, rs.losses.ModelLoss()),
+    "shifted, on batches": (llama, rs.losses.ModelLoss(on_batches=True)),
+}
+
+
+def gradient(net, rows):
+    loss = net(torch.tensor(X[rows]), labels=torch.tensor(Y[rows]))["loss"]
+    return parameters_to_vector(torch.autograd.grad(loss, list(net.parameters())))
+
+
+def step(net, local, **fields):
+    data = rs.data.Arrays(X, Y, X, Y, groups=CLIENTS)
+    simulation = rs.Simulation(
+        data=data,
+        partition=rs.partitions.ByGroup(),
+        model=copy.deepcopy(net),
+        local=local,
+        rounds=1,
+        **fields,
+    )
+    return parameters_to_vector(net.parameters()).detach() - simulation.run(None).x_P
+
+
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("accumulate", [1, 3])
+@pytest.mark.parametrize("form", ["loop", "stacked", "own"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_step_is_that_of_torch(kind, form, accumulate):
+    torch.manual_seed(0)
+    net, loss = KINDS[kind][0](), KINDS[kind][1]
+    optimizer = functools.partial(torch.optim.SGD, lr=1.0) if form == "own" else rs.optimizers.SGD(1.0)
+    local = rs.Local(optimizer, steps=1, batch_size=6 // accumulate, accumulate=accumulate)
+    form = "auto" if form == "own" or "batches" in kind else form
+    expected = (6 * gradient(net, CLIENTS == 0) + 5 * gradient(net, CLIENTS == 1)) / 11
+    torch.testing.assert_close(step(net, local, loss=loss, execution=rs.Execution(form=form)), expected)
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")  # of so little noise
+def test_private_examples_do_not_depend_on_each_others_tokens():
+    torch.manual_seed(0)
+    net, privacy = Tagger(), rs.privacy.DPSGD(10.0, 1e-9, delta=1e-5)
+    local = rs.Local(rs.optimizers.SGD(1.0), steps=1, batch_size=6, privacy=privacy)
+    torch.testing.assert_close(step(net, local), sum(gradient(net, [i]) for i in range(11)) / 11)
