@@ -30,9 +30,10 @@ from raysim.models.text_encoder import TextEncoder
 from raysim.network import torch_generator
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import VARIANCE, row_of
+from raysim.report.headline import has_personal_models, headline, headlines, is_personal, metrics_table
 from raysim.report.notebook import image
 from raysim.report.plots import curves, overview
-from raysim.report.tables import final_values, summarised
+from raysim.report.tables import final_values, summarised, summary
 from raysim.report.units import label, shown, unit
 from raysim.report.written_table import Format, write
 from raysim.simulation import Simulation
@@ -105,18 +106,17 @@ class Result:
 
         self._simulation, self.status, self.x_P, self.folder = simulation, status, x_P, folder
         self.seconds, self._module, self._shapes, self.reason = seconds, module, shapes or {}, reason
-        self.metrics, self.data_notes = pd.DataFrame(rows), dict(data_notes or {})
+        self.metrics = metrics_table(rows, simulation is not None and is_personal(simulation))
+        self.data_notes = dict(data_notes or {})
         self.metrics.attrs["units"] = {str(c): unit(str(c)) for c in self.metrics.columns if unit(str(c))}
         self.clients = pd.concat(clients, ignore_index=True) if clients else pd.DataFrame()
         self._cohorts = list(cohorts)
-        self._personal = simulation is not None and bool(simulation.keep or simulation.rule.personal)
+        self._personal = simulation is not None and has_personal_models(simulation)
         self.totals = totals or {n: rows[-1][n] for n in _TOTALS if rows and n in rows[-1]}
 
     def __repr__(self) -> str:
-        last = self.metrics.iloc[-1] if len(self.metrics) else {}
-        values = [
-            f"{label(name)} {shown(name, float(last[name]))}" for name in ("loss", "accuracy") if name in last
-        ]
+        final = {name: summary(self.metrics, name)[0] for name in headlines([self.metrics])}
+        values = [f"{label(name)} {shown(name, value)}" for name, value in final.items()]
         state = f"{self.status} after round {int(self.totals.get('round', 0))}"
         return f"<Result {self.label!r}: {', '.join([state, *values])}>"
 
@@ -126,6 +126,11 @@ class Result:
             return None
         drawn = overview({self.label: self.metrics})
         return self.table("html") + image(drawn, f"{self.label}: learning curves")
+
+    @property
+    def headline(self) -> str:
+        """The column that tables and figures show by default: "loss", or "client_loss" for clients' own models."""
+        return headline([self.metrics])
 
     @property
     def simulation(self) -> Simulation:
@@ -460,15 +465,15 @@ class Result:
         table = summarised({self.label: [self.metrics]}, ["round"])
         if format is None:
             return table
-        return write([final_values(table, self.label, of="run")], format)
+        return write([final_values(table, self.label, of="run", tables=[self.metrics])], format)
 
     def plot(
-        self, metric: str = "loss", against: str | list[str] = "round", **options: Unpack[Options]
+        self, metric: str | None = None, against: str | list[str] = "round", **options: Unpack[Options]
     ) -> Figure:
         """Return learning curves of a metric, with a panel for each horizontal axis.
 
         Args:
-            metric: a column of ``metrics``.
+            metric: a column of ``metrics``; None for the ``headline``.
             against: columns for the horizontal axis, such as "round", "tokens_seen", "bits_up" or "sim_seconds".
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
                 xlabel, ylabel and title.
@@ -477,7 +482,10 @@ class Result:
             ConfigError: no such column, or an option does not fit.
         """
         return curves(
-            {self.label: self.metrics}, metric, [against] if isinstance(against, str) else against, **options
+            {self.label: self.metrics},
+            metric or self.headline,
+            [against] if isinstance(against, str) else against,
+            **options,
         )
 
     @property
@@ -535,6 +543,7 @@ class Result:
             data_notes=notes,
         )
         if simulation is None:
+            result.metrics.attrs["personal"] = was_personal(place, status)
             result._personal = server.state.personal is not None or _names_personal_rule(
                 reading.read_experiment(place)
             )
@@ -547,6 +556,15 @@ def run_name(folder: Path | str | None, simulation: Simulation | None) -> str:
     if name or simulation is None:
         return name
     return simulation.name or type(simulation.rule).__name__
+
+
+def was_personal(place: Path | str, status: Mapping[str, Any]) -> bool:
+    """Return ``is_personal`` of a stored run, without running any code that its experiment names."""
+    if "personal" in status:
+        return bool(status["personal"])
+    text = storage.text(place, "experiment.yaml") or ""  # earlier releases did not record it
+    keeps_or_tunes = re.search(r"^keep:\s*(-|\[[^]])|^ +models:[^:]*\btuned\b", text, re.MULTILINE)
+    return keeps_or_tunes is not None or _names_personal_rule(text)
 
 
 def _names_personal_rule(experiment: str) -> bool:

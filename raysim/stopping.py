@@ -14,6 +14,7 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.experiment import Experiment
 from raysim.privacy import GaussianMechanism
 from raysim.privacy.accounting import accounting
+from raysim.report.headline import caution, meant
 from raysim.report.targets import require_target
 from raysim.report.units import Mode, better, is_total, label, shown
 
@@ -46,8 +47,8 @@ class Stop(Plugin):
     Args:
         target: a metric and the value to reach, such as {accuracy: 0.95}. {epsilon: 2} is the budget epsilon=2.
         patience: evaluations in a row without a new best value of ``metric``.
-        metric: column of the metrics that patience watches; None for the loss, on validation examples if
-            ``evaluation.validation`` holds some out.
+        metric: column of the metrics that patience watches; None for ``loss``, or ``client_loss`` where clients use
+            models of their own, on validation examples if ``evaluation.validation`` holds some out.
         min_change: minimum improvement that counts as a new best value.
         mode: "max" if larger values of the metric are better, "min" if smaller ones are; None for the metric's own
             direction.
@@ -118,11 +119,11 @@ class Stop(Plugin):
             return "epsilon", self.target["epsilon"]
         return next(((name, limit) for name in BUDGETS if (limit := getattr(self, name)) is not None), None)
 
-    def on(self, evaluation: Evaluation) -> Stop:
-        """Return the entry with the metric that it watches by default in an experiment with this evaluation."""
+    def on(self, evaluation: Evaluation, headline: str = "loss") -> Stop:
+        """Return the entry with the metric that it watches by default, given a run's evaluation and headline."""
         if self.patience is None or self.metric is not None:
             return self
-        return replace(self, metric=evaluation.on_validation("loss"))
+        return replace(self, metric=evaluation.on_validation(headline))
 
     def better(self, simulation: Experiment) -> Mode:
         """Return whether large or small values of the watched metric are better.
@@ -205,6 +206,16 @@ def stops_of(simulation: WithStops) -> tuple[Stop, ...]:
     return (*simulation.stop, *budgets)
 
 
+def _with_metrics(simulation: WithStops) -> list[Stop]:
+    return [rule.on(simulation.evaluation, meant("loss", [simulation])) for rule in stops_of(simulation)]
+
+
+def stop_cautions(simulation: WithStops) -> list[str]:
+    """Return a warning for each stop rule that watches the server's model although clients use their own."""
+    columns = [rule.column for rule in _with_metrics(simulation) if rule.column]
+    return [text for column in columns if (text := caution("Simulation.stop", column, [simulation]))]
+
+
 def require_counted(simulation: WithStops, totals: Mapping[str, Any]) -> None:
     """Raise ConfigError if a budget limits examples or tokens, and the run's totals lack them."""
     for name in ("examples_seen", "tokens_seen"):
@@ -239,7 +250,7 @@ class Ending:
         last: tuple[int, str] | None = None,
     ) -> None:
         self.reason, self._every = "", simulation.evaluation.every or 1
-        rules = [rule.on(simulation.evaluation) for rule in stops_of(simulation)]
+        rules = _with_metrics(simulation)
         self.last = last
         self._totals: dict[str, float] = {}  # amount spent of each budget
         self._cost: dict[str, float] = {}  # amount spent by the costliest round
@@ -346,7 +357,10 @@ class Ending:
         Raises:
             ConfigError: the run does not measure them.
         """
-        if self._missing and row["round"] >= self._every and math.isfinite(row["loss"]):
+        if "loss" not in row:  # a guess was left out, with a warning that such rules never apply
+            guessed = {"loss", "accuracy", "perplexity"}
+            self._missing = {name for name in self._missing if guessed.isdisjoint(name.split("_"))}
+        if self._missing and row["round"] >= self._every and math.isfinite(row.get("loss", 0)):
             known = ", ".join(name for name in row if name not in ("round", *BUDGETS))
             raise ConfigError(
                 f"Simulation.stop watches {' and '.join(sorted(map(repr, self._missing)))}, which this run does not "

@@ -24,6 +24,7 @@ if TYPE_CHECKING:  # type checkers know the files by their folder only
         sweep_folder,
         sweep_outline,
         table,
+        verdict,
     )
     from tuning.regimes import Regimes
     from tuning.sweep import Sweep, sweep

@@ -23,7 +23,7 @@ import contextlib
 import functools
 import importlib.util
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -31,10 +31,11 @@ from typing import Any, Literal
 from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
-from raysim.evaluation.evaluation import Evaluation
 from raysim.files.file_paths import absolute, anchored, located, whole
+from raysim.report.headline import caution, is_personal, meant
 from raysim.report.targets import in_words, require_target
 from raysim.report.units import Mode, better, direction
+from raysim.runtime.guessed_loss import is_guessed
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import change, is_number, merged, require_apart
 from raysim.stopping import why_over
@@ -71,7 +72,8 @@ class SweepConfig(Plugin):
     Args:
         over: search spaces by dotted field path.
         metric: column of the metrics to rank by. If ``evaluation.validation`` holds examples out, metrics such as loss
-            and accuracy are measured on them (``val_loss``), and the test set is kept for the end.
+            and accuracy are measured on them (``val_loss``), and the test set is kept for the end. Where clients use
+            models of their own, they are measured on those (``client_loss``).
         mode: "min" or "max"; needed only if the metric is not a built-in loss, accuracy, cost or distance.
         at: "last" or "best" value of a run; or a target such as {accuracy: 0.9}, for the value when a run first reaches
             it.
@@ -110,6 +112,11 @@ class SweepConfig(Plugin):
         if isinstance(self.at, dict):
             return f"at {in_words(self.at)}:"
         return "final" if self.at == "last" else "best"
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        """The metric, and that of the target if there is one."""
+        return (self.metric, *(self.at if isinstance(self.at, dict) else ()))
 
     def check(self) -> None:
         """Refuse a block that varies nothing, and targets with a scheduler."""
@@ -232,21 +239,52 @@ class SweepDefinition:
         self, base: Simulation, block: SweepConfig, name: str = "", folder: Path | None = None
     ) -> None:
         self.name = name or base.name or "sweep"
-        self.base, self.block = (
-            absolute(base.replaced(name=self.name)),
-            _on_validation(block, base.evaluation),
-        )
+        self.base = absolute(base.replaced(name=self.name))
+        self.block = block
         self.spaces = {path: _space_of(base, path, written, folder) for path, written in block.over.items()}
         self.scheduler: Scheduler | None = schedulers.read(block.scheduler)
         self._require_few()
         self.points = spaces.points(self.spaces, self.samples, block.seed) if block.search == "random" else []
         self.how = self._route()
         self._check()
+        self._kinds = self._kinds_of_runs()
+        self.block = self.resolved(block)
+
+    def _kinds_of_runs(self) -> list[Simulation]:
+        """Build every known configuration, and return one for each way in which their models are measured."""
+        kinds = {}
+        for each in self._known_experiments():
+            evaluation = each.evaluation
+            kinds[is_personal(each), evaluation.test > 0, frozenset(evaluation.measured)] = each
+        return list(kinds.values()) or [self.base]
+
+    def _known_experiments(self) -> Iterator[Simulation]:
+        """The experiments of all configurations; for a search, one with each listed value."""
         for i, point in enumerate(self.points):
             try:
-                self.simulation(point)
+                yield self.simulation(point)
             except ConfigError as error:
                 raise ConfigError(f"Configuration {i} ({label(point)}): {error}") from None
+        if self.points:
+            return
+        for path, space in self.spaces.items():
+            for value in space.every() if isinstance(space, Listed) else ():
+                with contextlib.suppress(ConfigError):  # it may need another field's value
+                    yield self.simulation({path: value})
+
+    def resolved(self, block: SweepConfig) -> SweepConfig:
+        """Return a block with the metrics of the models that are used, on validation examples if some are held out."""
+        at = block.at
+        if isinstance(at, dict):
+            at = {self._column(metric): value for metric, value in at.items()}
+        return replace(block, metric=self._column(block.metric), at=at)
+
+    def _column(self, metric: str) -> str:
+        return by_validation(meant(metric, self._kinds), self.base.evaluation)
+
+    def cautions(self) -> list[str]:
+        """Return a warning if the sweep has to judge the server's model, although clients use their own."""
+        return [text for column in self.block.columns if (text := caution("The sweep", column, self._kinds))]
 
     @classmethod
     def from_yaml(
@@ -291,6 +329,11 @@ class SweepDefinition:
             ConfigError: the message lists a run's columns, or says how to set the direction.
         """
         columns = [name for name in columns if name != "round"]
+        if "loss" not in columns and is_guessed(self.base) and not set(self.block.columns) <= set(columns):
+            raise ConfigError(
+                f"The sweep ranks by {' at '.join(self.block.columns)}, but raysim cannot tell which loss fits the "
+                f"function in Local.train. Set Simulation.loss, or rank by one of {', '.join(columns)}."
+            )
         if self.block.metric not in columns:
             raise ConfigError(
                 f"sweep.metric is {self.block.metric!r}, which no run measures. Known: {', '.join(columns)}."
@@ -482,11 +525,3 @@ class SweepDefinition:
                     f"sweep.scheduler pbt changes values during a run, which {path} does not allow. Vary numbers of "
                     "local, rule, uplink and downlink."
                 )
-
-
-def _on_validation(block: SweepConfig, evaluation: Evaluation) -> SweepConfig:
-    """The block with metrics of validation examples in place of test examples, if some are held out."""
-    at = block.at
-    if isinstance(at, dict):
-        at = {by_validation(metric, evaluation): value for metric, value in at.items()}
-    return replace(block, metric=by_validation(block.metric, evaluation), at=at)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.network.copying import copy_network
 from raysim.network.proof import prove_network
 from raysim.runtime.folder import corrections
+from raysim.runtime.folder.metric_corrections import FOURTH, warn_of_reused
 from raysim.runtime.torch_check import is_users
 from raysim.simulation import Simulation
 
@@ -78,12 +79,15 @@ class EarlierRuns:
 def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
     """Warn if a resumed sweep keeps runs that an earlier release computed wrongly."""
     earlier = EarlierRuns(f"The sweep {definition.name}".rstrip())
-    # Seeds make no difference, so one run of each configuration is enough.
-    for run in {
-        run.trial: run for run in kept if run.format <= UNRECORDED and run.status != "failed"
-    }.values():
-        try:
-            simulation = definition.simulation(run.values)
-        except ConfigError:  # drawn values that are refused by now
-            continue
+    kept = list(kept)
+    for run, simulation in _up_to(UNRECORDED, definition, kept):
         earlier.reused(simulation, may_stack=not run.history)  # only Ray Tune writes a history
+    warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(FOURTH, definition, kept)))
+
+
+def _up_to(format: int, definition: SweepDefinition, kept: list[Run]) -> Iterator[tuple[Run, Simulation]]:
+    """One run of each configuration up to this format, and its experiment. Seeds make no difference."""
+    runs = {run.trial: run for run in kept if run.format <= format and run.status != "failed"}
+    for run in runs.values():
+        with contextlib.suppress(ConfigError):  # drawn values that are refused by now
+            yield run, definition.simulation(run.values)

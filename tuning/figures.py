@@ -26,6 +26,10 @@ if TYPE_CHECKING:
     from .sweep_outline import AnySweep
 
 
+def _title(best: pd.Series) -> str:
+    return "tied for best" if bool(best["tied"]) else "best"
+
+
 class Drawing:
     """Shared state and helpers for a sweep's figures: values in one unit, lines with bands, and axes.
 
@@ -157,7 +161,9 @@ class Drawing:
         panel.plot([x], [best["_mean"]], "o", color="black", markersize=10, markerfacecolor="none", zorder=4)
         if worded and self.numeric(field):
             panel.margins(y=0.15)
-            words = literal(f"best: {label({field: best[field]})}, {shown(self.metric, best[self.metric])}")
+            words = literal(
+                f"{_title(best)}: {label({field: best[field]})}, {shown(self.metric, best[self.metric])}"
+            )
             up = self.definition.mode == "max"
             panel.annotate(
                 words, (x, best["_mean"]), (0, 14 if up else -14), textcoords="offset points", ha="center",
@@ -396,7 +402,7 @@ def _draw_sound(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.ndar
     drawn = LineCollection(list(lines[order[::-1]]), array=values[order[::-1]], **look)
     panel.add_collection(drawn)
     words = label({field: best[field] for field in drawing.definition.spaces})
-    words = f"best: {words}, {shown(drawing.metric, best[drawing.metric])}"
+    words = f"{_title(best)}: {words}, {shown(drawing.metric, best[drawing.metric])}"
     panel.plot(*lines[order[0]].T, color="black", linewidth=4.5, label=literal(words, 300))
     panel.plot(*lines[order[0]].T, color=drawn.to_rgba(values[order[0]]), linewidth=2.5)  # type: ignore[arg-type]
     ticks = LogLocator(subs=(1, 2, 5)) if drawing.norm else None

@@ -128,7 +128,7 @@ def nearest(rows: list[dict[str, Any]], target: dict[str, float]) -> float:
 
 def status_of(rows: list[dict[str, Any]]) -> str:
     """Return the status of a run that ended by itself."""
-    return "finished" if rows and math.isfinite(rows[-1]["loss"]) else "diverged"
+    return "finished" if rows and math.isfinite(rows[-1].get("loss", 0)) else "diverged"
 
 
 def rows_of(table: pd.DataFrame) -> list[dict[str, Any]]:

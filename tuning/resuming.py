@@ -51,13 +51,23 @@ def fitting(
     if old is not None:
         old.base = absolute(moved(old.base, definition.base))
     longer = _require_same(there, text, old, definition, folder)
+    written = _written_block(there)
+    was = written and (old or definition).resolved(written)
     if old is not None:
         same = _same_values(old, definition) and _block(old) == _block(definition)
         ranked = _ranking(old) == _ranking(definition)
     else:
-        was, now = _written_block(there), _written_block(text)
+        now = _written_block(text)
         same = was is not None and was == now
         ranked = was is None or all(getattr(was, name) == getattr(now, name) for name in _RANKING)
+    if written and was and was.columns != written.columns:
+        warnings.warn(
+            f"An earlier release of raysim ranked the sweep in {folder} by {' at '.join(written.columns)}, of the "
+            f"server's model. It now ranks by {' at '.join(was.columns)}, so the best may change. What a scheduler or "
+            "a search has decided stays, unless you use --fresh (in Python: fresh=True).",
+            stacklevel=2,
+        )
+        same = same and not definition.apart  # sweep.yaml is rewritten, unless that would lose their state
     if same and not longer:
         return None
     if definition.revives or (old and old.revives):

@@ -237,4 +237,4 @@ def _metrics(file: Path) -> pd.DataFrame | None:
         table = pd.read_parquet(file)
     except (OSError, MemoryError, ValueError, TypeError, KeyError, ArrowException):
         return None
-    return table if {"round", "loss"} <= set(table) else None
+    return table if "round" in table and {"loss", "bits_up"} & set(table) else None

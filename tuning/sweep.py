@@ -16,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import math
 import tempfile
+import warnings
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -43,6 +44,7 @@ from .records import Run, nearest, tested
 from .resuming import VariedFiles
 from .spaces import label
 from .sweep_folder import Folder
+from .verdict import Verdict
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -199,7 +201,7 @@ class Sweep:
             in_process.try_metric(self.definition)
         watch = Watch(self.definition, self.runs, progress, tell)
         with watch, logged(watch, self.folder, lambda run: self._keep(run, watch, there)) as keep:
-            for text in self.definition.without_effect():
+            for text in (*self.definition.without_effect(), *self.definition.cautions()):
                 watch.warn(text)
             if self.definition.how == "tune":
                 from .tune import runner
@@ -232,7 +234,12 @@ class Sweep:
         """Return a table for rich to print, of the best ``most`` configurations or all."""
         table = self.table()
         printed = tables.printed(table if most is None else table.head(most), self.definition)
+        printed = replace(printed, notes=self.notes())
         return replace(printed, title=f"{printed.title}. {self.missing()}") if self.missing() else printed
+
+    def notes(self) -> tuple[str, ...]:
+        """Return sentences that qualify the best configuration: a tie, a value at an edge, or others as good."""
+        return (*self.definition.cautions(), *Verdict(self._ended(), self.definition).sentences())
 
     def missing(self) -> str:
         """Return a sentence that says how many runs have no result, and why; "" if all have one."""
@@ -256,16 +263,19 @@ class Sweep:
         return [run for run in self.runs if run.status == "failed"]
 
     def best(self) -> Simulation:
-        """Return the experiment of the best configuration.
+        """Return the experiment of the best configuration; in a tie that of the first, with a warning.
 
         Raises:
             NoBest: every configuration diverged, failed or missed the target.
         """
+        if tie := Verdict(self._ended(), self.definition).tie():
+            warnings.warn(tie, stacklevel=2)
         return self.definition.simulation(self._best()["values"])
 
     def best_yaml(self) -> str:
         """Return the best experiment as a file for ``raysim run``, with its result in the first line."""
-        best, experiment = self._best(), self.best().replaced(name=f"{self.definition.name}-best")
+        best = self._best()
+        experiment = self.definition.simulation(best["values"]).replaced(name=f"{self.definition.name}-best")
         at = self.definition.block.which
         spread = f" ± {best['sd']:.3g}" if best["sd"] == best["sd"] else ""
         head = f"# Best of {counted(len(self.table()), 'configuration')} ({label(best['values'])})"
@@ -278,6 +288,7 @@ class Sweep:
             head += (
                 f"# Values changed during the run (not in this file): from round {round} {label(values)}\n"
             )
+        head += "".join(f"# {' '.join(note.split())}\n" for note in self.notes())
         return head + origin.experiment_text(experiment)
 
     def _best(self) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pandas as pd
 
+from raysim.report.paired import equal
 from raysim.report.targets import in_words
 from raysim.report.units import duration, label, shown, with_spread
 from raysim.report.written_table import WrittenTable
@@ -69,8 +70,40 @@ def summarised(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
     for run in runs:
         by_trial.setdefault(run.trial, []).append(run)
     rows = [_row(trial, group, definition) for trial, group in by_trial.items()]
-    rows.sort(key=lambda row: row.pop("_rank"))
+    rows.sort(key=lambda row: row["_rank"])
+    metric = definition.block.metric
+    best = [
+        row
+        for row in rows
+        if row["_rank"][:3] == rows[0]["_rank"][:3] and equal(row[metric], rows[0][metric])
+    ]
+    tied = {row["trial"] for row in best} if len(best) > 1 else set()
+    edges = ", ".join(field for field in definition.spaces if _at_edge(field, best, rows))
+    for row in rows:
+        del row["_rank"]
+        row["tied"] = row["trial"] in tied
+        row["edge"] = edges if row is rows[0] else ""
     return _typed(pd.DataFrame(rows), list(definition.spaces))
+
+
+def _at_edge(field: str, best: list[dict[str, Any]], rows: list[dict[str, Any]]) -> bool:
+    """Return whether the best rows all have the smallest number that was tried for a field, or all the largest."""
+    values = [row.get(field) for row in rows]
+    tried = {value for value in values if isinstance(value, (int, float)) and not isinstance(value, bool)}
+    return len(tried) > 1 and {row.get(field) for row in best} in ({min(tried)}, {max(tried)})
+
+
+def _of_server(runs: list[Run], definition: AnySweep) -> dict[str, float]:
+    """Mean and spread of the server's metric, in a sweep that ranks by the same metric of the clients' models."""
+    block = definition.block
+    name = block.metric.replace("client_", "", 1)
+    if name == block.metric or not any(name in run.rows[0] for run in runs if run.rows):
+        return {}
+    values = np.array([run.value(name, definition.mode, block.at) for run in runs])
+    return {
+        name: float(values.mean()),
+        f"{name}_sd": float(values.std(ddof=1)) if len(runs) > 1 else math.nan,
+    }
 
 
 def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
@@ -107,6 +140,7 @@ def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
         **runs[-1].values,
         block.metric: mean,
         f"{block.metric}_sd": sd,
+        **_of_server(runs, definition),
         "runs": len(runs),
         **counts,
         **({"missed": missed} if isinstance(block.at, dict) else {}),
@@ -195,8 +229,9 @@ def printed(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> 
     ]
     columns = (*[short[path] for path in definition.spaces], label(metric), "rounds done", "time")
     has_best = len(table) > 0 and math.isfinite(table[metric].iloc[0])
+    best = [i for i, tied in enumerate(table["tied"]) if tied or not i] if has_best else []
     return WrittenTable(
-        title, columns, tuple(rows), frozenset((0, j) for j in range(len(columns)) if has_best)
+        title, columns, tuple(rows), frozenset((i, j) for i in best for j in range(len(columns)))
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -22,7 +23,10 @@ if TYPE_CHECKING:
     from raysim.report.view import Options
     from raysim.study.study import Study
 
-Metric = Annotated[str, typer.Option(help="Metric to plot, such as loss, accuracy or train_loss.")]
+_HEADLINE = "default: loss, or client_loss where clients use their own models"
+Metric = Annotated[
+    str | None, typer.Option(help=f"Metric to plot, such as accuracy or train_loss; {_HEADLINE}.")
+]
 
 Width = Annotated[
     str | None, typer.Option(help="Width of the figure, such as 3.3in for a column of a paper, or 84mm.")
@@ -51,7 +55,7 @@ def plot(
     runs: Annotated[
         list[str] | None, typer.Argument(help="Run folders (paths or URLs), or a sweep folder.")
     ] = None,
-    metric: Metric = "loss",
+    metric: Metric = None,
     against: Annotated[
         str,
         typer.Option(help="Columns for the horizontal axis, one panel each, such as round,bits_up,seconds."),
@@ -111,7 +115,7 @@ def plot(
     table = csv and target(csv, ".csv", _HEADS[round is not None])
     with _fitted(width) as fit:
         if clients is not None:
-            figure, file, numbers = *_of_clients(clients, metric, out), None
+            figure, file, numbers = *_of_clients(clients, metric or "loss", out), None
         elif experiments:
             figure, file, numbers = *_of_experiment(*experiments[0], out), None
         elif not runs:
@@ -195,16 +199,20 @@ def _inches(width: str) -> float:
 
 
 def _curves(
-    runs: list[str], metric: str, against: list[str], out: Path | None, options: Options
+    runs: list[str], metric: str | None, against: list[str], out: Path | None, options: Options
 ) -> tuple[Figure, Path, DataFrame]:
     """Learning curves of runs, or of a sweep's configurations, with their numbers."""
+    from raysim.report.headline import headline
+    from raysim.report.tables import all_tables
     from raysim.study import summary
 
     lines = _of_sweep(runs[0]) if len(runs) == 1 else {}
     if lines:
+        metric = metric or headline(all_tables(lines))
         figure = summary.figure(lines, [(metric, x) for x in against], **options)
     else:
         metrics_by_run = tables(runs)
+        metric = metric or headline(metrics_by_run.values())
         figure = _of_runs(metrics_by_run, metric, against, options)
         lines = {name: [table] for name, table in metrics_by_run.items()}
     return figure, figure_file(out, metric), summary.drawn(lines, [*against, metric])
@@ -219,8 +227,7 @@ def _of_runs(runs: dict[str, DataFrame], metric: str, against: list[str], option
 
 def _of_sweep(folder: str) -> dict[str, list[DataFrame]]:
     """Metrics of a sweep's runs by configuration, one table for each seed; {} for the folder of a run."""
-    import pandas as pd
-
+    from raysim.report.headline import metrics_table, ranks_clients
     from raysim.tuning import sweep_folder
 
     sweep = sweep_folder.Folder(expanded(Path(folder)))
@@ -230,9 +237,10 @@ def _of_sweep(folder: str) -> dict[str, list[DataFrame]]:
         run for run in sorted(sweep.runs(), key=lambda run: run.key) if run.rows and run.status != "failed"
     ]
     names = _names({run.trial: run.values for run in runs})
+    personal = ranks_clients(sweep.text())
     by_configuration: dict[str, list[DataFrame]] = {}
     for run in runs:
-        by_configuration.setdefault(names[run.trial], []).append(pd.DataFrame(run.rows))
+        by_configuration.setdefault(names[run.trial], []).append(metrics_table(run.rows, personal))
     if not by_configuration:
         raise config_error(f"No run of the sweep in {folder} has ended yet.")
     return by_configuration
@@ -292,7 +300,7 @@ def compare(
             metavar="[RUN]... | STUDY.yaml [PATH=VALUE]...", help="Run folders, or a study (YAML)."
         ),
     ] = None,
-    metric: Annotated[str | None, typer.Option(help="Metric to compare; default: loss.")] = None,
+    metric: Annotated[str | None, typer.Option(help=f"Metric to compare; {_HEADLINE}.")] = None,
     against: Annotated[
         str, typer.Option(help="Columns for the horizontal axis, one panel each.")
     ] = "round,bits_up",
@@ -340,7 +348,7 @@ def compare(
     study = Study.of_rules(given, seeds) if rules else Study.of_attacks(given, seeds) if attacks else None
     study = study or _study(given, seeds)
     if study is None:
-        compare_runs(given, metric or "loss", _mode(mode), against, out, width, options)
+        compare_runs(given, metric, _mode(mode), against, out, width, options)
         return
     file = figure_file(out, study.name)
     panels = (Panel(metric, tuple(against.split(","))),) if metric else None
@@ -371,7 +379,7 @@ def _study(given: list[str], seeds: int | None) -> Study | None:
 
 def compare_runs(
     folders: list[str],
-    metric: str,
+    metric: str | None,
     mode: Mode | None,
     against: str,
     out: Path | None,
@@ -381,13 +389,16 @@ def compare_runs(
     """Print a table of runs and draw their curves."""
     from rich.console import Console
 
+    from raysim.report.headline import headline, notes
     from raysim.report.tables import comparison, comparison_table
 
     metrics = tables(folders)
+    said = () if metric else notes(metrics.values())
+    metric = metric or headline(metrics.values())
     table = comparison(metrics, metric, mode)
     with _fitted(width) as fit:
         figure = fit(_of_runs(metrics, metric, against.split(","), options or {}))
-        Console(highlight=False).print(comparison_table(table, metric, mode))
+        Console(highlight=False).print(replace(comparison_table(table, metric, mode), notes=said))
         save(figure, figure_file(out, f"compare-{metric}"))
 
 

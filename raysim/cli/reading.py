@@ -21,8 +21,9 @@ def tables(folders: list[str]) -> dict[str, DataFrame]:
     Raises:
         ConfigError: a folder does not exist, or none has metrics.
     """
-    import pandas as pd
-
+    from raysim.report.headline import metrics_table
+    from raysim.result import was_personal
+    from raysim.stored.reading import read_status
     from raysim.stored.storage import located
 
     places = [located(folder) for folder in folders]
@@ -32,7 +33,8 @@ def tables(folders: list[str]) -> dict[str, DataFrame]:
         if why:
             left_out.append(f"Skipped {place}: it {why}.")
         else:
-            metrics_by_place[_name(place, places)] = table = pd.DataFrame(rows)
+            table = metrics_table(rows, was_personal(place, read_status(place)))
+            metrics_by_place[_name(place, places)] = table
             table.attrs["folder"] = place
             left_out += _early_end(place, int(table["round"].iloc[-1]))
     if not metrics_by_place:

@@ -158,7 +158,8 @@ OF_MODELS = Group(
     (
         Column(
             "loss",
-            "mean loss of the examples. It is not finite in the last row of a run that diverged.",
+            "mean loss of the examples. It is not finite in the last row of a run that diverged. It is left out "
+            "if raysim cannot tell which loss fits a training function.",
             label="test loss",
             better="min",
         ),
@@ -671,15 +672,15 @@ _STUDY = Group(
         ),
         Column(
             "COLUMN",
-            "mean over the seeds of its final value: ``loss``, ``accuracy``, the study's ``columns``, "
-            "``tokens_seen``, ``bits_up``, ``sim_seconds``, ``seconds`` and, with stop rules, ``round``. With a "
-            "``target``, ``client_updates`` replaces ``seconds``; it, ``bits_up``, examples, tokens and simulated "
-            "times then count until a run first reaches the target, and are NaN if a seed never does.",
+            "mean over the seeds of its final value: ``loss``, ``accuracy``, also with ``client_`` where clients use "
+            "their own models, the study's ``columns``, ``tokens_seen``, ``bits_up``, ``sim_seconds``, ``seconds`` "
+            "and, with stop rules or a ``target``, ``round``. With a ``target``, ``client_updates`` replaces "
+            "``seconds``; all totals then count until a run first reaches it, and are NaN if a seed never does.",
         ),
         Column(
             "COLUMN_sd",
             "sample standard deviation over the seeds; NaN for one seed.",
-            when="except for totals",
+            when="except for ``seconds``",
         ),
         Column("reached", "runs that reached the target.", unit="runs", when="with a ``target``"),
     ),
@@ -704,7 +705,7 @@ _SWEEP = Group(
         Column(
             "COLUMN",
             "the sweep's ``metric``, taken as its ``at`` says, as the mean over the seeds. NaN if a seed "
-            "diverged or failed.",
+            "diverged or failed. If it measures the clients' models, the same metric of the server's model follows.",
         ),
         Column("COLUMN_sd", "sample standard deviation over the seeds; NaN for one seed."),
         Column("runs", "runs that have ended, one for each seed.", unit="runs"),
@@ -719,6 +720,11 @@ _SWEEP = Group(
         ),
         Column("rounds_done", "rounds of the configuration's shortest run.", unit="rounds"),
         _WALL,
+        Column("tied", "whether the configuration shares the best mean with another."),
+        Column(
+            "edge",
+            "in the first row, the fields whose best value is the smallest or the largest that was tried.",
+        ),
     ),
 )
 _TRIALS = Group(

@@ -13,6 +13,7 @@ import numpy as np
 from typing_extensions import Unpack
 
 from raysim.core.plugin import ConfigError
+from raysim.report.headline import headlines
 from raysim.report.units import axis_label, is_loss, label, scale
 from raysim.report.view import Limits, Options, Scale, View
 
@@ -75,7 +76,7 @@ def curves(
 
 
 def overview(runs: dict[str, DataFrame]) -> Figure:
-    """Draw the learning curves of a run: loss on test and training data, and accuracy if it was measured.
+    """Draw the learning curves of a run: its headline, with the training loss beside a test loss, and accuracy.
 
     Args:
         runs: metrics by name of run, usually one.
@@ -83,7 +84,7 @@ def overview(runs: dict[str, DataFrame]) -> Figure:
     Returns:
         A figure without a window.
     """
-    names = [m for m in ("loss", "accuracy") if any(m in table for table in runs.values())]
+    names = headlines(runs.values()) or ["loss"]
     figure, panels = _panels(len(names))
     for panel, metric in zip(panels, names, strict=True):
         drawn = [metric]

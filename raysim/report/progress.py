@@ -118,7 +118,10 @@ class Progress(Listener):
 
     def _facts(self) -> str:
         """Return the available values of loss, accuracy, simulated time, staleness and speed."""
-        parts = [f"{n} {shown(n, self.latest[n])}" for n in ("loss", "accuracy") if n in self.latest]
+        names = ["loss", "accuracy"]
+        if self.latest.keys() & {"own_loss", "tuned_loss"}:
+            names.append("client_accuracy" if "client_accuracy" in self.latest else "client_loss")
+        parts = [f"{n.replace('_', ' ')} {shown(n, self.latest[n])}" for n in names if n in self.latest]
         if "sim_seconds" in self.latest:
             parts.append(f"{shown('sim_seconds', self.latest['sim_seconds'])} simulated")
         if "staleness" in self.latest:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import statistics
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -12,6 +13,7 @@ import numpy as np
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.report.columns import KNOWN, SUCCESS, known
+from raysim.report.headline import OF_SERVER, headline, headlines, notes
 from raysim.report.plots import require
 from raysim.report.targets import first_reached, in_words, spent
 from raysim.report.units import (
@@ -19,7 +21,6 @@ from raysim.report.units import (
     better,
     data_size,
     duration,
-    is_at_rate,
     is_total,
     label,
     rate,
@@ -60,11 +61,12 @@ def _closing_rows(result: EndedRun) -> list[tuple[str, str]]:
     evaluated = int(metrics["round"].iloc[-1])
     rows.append(("rounds", f"{int(done['round']):,} of {result.simulation.rounds:,}"))
     since = f" (after round {evaluated:,}, the last evaluation)" if evaluated < done["round"] else ""
-    for name in ("loss", "accuracy"):
+    for name in dict.fromkeys([*headlines([metrics]), *OF_SERVER]):
         if name in metrics:
             final, best, at = summary(metrics, name)
             text = f"{shown(name, final)}, best {shown(name, best)} after round {at}"
             rows.append((label(name), (text if math.isfinite(best) else shown(name, final)) + since))
+    rows += [("note", note) for note in notes([metrics])]
     for name in _further(result):
         rows.append((label(name), shown(name, float(metrics[name].iloc[-1])) + since))
     updates = float(done["client_updates"])
@@ -108,8 +110,9 @@ def advice(result: EndedRun) -> str:
     skipped = result.metrics["skipped_bits"].max() if "skipped_bits" in result.metrics else 0
     if result.reason and result.totals["bits_up"] == skipped:  # the reason says why the model did not change
         return ""
-    if "loss" in result.metrics and summary(result.metrics, "loss")[2] == 0:
-        return "The test loss never fell below that of the initial model. Try a smaller step size."
+    name = headline([result.metrics])
+    if name.endswith("loss") and name in result.metrics and summary(result.metrics, name)[2] == 0:
+        return f"The {label(name)} never fell below that of the initial model. Try a smaller step size."
     return ""
 
 
@@ -229,8 +232,8 @@ def summarised(
     Args:
         runs: metrics by variant.
         columns: extra columns of the metrics.
-        target: a metric and its value. Client updates, examples, tokens, uplink and simulated times are then counted
-            until a run first reaches it, with NaN if one never does; ``reached`` is the number of runs that do.
+        target: a metric and its value. Rounds, bits, times and all other totals are then counted until a run first
+            reaches it, with NaN if one never does; ``reached`` is the number of runs that do.
 
     Returns:
         A row per variant.
@@ -240,42 +243,65 @@ def summarised(
     """
     import pandas as pd
 
-    accuracy, tokens, timed = (
-        [name] if any(name in table for table in _tables(runs)) else []
-        for name in ("accuracy", "tokens_seen", "sim_seconds")
-    )
+    measured = _known(runs, *OF_SERVER)
+    timed = _known(runs, "sim_seconds")
     costs = ["bits_up", *timed, "seconds"] if target is None else [*timed, "client_updates", "bits_up"]
-    costs = [*(c for c in columns if c == "examples_seen" or is_at_rate(c)), *tokens, *costs]
-    names = list(dict.fromkeys(["loss", *accuracy, *columns, *costs]))
+    names = [*measured, *headlines(all_tables(runs)), *columns, *_known(runs, "tokens_seen"), *costs]
+    names = list(dict.fromkeys(names))
     for name in [*names, *(target or {})]:
         require_column(runs, name)
-    rows = {variant: _row(tables, names) for variant, tables in runs.items()}
-    if target is not None:
-        for variant, tables in runs.items():
-            rows[variant] |= {c: float(np.mean(_until(tables, target, c))) for c in costs}
-            rows[variant]["reached"] = int(np.isfinite(_until(tables, target, "round")).sum())
+    rows = {variant: _row(tables, names, target) for variant, tables in runs.items()}
     return pd.DataFrame.from_dict(rows, orient="index")
 
 
-def _until(tables: list[pd.DataFrame], target: dict[str, float], cost: str) -> list[float]:
-    """Return each run's costs up to the target."""
-    return [spent(table.to_dict("records"), target, cost) for table in tables]  # type: ignore[arg-type]
+def _known(runs: Runs, *names: str) -> list[str]:
+    return [name for name in names if any(name in table for table in all_tables(runs))]
 
 
-def _row(tables: list[pd.DataFrame], names: Sequence[str]) -> dict[str, float]:
+def counted_value(table: pd.DataFrame, name: str, target: dict[str, float] | None) -> float:
+    """Return a run's total up to the target if there is one, else its final value; NaN if the run has none."""
+    if name not in table or (diverged(table) and not is_total(name)):
+        return math.nan
+    if target is not None and is_total(name):
+        return spent(table.filter({name, *target}).to_dict("records"), target, name)  # type: ignore[arg-type]
+    return float(table[name].iloc[-1])
+
+
+def _row(
+    tables: list[pd.DataFrame], names: Sequence[str], target: dict[str, float] | None
+) -> dict[str, float]:
     row: dict[str, float] = {"runs": len(tables), "diverged": sum(diverged(t) for t in tables)}
     for name in names:
-        final = np.array([float(t[name].iloc[-1]) if name in t else math.nan for t in tables])
-        if row["diverged"] and not is_total(name):
-            final[:] = math.nan
-        row[name] = float(final.mean())
-        if not is_total(name):
-            row[f"{name}_sd"] = float(final.std(ddof=1)) if len(final) > 1 else math.nan
+        values = [counted_value(table, name, target) for table in tables]
+        row[name] = float(np.mean(values))
+        if name != "seconds":  # its spread is the machine's, not the seeds'
+            spreads = len(values) > 1 and math.isfinite(row[name])
+            row[f"{name}_sd"] = statistics.stdev(values) if spreads else math.nan
+    if target is not None:
+        row["reached"] = sum(math.isfinite(counted_value(table, "round", target)) for table in tables)
     return row
 
 
+def shown_columns(
+    table: pd.DataFrame, tables: Sequence[pd.DataFrame] = (), named: Sequence[str] = ()
+) -> list[str]:
+    """Return the columns of ``summarised`` to print: first the headlines of these runs, and the server's if named."""
+    first = headlines(tables)
+    hidden = {"runs", "diverged", "reached"}
+    if first:
+        hidden |= set(OF_SERVER) - set(named)
+    others = [name for name in map(str, table.columns) if name not in hidden and not name.endswith("_sd")]
+    return list(dict.fromkeys([*first, *others]))
+
+
 def final_values(
-    table: pd.DataFrame, title: str, target: dict[str, float] | None = None, *, of: str = "variant"
+    table: pd.DataFrame,
+    title: str,
+    target: dict[str, float] | None = None,
+    *,
+    of: str = "variant",
+    tables: Sequence[pd.DataFrame] = (),
+    named: Sequence[str] = (),
 ) -> WrittenTable:
     """Return final values with units and spreads.
 
@@ -284,22 +310,26 @@ def final_values(
         title: the first words of the table's title.
         target: the target that ``summarised`` was given.
         of: heading of the first column.
+        tables: the metrics of all runs, whose headline leads the table.
+        named: columns that the user has named.
     """
     seeds = int(table["runs"].max())
     spread = f"mean ± standard deviation of {seeds} seeds" if seeds > 1 else "one seed"
     until = f"; spent until {in_words(target)}" if target else ""
-    names = [
-        str(c)
-        for c in table.columns
-        if c not in ("runs", "diverged", "reached") and not str(c).endswith("_sd")
+    names = shown_columns(table, tables, named)
+    rows = [
+        (str(variant), *[_cell(name, row, name == names[0]) for name in names])
+        for variant, row in table.to_dict("index").items()
     ]
-    rows = [(str(n), *[_cell(name, row) for name in names]) for n, row in table.to_dict("index").items()]
-    return WrittenTable(f"{title}: final values, {spread}{until}", (of, *map(label, names)), tuple(rows))
+    title = f"{title}: final values, {spread}{until}"
+    return WrittenTable(title, (of, *map(label, names)), tuple(rows), notes=notes(tables))
 
 
-def _cell(name: str, row: dict[Any, Any]) -> str:
+def _cell(name: str, row: dict[Any, Any], first: bool) -> str:
     """Return mean and spread, or how many runs diverged or reached the target."""
-    if name == "loss" and row["diverged"]:
+    if row[name] == math.inf:  # the loss of a client's own model
+        return "diverged"
+    if first and row["diverged"]:
         return (
             "diverged" if row["diverged"] == row["runs"] else f"{row['diverged']} of {row['runs']} diverged"
         )
@@ -307,15 +337,17 @@ def _cell(name: str, row: dict[Any, Any]) -> str:
         reached = math.isfinite(row["bits_up"])  # every run has them, while only some have simulated time
         some = row.get("reached", 0)
         return "–" if reached else f"{some} of {row['runs']} seeds" if some else "never"
-    return with_spread(name, float(row[name]), float(row.get(f"{name}_sd", math.nan)))
+    sd = float(row.get(f"{name}_sd", math.nan))
+    return with_spread(name, float(row[name]), math.nan if is_total(name) and not sd else sd)
 
 
-def _tables(runs: Runs) -> list[pd.DataFrame]:
+def all_tables(runs: Runs) -> list[pd.DataFrame]:
+    """Return the metrics of all variants and seeds."""
     return [table for tables in runs.values() for table in tables]
 
 
 def require_column(runs: Runs, column: str) -> None:
     """Raise ConfigError unless some run has this column."""
-    known = dict.fromkeys(str(c) for table in _tables(runs) for c in table.columns)
+    known = dict.fromkeys(str(c) for table in all_tables(runs) for c in table.columns)
     if column not in known:
         raise ConfigError(f"No run of the study has a column {column!r}. Known: {', '.join(known)}.")

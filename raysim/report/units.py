@@ -202,7 +202,10 @@ def with_spread(name: str, mean: float, sd: float) -> str:
         return shown(name, mean)
     divisor, unit = scale(name, abs(mean))
     mean, sd = mean / divisor, sd / divisor
-    decimals = 1 if unit == "%" else max(0, 3 - math.floor(math.log10(abs(mean)))) if mean else 3
+    digits = 3 if is_total(name) else 4
+    decimals = max(0, digits - 1 - math.floor(math.log10(abs(mean)))) if mean else 3
+    if unit == "%":
+        decimals = 1
     if decimals > 7:  # too small for plain decimals
         return f"{mean:.3g} ± {sd:.1g} {unit}".rstrip()
     return f"{mean:,.{decimals}f} ± {sd:,.{decimals}f} {unit}".rstrip()

@@ -47,6 +47,7 @@ class WrittenTable:
         rows: a cell for each column.
         bold: highlighted cells, as (row, column).
         numbers: whether all columns but the first are numbers, which are right-aligned.
+        notes: sentences below the table.
     """
 
     title: str
@@ -54,6 +55,7 @@ class WrittenTable:
     rows: tuple[tuple[str, ...], ...]
     bold: frozenset[tuple[int, int]] = frozenset()
     numbers: bool = True
+    notes: tuple[str, ...] = ()
 
     def __rich__(self) -> RenderableType:
         from rich.console import Group
@@ -65,7 +67,8 @@ class WrittenTable:
             out.add_column(Text(name), justify=side, overflow="fold")
         for i, row in enumerate(self.rows):
             out.add_row(*[Text(cell, "bold" if (i, j) in self.bold else "") for j, cell in enumerate(row)])
-        return Group(Text(self.title, style="italic"), out)  # a table's own title is as narrow as the table
+        title = Text(self.title, style="italic")  # a table's own title is as narrow as the table
+        return Group(title, out, *map(Text, self.notes))
 
     def text(self) -> str:
         """Return the table as a terminal shows it, without wrapping lines."""
@@ -80,17 +83,19 @@ class WrittenTable:
         escape = lambda text: re.sub(r"([\\|*`<\[])", r"\\\1", text)
         lines = [[escape(name) for name in self.columns], self._sides("---", "---:")]
         lines += self._cells(escape, "**{}**")
-        return "\n".join([escape(self.title), "", *[f"| {' | '.join(line)} |" for line in lines]])
+        table = "\n".join(f"| {' | '.join(line)} |" for line in lines)
+        return "\n\n".join([escape(self.title), table, *map(escape, self.notes)])
 
     def latex(self) -> str:
-        """Return a ``tabular`` with booktabs rules; the title is a comment above it."""
+        """Return a ``tabular`` with booktabs rules; title and notes are comments above it."""
         escape = lambda text: text.translate(_LATEX)
         heads = " & ".join(map(escape, self.columns))
         rows = [
             " & ".join(row) + r" \\"
             for row in self._cells(lambda text: _maths(escape(text)), r"\textbf{{{}}}")
         ]
-        lines = [f"% {self.title}", rf"\begin{{tabular}}{{{''.join(self._sides('l', 'r'))}}}", r"\toprule"]
+        lines = [f"% {text}" for text in (self.title, *self.notes)]
+        lines += [rf"\begin{{tabular}}{{{''.join(self._sides('l', 'r'))}}}", r"\toprule"]
         return "\n".join([*lines, heads + r" \\", r"\midrule", *rows, r"\bottomrule", r"\end{tabular}"])
 
     def html(self) -> str:
@@ -101,7 +106,8 @@ class WrittenTable:
         body = "\n".join(row("td", texts) for texts in self._cells(html.escape, "<b>{}</b>"))
         caption = f'<caption style="text-align: left">{html.escape(self.title)}</caption>'
         head = f"<thead>{row('th', map(html.escape, self.columns))}</thead>"
-        return f"<table>\n{caption}\n{head}\n<tbody>\n{body}\n</tbody>\n</table>"
+        notes = "".join(f"\n<p>{html.escape(note)}</p>" for note in self.notes)
+        return f"<table>\n{caption}\n{head}\n<tbody>\n{body}\n</tbody>\n</table>{notes}"
 
     def __repr__(self) -> str:
         return self.text()

@@ -30,8 +30,11 @@ from raysim.evaluation.metric import needs_outputs
 from raysim.network.function import FEW
 from raysim.network.running_statistics import VARIANCE
 from raysim.network.tensors import as_tensor
+from raysim.report.headline import has_personal_models
 from raysim.runtime.actors.local_fleet import HostLost, RunFleet
+from raysim.runtime.guessed_loss import doubt
 from raysim.runtime.prepare import Prepared
+from raysim.stopping import stop_cautions
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -67,6 +70,9 @@ class Evaluator:
                 )
         self.ids = _sample(ready)
         self._told: set[str] = set()
+        guess = doubt(ready)
+        self._left_out = guess.left_out
+        self._cautions = [text for text in (guess.warning, *stop_cautions(ready.simulation)) if text]
 
     def with_layers(self, server: Server) -> Server:
         """The server with the mean of the clients' personal layers, which complete its model for evaluation."""
@@ -104,6 +110,8 @@ class Evaluator:
             server: the server with the model.
             ends: given the model's metrics, returns whether the run ends in this round.
         """
+        while self._cautions:
+            warnings.warn(self._cautions.pop(0), stacklevel=2)
         x_P = whole_model(server)
         row = self._pooled(x_P, TEST)
         if VALIDATION in self.held:
@@ -116,10 +124,12 @@ class Evaluator:
         training = self._training_clients(server) if CLIENTS_TEST in self.held else []
         unseen = self.on_clients(x_P, UNSEEN) if UNSEEN in self.held else []
         self._tell([*training, *unseen])
+        training = [numbers for numbers in training if numbers.metric not in self._left_out]
+        unseen = [numbers for numbers in unseen if numbers.metric not in self._left_out]
         for numbers in (*training, *_most_personal(training), *unseen):
             spread = numbers.part != VALIDATION or numbers.model == CLIENT
             row |= numbers.summary(self.directions[numbers.metric], spread)
-        return row, self._table(server.round, training, unseen)
+        return row, self._table(server.round, training, unseen) if training or unseen else None
 
     def _tell(self, numbers: list[ClientNumbers]) -> None:
         """Warn once about undefined metrics, and once about each kind of model that diverges."""
@@ -153,6 +163,10 @@ class Evaluator:
         return {column: value for column, value in row.items() if column not in self.directions}
 
     def _pooled(self, x_P: Tensor, part: str) -> dict[str, float]:
+        """The metrics of a model on a whole set, without those that rest on an unfit guess of the loss."""
+        return {name: value for name, value in self._on_set(x_P, part).items() if name not in self._left_out}
+
+    def _on_set(self, x_P: Tensor, part: str) -> dict[str, float]:
         """Loss, accuracy and metrics of a model on a whole set."""
         data = self.ready.setup.dataset
         examples = int(self.held[part].sizes_N.sum()) if part in self.held else len(tested(data)[part])
@@ -291,7 +305,7 @@ def _measured_models(ready: Prepared) -> tuple[str, ...]:
         ConfigError: none of the requested models exists.
     """
     rule, wanted = ready.simulation.rule, ready.simulation.evaluation
-    own = rule.own_models or rule.personal or ready.simulation.keep
+    own = rule.own_models or has_personal_models(ready.simulation)
     models = tuple(m for m in dict.fromkeys(wanted.models) if m != "own" or own)
     if wanted.test and not models:
         raise ConfigError(

@@ -10,12 +10,14 @@ import pandas as pd
 from raysim.core.plugin import ConfigError
 from raysim.files import file_paths
 from raysim.files.folder_names import command
+from raysim.report.headline import is_personal, metrics_table
 from raysim.runtime import launch
 from raysim.runtime.folder import resuming
+from raysim.runtime.folder.metric_corrections import FOURTH, warn_of_reused
 from raysim.runtime.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stopping import written
-from raysim.stored import origin, owner, reading, same_experiment, storage
+from raysim.stored import checkpoint, origin, owner, reading, same_experiment, storage
 from raysim.stored.owner import gone
 from raysim.user_code.header import missing
 
@@ -100,7 +102,21 @@ def ended(simulation: Simulation, place: Path | str, known: resuming.Fingerprint
     """Return the metrics of a finished run, if its data have not changed."""
     require_same(simulation, place)
     resuming.require_same_files(place, simulation, known)
-    return pd.DataFrame(reading.read_metrics(place))
+    return metrics_table(reading.read_metrics(place), is_personal(simulation))
+
+
+def warn_of_earlier(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> None:
+    """Warn if an earlier release finished runs of a study, and measured or stopped them wrongly."""
+    earlier = (simulation for _, name, simulation in experiments if _ended_earlier(inside(root, name)))
+    warn_of_reused(f"The study in {root}", earlier)
+
+
+def _ended_earlier(place: Path | str) -> bool:
+    try:
+        last = next(checkpoint.manifests(place), None) if state(place) in ENDED else None
+    except ConfigError:  # damage is reported when the run is read
+        return False
+    return last is not None and last.get("format", 1) <= FOURTH
 
 
 def metrics(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import warnings
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
@@ -16,9 +17,11 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchored
 from raysim.files.folder_names import require_folder_name
+from raysim.report.headline import caution, headline, headlines, meant, notes
 from raysim.report.notebook import image
 from raysim.report.plots import literal
-from raysim.report.tables import final_values, summarised
+from raysim.report.tables import all_tables, final_values, shown_columns, summarised
+from raysim.report.units import is_total
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
 from raysim.runtime.events import like_ctrl_c
@@ -26,6 +29,7 @@ from raysim.runtime.logged_runs import grouped
 from raysim.simulation import Simulation
 from raysim.stored.storage import located
 from raysim.study import colours, run_folders, shipped, summary, variants as written
+from raysim.study.differences import Comparison
 from raysim.study.summary import Grid
 from raysim.study.variants import Panel
 
@@ -59,12 +63,13 @@ class Study:
         columns: table columns in addition to loss, accuracy, uplink and time.
         grid: the variants and conditions that make up the labels, if any.
         target: a metric and its value; the table then counts costs up to that target. None for whole runs.
+        baseline: the variant from which the others' differences are taken; None for the first.
 
     Attributes:
         runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
 
     Raises:
-        ConfigError: there is no variant, or a label or the name cannot name a folder.
+        ConfigError: there is no variant or no such baseline, or a label or the name cannot name a folder.
     """
 
     def __init__(
@@ -76,10 +81,17 @@ class Study:
         columns: tuple[str, ...] = (),
         grid: Grid | None = None,
         target: dict[str, float] | None = None,
+        baseline: str | None = None,
     ) -> None:
         written.require_experiments(variants, seeds)
         self.name, self.variants, self.seeds = name, dict(variants), seeds
         self.panels, self.columns, self.grid, self.target = panels, columns, grid, target
+        labels = grid.variants if grid else tuple(variants)
+        if baseline is not None and baseline not in labels:
+            raise ConfigError(
+                f"study.baseline is {baseline!r}, which is no variant. Known: {', '.join(labels)}."
+            )
+        self.baseline = labels[0] if baseline is None else baseline
         self.runs: dict[str, list[pd.DataFrame]] = {}
         self._earlier: Study | None = None  # with the settings of an earlier release
         require_folder_name("The study's name", name)
@@ -131,7 +143,9 @@ class Study:
             }
         made = {label: written.variant(tree, label, *both) for label, both in changes.items()}
         seeds = seeds or block.seeds
-        return cls(str(tree["name"]), made, seeds, block.plot, block.columns, grid, block.target)
+        return cls(
+            str(tree["name"]), made, seeds, block.plot, block.columns, grid, block.target, block.baseline
+        )
 
     def anchored(self, folder: Path) -> Study:
         """Return the study with relative paths resolved against the folder of its file, where those files exist.
@@ -143,7 +157,9 @@ class Study:
             ConfigError: the current folder has another file of that name.
         """
         made = {label: anchored(simulation, folder) for label, simulation in self.variants.items()}
-        return Study(self.name, made, self.seeds, self.panels, self.columns, self.grid, self.target)
+        return Study(
+            self.name, made, self.seeds, self.panels, self.columns, self.grid, self.target, self.baseline
+        )
 
     @classmethod
     def of_rules(cls, overrides: list[str] | None = None, seeds: int | None = None) -> Study:
@@ -187,6 +203,9 @@ class Study:
         if root is not None:
             self._go_on_as_begun(root, fresh, tell)
             run_folders.require_room(root, {name: simulation for _, name, simulation in self.experiments()})
+            if not fresh:
+                run_folders.warn_of_earlier(root, self.experiments())
+        self._warn_of_server()
         configuration = {"study.variants": ", ".join(self.variants), "study.seeds": self.seeds}
         with like_ctrl_c(), grouped(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers:
             for label, name, simulation in self.experiments():
@@ -196,6 +215,7 @@ class Study:
                     table = run_folders.metrics(one, place, fresh, known, loggers)
                 except ConfigError as error:
                     raise ConfigError(f"Variant {label!r}: {error}") from None
+                table.attrs["seed"] = simulation.seed
                 runs[label].append(table)
                 if place:
                     colours.record(place, self.name, list(self.variants).index(label))
@@ -221,10 +241,13 @@ class Study:
         root, runs, missing, known = self._root(folder), {}, 0, {}
         assert root is not None, "runs are read from a folder"
         self._go_on_as_begun(root, False, tell)
+        run_folders.warn_of_earlier(root, self.experiments())
+        self._warn_of_server()
         for label, name, simulation in self.experiments():
             state = run_folders.state(place := run_folders.inside(root, name))
             if state in run_folders.ENDED:
                 runs.setdefault(label, []).append(table := run_folders.ended(simulation, place, known))
+                table.attrs["seed"] = simulation.seed
                 state = summary.ending(table, simulation)
             else:
                 state, missing = f"left out: {state}", missing + 1
@@ -237,6 +260,15 @@ class Study:
             )
         self.runs = runs
         return self
+
+    def _warn_of_server(self) -> None:
+        """Warn if the target or a default panel judges the server's model, although clients use their own."""
+        experiments = self.variants.values()
+        cautions = [caution("study.target", column, experiments) for column in self.target or ()]
+        if any(panel.metric is None for panel in self.panels):
+            cautions.append(caution("The study", meant("loss", experiments), experiments))
+        for text in filter(None, cautions):
+            warnings.warn(text, stacklevel=2)
 
     def _go_on_as_begun(self, root: Path | str, fresh: bool, tell: Callable[[str], Any] | None) -> None:
         """Use the settings of an earlier release if it began this folder."""
@@ -263,6 +295,11 @@ class Study:
     def _root(self, folder: str | Path | None) -> Path | str | None:
         return Path("runs") / self.name if folder == "auto" else None if folder is None else located(folder)
 
+    @property
+    def headline(self) -> str:
+        """The column that table and figure show by default: "loss", or "client_loss" for clients' own models."""
+        return headline(all_tables(self._ended()))
+
     @overload
     def table(self) -> pd.DataFrame: ...
 
@@ -272,7 +309,8 @@ class Study:
     def table(self, format: Format | None = None) -> pd.DataFrame | str:
         """Return final values as mean and sample standard deviation over seeds.
 
-        If stop rules may end runs after different rounds, ``round`` is a column.
+        With stop rules or a target, ``round`` is a column. With several seeds, the ``differences`` follow in all
+        formats but LaTeX.
 
         Args:
             format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread; with conditions, a
@@ -281,9 +319,62 @@ class Study:
         Returns:
             Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``).
         """
+        if format == "latex":
+            return write(self._final_values(self.panels), format)
         if format is not None:
             return write(self._written(), format)
-        return summarised(self._ended(), (*self._rounds, *self.columns), self.target)
+        rounds = ("round",) if self.target else self._rounds
+        return summarised(self._ended(), (*rounds, *self.columns), self.target)
+
+    @overload
+    def differences(self) -> pd.DataFrame: ...
+
+    @overload
+    def differences(self, format: Format) -> str: ...
+
+    def differences(self, format: Format | None = None) -> pd.DataFrame | str:
+        """Return each variant's difference to the baseline: the mean over common seeds, with Student's 95 % interval.
+
+        With conditions, the baseline is that under the same condition. Intervals are not widened for their number.
+
+        Args:
+            format: as for ``table``.
+
+        Returns:
+            Text, or a row for each variant and each metric of the table: ``variant``, ``baseline``, ``metric``,
+            ``difference``, ``low``, ``high``, ``seeds``, and ``clear``, which says that the interval excludes 0.
+            Numbers are NaN if one of the runs diverged or missed the target.
+        """
+        if format is None:
+            return self._comparison(self.panels).numbers()
+        return write([self._differences(self.panels)], format)
+
+    def _comparison(self, panels: tuple[Panel, ...]) -> Comparison:
+        runs = self._ended()
+        if self.grid is None:
+            columns = shown_columns(self.table(), all_tables(runs), self._named(panels))
+            columns = [name for name in columns if name != "seconds"]
+            return Comparison(runs, dict.fromkeys(runs, self.baseline), columns, self.target)
+        labels = {(condition, variant): label for label, condition, variant in self.grid.cells()}
+        baselines = {label: labels[condition, self.baseline] for (condition, _), label in labels.items()}
+        return Comparison(runs, baselines, list(dict.fromkeys([*self._metrics(panels), *self._rounds])), None)
+
+    def _differences(self, panels: tuple[Panel, ...]) -> WrittenTable:
+        comparison = self._comparison(panels)
+        title = f'{self.name}: difference to "{self.baseline}", paired by seed (95 % interval)'
+        if self.grid is not None:
+            return comparison.written(title, ())
+        if not self.target:
+            return comparison.written(title, headlines(all_tables(self.runs)))
+        costs = [name for name in comparison.columns if is_total(name)]
+        return replace(comparison, columns=costs).written(title, costs)
+
+    def _metrics(self, panels: tuple[Panel, ...]) -> list[str]:
+        return [panel.metric or self.headline for panel in panels]
+
+    def _named(self, panels: tuple[Panel, ...]) -> list[str]:
+        """The columns that the study names anywhere."""
+        return [*self.columns, *self._metrics(panels), *(self.target or ())]
 
     @property
     def _rounds(self) -> tuple[str, ...]:
@@ -300,10 +391,24 @@ class Study:
         return Group(*self._written(panels))
 
     def _written(self, panels: tuple[Panel, ...] | None = None) -> list[WrittenTable]:
+        panels = panels or self.panels
+        *tables, last = self._final_values(panels)
+        if len(self.grid.variants if self.grid else self.runs) < 2:
+            return [*tables, last]
+        if self.seeds > 1:
+            return [*tables, last, self._differences(panels)]
+        return [*tables, replace(last, notes=(*last.notes, "One seed cannot tell a difference from chance."))]
+
+    def _final_values(self, panels: tuple[Panel, ...]) -> list[WrittenTable]:
+        runs = all_tables(self._ended())
         if self.grid is None:
-            return [final_values(self.table(), self.name, self.target)]
-        metrics = [*(p.metric for p in panels or self.panels), *self._rounds]
-        return summary.tables(self._ended(), self.grid, metrics, self.name)
+            return [
+                final_values(self.table(), self.name, self.target, tables=runs, named=self._named(panels))
+            ]
+        *tables, last = summary.tables(
+            self.runs, self.grid, [*self._metrics(panels), *self._rounds], self.name
+        )
+        return [*tables, replace(last, notes=notes(runs))]
 
     def figure(self, panels: tuple[Panel, ...] | None = None, **options: Unpack[Options]) -> Figure:
         """Draw curves of all variants, each in a band from its lowest to its highest seed; with conditions, heat maps.
@@ -313,7 +418,7 @@ class Study:
             options: as for ``plot``.
         """
         if self.grid is None:
-            pairs = [(p.metric, x) for p in panels or self.panels for x in p.against]
+            pairs = [(p.metric or self.headline, x) for p in panels or self.panels for x in p.against]
             return summary.figure(self._ended(), pairs, list(self.variants), self.target, **options)
         view = View.of(options)
         if view != View(title=view.title):
@@ -321,13 +426,13 @@ class Study:
                 "A study with conditions is drawn as heat maps, which take a title but no scales, limits or labels. "
                 "For curves, give the folders of its runs to raysim plot."
             )
-        figure = summary.heat_maps(self._ended(), self.grid, [p.metric for p in panels or self.panels])
+        figure = summary.heat_maps(self._ended(), self.grid, self._metrics(panels or self.panels))
         if view.title:
             figure.suptitle(literal(str(view.title)), fontsize="large")
         return figure
 
     def plot(
-        self, metric: str = "loss", against: str | list[str] = "round", **options: Unpack[Options]
+        self, metric: str | None = None, against: str | list[str] = "round", **options: Unpack[Options]
     ) -> Figure:
         """Draw a metric in a panel for each horizontal axis.
 
@@ -335,7 +440,7 @@ class Study:
         neither a standard deviation nor a confidence interval.
 
         Args:
-            metric: a column of the metrics.
+            metric: a column of the metrics; None for the ``headline``.
             against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds". "bandwidth" draws
                 the time to the study's target at each of ``Devices.bandwidths``.
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;

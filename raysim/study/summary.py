@@ -14,6 +14,8 @@ from typing_extensions import Unpack
 from raysim.core.plugin import ConfigError
 from raysim.report import plots
 from raysim.report.bandwidth import BANDWIDTH, draw_times
+from raysim.report.headline import headlines
+from raysim.report.paired import equal
 from raysim.report.plots import literal
 from raysim.report.tables import Runs, diverged, require_column, summarised
 from raysim.report.units import axis_label, direction, duration, scale, shown
@@ -29,9 +31,8 @@ if TYPE_CHECKING:
 def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
     """Describe how a run ended in one line, with its stop rule if the experiment is given."""
     last = table.iloc[-1]
-    outcome = "diverged" if diverged(table) else f"loss {shown('loss', float(last['loss']))}"
-    if "accuracy" in table and not diverged(table):
-        outcome += f", accuracy {shown('accuracy', float(last['accuracy']))}"
+    values = [f"{name.replace('_', ' ')} {shown(name, float(last[name]))}" for name in headlines([table])]
+    outcome = "diverged" if diverged(table) else ", ".join(values) or "finished"
     rows: list[Any] = table.to_dict("records")
     why = why_over(simulation, rows) if simulation and not diverged(table) else ""
     return f"{outcome}, {duration(float(last['seconds']))}" + (f" ({why})" if why else "")
@@ -143,8 +144,10 @@ def over_seeds(tables: list[pd.DataFrame], how: str) -> pd.DataFrame:
     rows = min(len(table) for table in tables)
     shared = [c for c in tables[0].columns if all(c in table for table in tables)]
     stack = np.stack([table[shared].iloc[:rows].to_numpy(np.float64) for table in tables])
-    round, loss = (stack[:, :, shared.index(name)] for name in ("round", "loss"))
-    apart = (round != round[0]).any(0) & np.isfinite(loss).all(0)
+    round = stack[:, :, shared.index("round")]
+    apart = (round != round[0]).any(0)
+    if "loss" in shared:
+        apart &= np.isfinite(stack[:, :, shared.index("loss")]).all(0)
     stack = stack[:, : int(apart.argmax()) if apart.any() else rows]
     return pd.DataFrame(getattr(np, how)(stack, axis=0), columns=shared)
 
@@ -179,7 +182,7 @@ def final(runs: Runs, grid: Grid, metric: str) -> tuple[pd.DataFrame, pd.DataFra
     """
     table = summarised(runs, [metric]).loc[[name for name, _, _ in grid.cells()]]
     shape = (len(grid.conditions), len(grid.variants))
-    table = table.reindex(columns=[metric, f"{metric}_sd", "diverged"])  # counts have no deviation
+    table = table.reindex(columns=[metric, f"{metric}_sd", "diverged"])  # wall time has no deviation
     parts = (table[name].to_numpy().reshape(shape) for name in table)
     mean, sd, diverged = (pd.DataFrame(p, grid.conditions, grid.variants) for p in parts)
     return mean, sd, diverged
@@ -212,7 +215,7 @@ def _table(runs: Runs, grid: Grid, metric: str, title: str) -> WrittenTable:
         ]
         rows.append((condition, *texts))
         best = {"max": means.max(), "min": means.min(), None: None}[direction(metric)]
-        bold |= {(i, j) for j, m in enumerate(means, 1) if m == best}
+        bold |= {(i, j) for j, m in enumerate(means, 1) if best is not None and equal(m, best)}
     return WrittenTable(title, ("condition", *grid.variants), tuple(rows), frozenset(bold))
 
 

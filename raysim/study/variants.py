@@ -76,11 +76,11 @@ class Panel(Plugin):
     """A metric to draw against one or several quantities.
 
     Args:
-        metric: column on the vertical axis.
+        metric: column on the vertical axis; None for ``loss``, or ``client_loss`` where clients use their own models.
         against: columns on the horizontal axes, with a panel for each; "bandwidth" for the time to the target.
     """
 
-    metric: str = "loss"
+    metric: str | None = None
     against: tuple[str, ...] = ("round",)
 
 
@@ -97,6 +97,7 @@ class StudyConfig(Plugin):
         columns: more columns of the metrics for the table, such as those of probes.
         target: a metric and its value, such as ``{accuracy: 0.9}``; the table then counts costs until a run first
             reaches it. None counts those of whole runs.
+        baseline: label of the variant from which the others' differences are taken; None for the first.
     """
 
     variants: dict[str, Any]
@@ -105,6 +106,7 @@ class StudyConfig(Plugin):
     plot: tuple[Panel, ...] = (Panel(against=("round", "bits_up")),)
     columns: tuple[str, ...] = ()
     target: dict[str, float] | None = None
+    baseline: str | None = None
 
     def check(self) -> None:
         """Refuse a study without variants, and variants or conditions that are not mappings."""
@@ -133,6 +135,8 @@ def block(tree: Any) -> StudyConfig:
             tree[part] = {
                 str(label): {} if changes is None else changes for label, changes in tree[part].items()
             }
+    if isinstance(tree.get("baseline"), (int, float)):  # like the labels
+        tree["baseline"] = str(tree["baseline"])
     if isinstance(tree.get("plot"), dict):
         tree["plot"] = [tree["plot"]]
     for panel in tree["plot"] if isinstance(tree.get("plot"), list) else ():

@@ -78,11 +78,12 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
         place: the sweep's folder.
         most: maximum number of rows.
     """
-    from raysim.tuning import sweep_outline, table
+    from raysim.tuning import sweep_outline, table, verdict
 
     runs, outline = sweep_outline.read_sweep(Path(place))
     printed = table.printed(table.summarised(runs, outline).head(most), outline)
-    return {"table": [printed.columns, *printed.rows], "text": outline.choice(runs)}
+    lines = [outline.choice(runs), *verdict.Verdict(runs, outline).sentences()]
+    return {"table": [printed.columns, *printed.rows], "text": "\n".join(filter(None, lines))}
 
 
 def _sweep(kind: str, folder: Path) -> Figure:

@@ -21,7 +21,12 @@ BOTH = "taken in the places of both releases: see test_old_names"
 OLD = "taken by its old name too, which the signature does not show"
 INSIDE = "raysim makes and calls it, not the user's program"
 CAUGHT = "raysim raised and caught it; it reached no program"
+HEADLINE = "None is the loss, as it was, unless clients use their own models: a corrected result"
 CHANGED = {
+    "raysim.Result.plot: default of metric": HEADLINE,
+    "raysim.Study.plot: default of metric": HEADLINE,
+    "raysim.Study: default of panels": HEADLINE,
+    "raysim.study.Study: default of panels": HEADLINE,
     "raysim.Local: places": BOTH,
     "raysim.core.interfaces.Dataset: places": BOTH,
     "raysim.Placement: default of threads": "None is 1 where there are no actors, as it was",

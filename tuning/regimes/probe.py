@@ -29,6 +29,7 @@ import dataclasses
 import functools
 import json
 import math
+import warnings
 from collections.abc import Callable, Mapping
 from importlib.metadata import version
 from pathlib import Path
@@ -43,6 +44,7 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchored
 from raysim.files.folder_names import require_folder_name
 from raysim.optimizers.mass import MaSS
+from raysim.report.headline import caution
 from raysim.report.written_table import WrittenTable, csv
 from raysim.runtime.events import like_ctrl_c
 from raysim.simulation import Simulation
@@ -87,6 +89,8 @@ class Regimes:
         self, block: RegimesConfig, variants: Mapping[str, Simulation], name: str = "regimes"
     ) -> None:
         metric = in_common(block.metric, [s.evaluation for s in variants.values()])
+        if text := caution("regimes.metric", metric, variants.values()):
+            warnings.warn(text, stacklevel=2)
         self.block = dataclasses.replace(block, metric=metric)
         # Otherwise hundreds of runs would be logged.
         self.variants = {label: s.replaced(loggers=()) for label, s in variants.items()}

@@ -211,6 +211,6 @@ def _traceback(trial: Any) -> str:
 
 
 def _status(rows: list[dict[str, Any]], result: dict[str, Any]) -> str:
-    if rows and not math.isfinite(rows[-1]["loss"]):
+    if rows and not math.isfinite(rows[-1].get("loss", 0)):
         return "diverged"
     return "finished" if result["status"] == "finished" else "stopped"

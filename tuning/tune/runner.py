@@ -419,7 +419,7 @@ def _last(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
         "values": runs[0].values,
         "round": max(run.round for run in runs),
         "objective": mean if math.isfinite(mean) else worst,
-        "loss": math.fsum(run.rows[-1]["loss"] for run in runs) / len(runs),
+        "loss": math.fsum(run.rows[-1].get("loss", math.nan) for run in runs) / len(runs),
         "status": "known",
         "done": True,
         "rows": "{}",

@@ -144,7 +144,8 @@ class SweepTrial(tune.Trainable):
         columns = [c for c in last[0] if c != "round" and all(c in row for row in last)]
         means = {c: math.fsum(row[c] for row in last) / len(last) for c in columns}
         if not diverged:
-            self.definition.require_metric(columns)
+            # With Evaluation.every, the last row may lack the clients' metrics; the first has them.
+            self.definition.require_metric(dict.fromkeys([*columns, *self.runs[0].rows[0]]))
         values = [reached(run.rows, block.metric, mode, block.at) for run in self.runs]
         value = math.nan if diverged else math.fsum(values) / len(values)
         worst = WORST if mode == "min" else -WORST

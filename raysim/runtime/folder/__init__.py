@@ -3,4 +3,5 @@
 run_folder.py     writes a run's folder, from the start of the run to its end
 resuming.py       checks that a run continues with its data and network, and chooses its checkpoint
 corrections.py    warns where the release that began a run computed something wrong
+metric_corrections.py    the same for metrics and early stops, also of runs that studies and sweeps reuse
 """

@@ -38,6 +38,7 @@ from raysim.engine.allocator import give_back
 from raysim.files.file_systems import StorageError, advice, reason
 from raysim.files.folder_names import command
 from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
+from raysim.report.headline import is_personal
 from raysim.runtime.folder import corrections, resuming
 from raysim.stopping import Ending, written
 from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
@@ -433,6 +434,7 @@ class RunFolder(RunRecord):
             "round": run.server.round,
             "rounds": run.simulation.rounds,
             "stop": written(run.simulation.stop),
+            "personal": is_personal(run.simulation),
             "form": run.ready.form,
             "block": run.ready.block,
             "seconds": run.tally.seconds,

@@ -13,6 +13,7 @@ import {html, useEffect, useRef, useState} from "./view.js";
 const FIRST = 10; // lines to draw if nothing is ticked
 const MOST = 60; // lines to draw at most
 const USUAL = ["accuracy", "loss", "train_loss", "consensus"];
+const OF_CLIENTS = ["client_accuracy", "client_loss"];
 const AXES = ["round", "bits_up", "seconds", "sim_seconds", "client_updates"]; // other totals follow
 
 /**
@@ -34,10 +35,17 @@ export function drawingOf(lines, ticked, names) {
   return {drawn, looks: marks(drawn, colour, dash), fields, axes, colour, dash, against, of};
 }
 
+/** The two metrics to show by default: those of the clients' own models if a run is personal and all measure them. */
+export function usualOf(runs, names) {
+  const begun = runs.filter((run) => run.rows);
+  const shared = OF_CLIENTS.filter((name) => begun.every((run) => name in run.metrics));
+  if (shared.length && begun.some((run) => run.personal)) return shared;
+  return USUAL.filter((name) => names.includes(name)).slice(0, 2);
+}
+
 /** All charts, with their controls and legend. */
-export function Charts({drawing, names, lit, light}) {
+export function Charts({drawing, names, usual, lit, light}) {
   if (!names.length) return html`<p class="quiet">No metrics yet.</p>`;
-  const usual = USUAL.filter((name) => names.includes(name)).slice(0, 2);
   const wanted = view.charts.filter((name) => names.includes(name));
   const metrics = wanted.length ? wanted : usual.length ? usual : names.slice(0, 1);
   const others = names.filter((name) => !metrics.includes(name) && name !== "round");

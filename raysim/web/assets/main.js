@@ -1,7 +1,7 @@
 // The page: the table of runs, details, charts, and the pages for new runs and the cluster.
 
 import {onView, show, view} from "./address.js";
-import {Charts, drawingOf} from "./charts.js";
+import {Charts, drawingOf, usualOf} from "./charts.js";
 import {Cluster} from "./cluster.js";
 import {Compare} from "./compare.js";
 import {onCurves} from "./curves.js";
@@ -21,7 +21,8 @@ function App() {
   const {passes, unclear} = filter(view.filter, here);
   const found = here.filter(passes);
   const names = [...new Set(here.flatMap((run) => Object.keys(run.metrics)))].sort();
-  const chosen = names.includes(view.metric) ? view.metric : names.includes("accuracy") ? "accuracy" : "loss";
+  const usual = usualOf(here, names);
+  const chosen = names.includes(view.metric) ? view.metric : (usual[0] ?? "loss");
   const heads = columns(found, chosen);
   const ticked = new Set(view.ticked);
   const tickedRuns = all.filter((run) => ticked.has(run.path));
@@ -41,7 +42,7 @@ function App() {
         ${!here.length && !collection && html`<${Nothing} />`}
         ${open && html`<${Details} key=${open.path} run=${open} runs=${groupOf(open, lines)} />`}
         ${collection > 0 && html`<${Folder} key=${view.folder} path=${view.folder} changed=${collection} />`}
-        ${here.length > 0 && html`<${Charts} ...${{drawing, names, lit, light}} />`}
+        ${here.length > 0 && html`<${Charts} ...${{drawing, names, usual, lit, light}} />`}
         <${Compare} lines=${tickedLines} />
       </main>
     `}

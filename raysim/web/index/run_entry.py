@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from raysim.core.plugin import ConfigError
+from raysim.report.headline import ranks_clients
 from raysim.spec.fields import flat, label
 from raysim.spec.yaml_text import read_yaml
 from raysim.stored import manifest
@@ -38,6 +39,7 @@ class Entry:
         self.written: int | None = None  # rows of metrics according to run.json, once the run has ended
         self.number = 0  # see run_index.py
         self.name = ""  # for a trial: its values of the swept fields
+        self.personal = False  # whether it is judged by the clients' own models
 
     @property
     def home(self) -> str:
@@ -62,6 +64,7 @@ class Entry:
         message = facts.get("error") or facts.get("reason")
         self.facts = {n: facts[n] for n in ("status", "round", "rounds", "seconds") if n in facts}
         self.facts["message"] = message
+        self.personal = bool(facts.get("personal"))
         self.written = facts.get("metrics", {}).get("rows")
         return True
 
@@ -119,6 +122,7 @@ class Entry:
             "kind": self.kind,
             "round": max(int(latest) if math.isfinite(latest) else 0, self.facts.get("round", 0)),
             **{key: self.facts[key] for key in facts if self.facts.get(key) is not None},
+            **({"personal": True} if self.personal else {}),
             "changed": round(self.changed, 1),
             "version": self.log.version,
             "rows": self.log.rows,
@@ -141,6 +145,7 @@ class Trials:
         self.path, self.bytes = path, 0
         self._base: Config = {}
         self._seeds = False  # whether each configuration has several seeds
+        self._personal = False
 
     def read_on(self, scan: Scan) -> Iterator[Entry]:
         """Yield new trials. Lines that were changed are skipped, as in the terminal."""
@@ -148,6 +153,7 @@ class Trials:
             text = scan.read(self.path, "sweep.yaml").decode(errors="replace")
             self._base = configuration(text, "sweep")
             self._seeds = configuration(text).get("sweep.seeds", 1) != 1
+            self._personal = ranks_clients(text)
         while complete := _complete_lines(scan.read(self.path, "trials.jsonl", self.bytes)):
             self.bytes += len(complete)
             for line in complete.decode(errors="replace").splitlines():
@@ -166,6 +172,7 @@ class Trials:
         under = tuple(f"{path}." for path in values)
         kept = {path: value for path, value in self._base.items() if not path.startswith(under)}
         entry.config = plain(kept | values | {"seed": run["seed"]})
+        entry.personal = self._personal
         entry.log.add_rows(run["rows"])
         message = str(run.get("error") or "").strip().rpartition("\n")[2]
         entry.facts = {"status": str(run["status"]), "message": message or None}

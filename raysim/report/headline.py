@@ -1,0 +1,117 @@
+"""A run's headline: the loss of the models that are used, by which tables, figures, sweeps and patience judge it.
+
+It is ``loss``, that of the server's model, or ``client_loss`` for a personal run. Runs that are compared share one
+headline, which is the clients' if any of them is personal.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from raysim.experiment import Experiment
+from raysim.rule import Rule
+
+if TYPE_CHECKING:
+    from pandas import DataFrame
+
+OF_SERVER = ("loss", "accuracy")
+OF_CLIENTS = ("client_loss", "client_accuracy")
+UNMEASURED = (
+    "Clients use models of their own, but this judges the server's model, which may be much worse. To judge theirs "
+    "(client_loss, client_accuracy), hold out examples in every run: evaluation.test=0.2."
+)
+ALSO_OWN = "This judges the server's model. The clients' own models are measured too, as client_loss."
+
+# ---- from experiments ------------------------------------------------------------------------------------------------
+
+
+def has_personal_models(experiment: Experiment) -> bool:
+    """Return whether clients keep layers or models for their own use. Those of gossip only approach their mean."""
+    rule = experiment.rule
+    return bool(experiment.keep) or rule.personal or type(rule).personal_models is not Rule.personal_models
+
+
+def is_personal(experiment: Experiment) -> bool:
+    """Return whether a run is about the clients' models, by its method or by ``Evaluation.models``."""
+    models = experiment.evaluation.models
+    if "own" in models and (has_personal_models(experiment) or "server" not in models):
+        return True
+    return "tuned" in models
+
+
+def meant(column: str, experiments: Collection[Experiment]) -> str:
+    """Return the clients' column in place of one that ``misleads``, if all runs measure clients."""
+    if not misleads(column, experiments) or not all(each.evaluation.test for each in experiments):
+        return column
+    metric = column.removeprefix("val_")
+    return f"{column.removesuffix(metric)}client_{metric}"
+
+
+def misleads(column: str, experiments: Collection[Experiment]) -> bool:
+    """Return whether a column measures the server's model, although a run is personal."""
+    metric = column.removeprefix("val_")
+    return any(is_personal(each) and metric in each.evaluation.measured for each in experiments)
+
+
+def caution(field: str, column: str, experiments: Collection[Experiment]) -> str:
+    """Return a warning if a field of the user's judges by a column that ``misleads``, else ""."""
+    if not misleads(column, experiments):
+        return ""
+    other = meant(column, experiments)
+    if other == column:
+        return f"{field} reads {column}. {UNMEASURED}"
+    return f"{field} reads {column}, which is that of the server's model. That of the clients' own models is {other}."
+
+
+# ---- from metrics ----------------------------------------------------------------------------------------------------
+
+
+def metrics_table(rows: Sequence[Mapping[str, Any]], personal: bool) -> DataFrame:
+    """Return a run's metrics as a table, with ``attrs["personal"]``.
+
+    A loss that only the first rows have is dropped: an earlier release guessed it, and a gap reads as divergence.
+    """
+    import pandas as pd  # imported late, because it takes half a second
+
+    table = pd.DataFrame(rows)
+    if rows and "loss" not in rows[-1]:
+        table = table.drop(
+            columns=[name for name in (*OF_SERVER, *OF_CLIENTS) if name not in rows[-1]], errors="ignore"
+        )
+    table.attrs["personal"] = personal
+    return table
+
+
+def ranks_clients(sweep_yaml: str) -> bool:
+    """Return whether a stored sweep has a metric or a target of the clients' models."""
+    block = sweep_yaml.rpartition("\nsweep:")[2]
+    return re.search(r"\b(metric|at):[\s{]*(val_)?client_(?!updates)", block) is not None
+
+
+def headlines(tables: Collection[DataFrame]) -> list[str]:
+    """Return the headline of these runs, followed by the accuracy of the same models, as far as they are measured."""
+    if any(table.attrs.get("personal") for table in tables):
+        names = [name for name in OF_CLIENTS if all(name in table for table in tables)]
+        if names:
+            return names
+    return _measured(OF_SERVER, tables) or _measured(("train_loss",), tables)
+
+
+def headline(tables: Collection[DataFrame]) -> str:
+    """Return the column by which these runs are judged if the user names none."""
+    return next(iter(headlines(tables)), "loss")
+
+
+def notes(tables: Collection[DataFrame]) -> tuple[str, ...]:
+    """Return a sentence on whose models the headline measures, if clients have their own."""
+    if headline(tables) in OF_CLIENTS:
+        return ("Client metrics are those of the model that each client uses, on its own test examples.",)
+    if any(table.attrs.get("personal") for table in tables):
+        return (UNMEASURED,)
+    return (ALSO_OWN,) if any("own_loss" in table for table in tables) else ()
+
+
+def _measured(names: Sequence[str], tables: Collection[DataFrame]) -> list[str]:
+    return [name for name in names if any(name in table and table[name].count() for table in tables)]

@@ -1,0 +1,100 @@
+"""Checks the loss that raysim guesses from the targets when clients train with a function, whose loss it cannot see."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raysim.core.losses import HIDDEN, CrossEntropy, MarkedCrossEntropy, SquaredError, Standardized
+from raysim.data import ComponentDecoupled, GaussianRegression, Quadratic, Teacher
+from raysim.network.tensors import as_tensor
+from raysim.runtime.torch_check import is_users
+
+if TYPE_CHECKING:
+    from raysim.runtime.prepare import Prepared
+    from raysim.simulation import Simulation
+
+_LEAST_SQUARES = (ComponentDecoupled, GaussianRegression, Quadratic, Teacher)
+_LOSSES = ("loss", "perplexity")
+_EXAMPLES = 2  # the outputs of a language model are large
+
+
+class Doubt(NamedTuple):
+    """A warning about the guessed loss, and the metrics that are left out because of it."""
+
+    warning: str = ""
+    left_out: tuple[str, ...] = ()
+
+
+def is_guessed(simulation: Simulation) -> bool:
+    """Return whether clients train with a function, and neither the experiment nor its data name a loss."""
+    if simulation.local.train is None or isinstance(simulation.data, _LEAST_SQUARES):
+        return False
+    return simulation.loss is None and getattr(simulation.data, "loss", None) is None
+
+
+def doubt(ready: Prepared) -> Doubt:
+    """Return what speaks against the guess.
+
+    Nothing does for labels and a network that returns logits or log-probabilities: their cross-entropy is the
+    negative log-likelihood, whichever loss trains them.
+    """
+    if not is_guessed(ready.simulation):
+        return Doubt()
+    data = ready.setup.dataset
+    if type(data.loss) in (SquaredError, Standardized):
+        return _of_numbers(data.y_test)
+    if type(data.loss) not in (CrossEntropy, MarkedCrossEntropy):
+        return Doubt()
+    x_n = as_tensor(data.x_test[:_EXAMPLES])
+    y_n = as_tensor(data.y_test[:_EXAMPLES])
+    if any(_repeats(tokens, y_n) for tokens in ready.network.inputs(x_n).values()):
+        return _unfit(
+            "the targets repeat the inputs, so the function probably shifts them",
+            "give the next tokens as targets, or set Simulation.loss, such as ModelLoss",
+            (*_LOSSES, "accuracy"),
+        )
+    if is_users(ready.simulation.model) and _returns_probabilities(ready, x_n):
+        return _unfit(
+            "the network returns probabilities, where cross-entropy needs logits",
+            "return logits, or set Simulation.loss to a function (out, y) -> loss of each example",
+        )
+    return Doubt()
+
+
+def _of_numbers(y_n: np.ndarray) -> Doubt:
+    if np.isin(y_n, (0, 1)).all() or np.isin(y_n, (-1, 1)).all():
+        return _unfit(
+            "the targets are floats that look like labels",
+            "set Simulation.loss: BinaryCrossEntropy for logits, SquaredError, or a function (out, y) -> loss of each "
+            "example",
+        )
+    return Doubt(
+        "raysim cannot see the loss in Local.train. The column loss is a guess: half the squared error between outputs "
+        "and targets. Set Simulation.loss to SquaredError to confirm it, or to the loss that you train on."
+    )
+
+
+def _unfit(reason: str, cure: str, left_out: tuple[str, ...] = _LOSSES) -> Doubt:
+    names = " or ".join(name for name in left_out if name != "perplexity")
+    return Doubt(
+        f"raysim cannot see the loss in Local.train, and {reason}. So the run has no test {names}, and stop rules on "
+        f"it never apply. Rules and selections that compute losses still use a guess. To measure it, {cure}.",
+        left_out,
+    )
+
+
+def _repeats(tokens: Tensor, y_n: Tensor) -> bool:
+    """Return whether targets equal an input of several different tokens, wherever they count."""
+    if y_n.dim() != 2 or tokens.shape != y_n.shape:
+        return False
+    counted = y_n != HIDDEN
+    return bool((tokens == y_n)[counted].all()) and len(y_n[counted].unique()) > 2
+
+
+def _returns_probabilities(ready: Prepared, x_n: Tensor) -> bool:
+    out_n = ready.network.predicted(ready.network.initial(), x_n).float()
+    return bool((out_n >= 0).all()) and torch.allclose(out_n.sum(-1), out_n.new_ones(()), atol=1e-4)

@@ -1,0 +1,109 @@
+"""Each variant's paired difference to a baseline, and which variants a study cannot tell from the best."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+
+import pandas as pd
+
+from raysim.report.paired import Difference, equal, paired
+from raysim.report.tables import Runs, counted_value
+from raysim.report.units import direction, label, scale
+from raysim.report.written_table import WrittenTable
+
+Values = Mapping[str, Mapping[int, float]]
+"""A column's value by variant and seed."""
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The variants of a study, each beside its baseline.
+
+    Args:
+        runs: metrics by label, with their seeds in ``attrs``.
+        baselines: the label of each label's baseline.
+        columns: the columns to compare.
+        target: the target up to which totals count.
+    """
+
+    runs: Runs
+    baselines: Mapping[str, str]
+    columns: Sequence[str]
+    target: dict[str, float] | None
+
+    def numbers(self) -> pd.DataFrame:
+        """Return a row for each column and each variant but the baselines."""
+        rows = [
+            (variant, self.baselines[variant], column, *found, found.clear)
+            for column in self.columns
+            for variant, found in self._differences(column).items()
+        ]
+        return pd.DataFrame(
+            rows, columns=["variant", "baseline", "metric", "difference", "low", "high", "seeds", "clear"]
+        )
+
+    def written(self, title: str, ranked: Sequence[str]) -> WrittenTable:
+        """Return the differences with units, and below them the best variant by each column in ``ranked``."""
+        found = {column: self._differences(column) for column in self.columns}
+        # Costs are often the same for all variants.
+        shown = [c for c in found if c in ranked or any(d.difference != 0 for d in found[c].values())]
+        variants = [variant for variant, baseline in self.baselines.items() if variant != baseline]
+        rows = tuple((variant, *(_cell(c, found[c][variant]) for c in shown)) for variant in variants)
+        notes = [verdict(column, self._values(column)) for column in ranked]
+        if any(cell.endswith("?") for row in rows for cell in row[1:]):
+            notes.insert(0, "? These seeds cannot tell the variant from the baseline.")
+        return WrittenTable(title, ("variant", *map(label, shown)), rows, notes=tuple(filter(None, notes)))
+
+    def _values(self, column: str) -> Values:
+        return {
+            variant: {
+                t.attrs.get("seed", i): counted_value(t, column, self.target) for i, t in enumerate(tables)
+            }
+            for variant, tables in self.runs.items()
+        }
+
+    def _differences(self, column: str) -> dict[str, Difference]:
+        values = self._values(column)
+        return {
+            variant: paired(values[variant], values.get(baseline, {}))
+            for variant, baseline in self.baselines.items()
+            if variant != baseline
+        }
+
+
+def verdict(column: str, values: Values) -> str:
+    """Name the variants with the best mean, and those whose paired difference to it is not clear; or return ""."""
+    means = {variant: fmean(by_seed.values()) for variant, by_seed in values.items()}
+    means = {variant: mean for variant, mean in means.items() if math.isfinite(mean)}
+    mode = direction(column)
+    if not means or mode is None:
+        return ""
+    best = max(means.values()) if mode == "max" else min(means.values())
+    tied = [variant for variant in means if equal(means[variant], best)]
+    close = [v for v in means if v not in tied and not paired(values[v], values[tied[0]]).clear]
+    text = f"Best by {label(column)}: {'a tie of ' * (len(tied) > 1)}{_listed(tied)}."
+    return f"{text} These seeds cannot tell that from {_listed(close)}." if close else text
+
+
+def _listed(variants: Sequence[str]) -> str:
+    return ", ".join(f'"{variant}"' for variant in variants)
+
+
+def _cell(column: str, found: Difference) -> str:
+    """Format a difference and its interval in one unit, with three digits of the largest number."""
+    if not math.isfinite(found.difference):
+        return "–" if found.seeds else "no common seed"
+    numbers = [number for number in (found.difference, found.low, found.high) if math.isfinite(number)]
+    largest = max(map(abs, numbers))
+    if not largest:
+        return "tie"
+    divisor, unit = scale(column, largest)
+    decimals = max(0, 2 - math.floor(math.log10(largest / divisor)))
+    style = f"+,.{decimals}f" if decimals < 8 else "+.2e"
+    mean, *ends = (format(number / divisor, style) for number in numbers)
+    interval = f"({', '.join(ends)})" if found.low < found.high else ""
+    words = (mean, interval, unit.replace("%", "points"), "" if found.clear else "?")
+    return " ".join(filter(None, words))
