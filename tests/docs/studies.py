@@ -19,6 +19,10 @@ def check(namespace, folder):
         loss, accuracy, _ = PAGE.split(f"\n| {label} | ")[1].split(" | ", 2)
         assert row["loss"] == pytest.approx(float(loss.split()[0]), abs=0.002)
         assert row["accuracy"] == pytest.approx(float(accuracy.split()[0]) / 100, abs=0.003)
+    for row in namespace["study"].differences().query("metric == 'loss'").itertuples():
+        cell = PAGE.split(f"\n| {row.variant} | ")[2].split(" | ")[0]
+        shown = [float(word.strip("(,)")) for word in cell.split()]
+        assert [row.difference, row.low, row.high] == pytest.approx(shown, abs=0.002)
     for block in blocks(PAGE, "sh"):
         (line,) = commands(f"```sh\n{block.code}```")
         ended = CliRunner().invoke(app, shlex.split(line)[1:])
