@@ -4,8 +4,9 @@
 #   raysim plot --clients runs/personal/Ditto-0             each client of one run, by its size and labels
 #
 # Each client is tested on its own examples. Training alone, clients average 85 %, but the worst tenth get 35 %. One
-# shared model gets 94 and 69 %; a few fine-tuning steps on each client, or Ditto's personal model, raise that to 98 and
-# 81 %. Layers and models that only the client trains (FedPer, APFL) have too few examples here: 87 and 91 %.
+# shared model gets 94 and 67 %. A few fine-tuning steps on each client raise that to 97 and 74 %, and Ditto's personal
+# models to 97 and 76 %. Layers and models that only the client trains (FedPer, APFL) have too few examples here: their
+# clients average 86 and 89 %.
 
 data: Digits
 partition: {name: Dirichlet, clients: 50, alpha: 0.1, min_examples: 5}
@@ -17,7 +18,7 @@ evaluate_every: 5
 evaluation: {test: 0.3, models: [own]}
 
 study:
-  seeds: 2
+  seeds: 5
   variants:
     one model for all: {evaluation.models: [server]}
     the same, fine-tuned: {evaluation.models: [tuned]}

@@ -31,3 +31,4 @@ study:
     power of choice: {selection: {name: PowerOfChoice, candidates: 20}}
     Oort: {selection: Oort}
   plot: {metric: loss, against: [round, sim_seconds]}
+  columns: [bits_down]
