@@ -1,6 +1,7 @@
 """Sweeps read from their folders without their experiments: the same tables, and nothing that is imported."""
 
 import sys
+from dataclasses import replace
 
 import pytest
 import torch
@@ -11,11 +12,13 @@ from tests.tuning.parts import LR, refused, tiny
 from tuning import table
 from tuning.sweep import Sweep
 from tuning.sweep_outline import SweepOutline, read_sweep
+from tuning.verdict import Verdict
 
 
 def printed(folder):
     runs, outline = read_sweep(folder)
-    return table.printed(table.summarised(runs, outline), outline)
+    notes = Verdict(runs, outline).sentences()
+    return replace(table.printed(table.summarised(runs, outline), outline), notes=notes)
 
 
 @pytest.mark.parametrize(

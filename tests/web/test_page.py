@@ -10,6 +10,7 @@ import yaml
 
 import raysim as rs
 import tuning
+from tests.study.families import held_out
 from tests.web.browser import until
 from tests.web.load import bytes_of_ten_rounds
 from tests.web.made_runs import MadeRun, falling, many, row, with_fields
@@ -40,6 +41,13 @@ def saved(page, kind):
 def drawn(page):
     """Names of the lines that the first chart draws."""
     return re.findall(r'<text x="[\d.]+" y="4[\d.]+">([^<]+)</text>', saved(page, "svg"))
+
+
+def test_personal_runs_are_shown_by_their_clients_models(tmp_path, served):
+    held_out(keep=["3.*"], rounds=1).run(tmp_path / "personal")
+    page = served().page
+    until(page, lambda: "best client accuracy" in heads(page))
+    until(page, lambda: "client accuracy" in saved(page, "svg"))
 
 
 def test_the_table_shows_status_results_and_differing_fields(tmp_path, served):

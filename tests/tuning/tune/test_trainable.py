@@ -70,6 +70,15 @@ def trial_of(p, point):
     return trial
 
 
+def test_a_trial_may_report_between_measurements_of_its_clients():
+    sim = tiny(rule=rs.rules.Ditto(lam=1), rounds=4, evaluation=rs.Evaluation(test=0.2, every=2))
+    trial = trial_of(defined({LR: [0.1]}, sim, how="tune"), {"trial": 0, "seeds": "0", LR: 0.1})
+    assert "client_loss" not in trial.step()
+    second = trial.step()
+    assert second["objective"] == second["client_loss"]
+    trial.cleanup()
+
+
 def test_a_trial_reports_new_rows_only_and_takes_over_anothers_state(tmp_path):
     p = defined({LR: [0.1, 0.3]}, tiny(rounds=4), how="tune", reports=2)
     trial = trial_of(p, {"trial": 0, "seeds": "0,1", LR: 0.1})
