@@ -277,7 +277,7 @@ def test_the_table_best_experiment_and_figures_of_a_sweep(tmp_path, here):
     assert json.loads(table[2]) == {
         "kind": "sweep",
         "table": [list(row) for row in (printed.columns, *printed.rows)],
-        "text": found.choice(),
+        "text": "\n".join([found.choice(), *found.notes()]),
         "best": (tmp_path / "s/best.yaml").read_text(),
     }
     assert len(printed.rows) == 12
