@@ -20,5 +20,6 @@ Both:
     exchange.py           the request, the answers, and their sum with the same bits on any number of hosts
     channel.py            an experiment's transforms and compressor
     transforms.py         base classes of transforms; sender.py and server_context.py are what they are given
+    watched.py            notices what parts read in a private run
     encoding.py           compressed messages as fields of bits; abstaining.py lets sign compressors send zeros
 """

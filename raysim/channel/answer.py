@@ -21,6 +21,7 @@ from torch import Tensor
 from raysim.channel.exchange import Exchange, Partial, Reduce, Tree, added, joined_reports, name_of, parts_of
 from raysim.channel.recorded import record, recorded_sum
 from raysim.channel.sending import send
+from raysim.channel.watched import READ_AT_CLIENT, watched
 from raysim.core.gpu_arithmetic import gpu_arithmetic
 from raysim.core.plugin import ConfigError
 from raysim.engine import global_generators
@@ -87,6 +88,7 @@ def run_block(
         reduce: reduces their rows; a stack of trials has a sum for each trial.
     """
     parts, moved, bits_C = (), None, None
+    exchange = _with_watched_function(exchange, cohort)
     group_C = None if exchange.group_N is None else exchange.group_N[cohort.ids_C]
     one_sum = group_C is None or (group_C == group_C[0]).all()
     if (
@@ -109,6 +111,25 @@ def run_block(
         )
     cohort.state.commit()  # last, so that clients can begin again if memory runs out
     return BlockResult(parts, moved, cohort.bits_C if bits_C is None else bits_C, cohort.reports, cohort.work)
+
+
+def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
+    """Return the request with a user's function made to report if it reaches examples or losses past DP-SGD."""
+    function = exchange.function
+    noised = cohort.local.privacy is not None and cohort.local.privacy.noise_multiplier != 0
+    if cohort.measure or not noised or not global_generators.has_own_code((function, exchange.shared)):
+        return exchange
+
+    def read(name: str) -> Any:
+        if name in ("host", "workspace", "reports"):
+            cohort.report(READ_AT_CLIENT + name, torch.ones(len(cohort)))
+        return getattr(cohort, name)
+
+    @functools.wraps(function)
+    def watching(_: Cohort, *shared: Any, **options: Any) -> Any:
+        return function(watched(cohort, read), *shared, **options)
+
+    return replace(exchange, function=watching)
 
 
 def _weights(cohort: Cohort, reduce: Reduce) -> Tensor:

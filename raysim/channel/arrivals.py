@@ -158,6 +158,7 @@ class Arrivals(Ledger):
         """Store the channel's state for these clients' messages."""
         self._server = clients.settled(self._server)
         self.notes |= clients.notes
+        self.withdrawn |= clients.withdrawn
 
     def _trained_ahead(self) -> Tensor:
         """Return the row of the client that arrived. If it is not trained yet, train all working clients first."""

@@ -101,7 +101,8 @@ class Clients(Ledger):
         self.held_sums: HeldSums | None = None
         self._names = MessageNames()
         self._downlink = Downlink(channel, plan, self.total, state)
-        self._uplink = Uplink(channel, plan, self.total, state, self)
+        late_C = plan.ids_C[:0] if late is None else late[0]
+        self._uplink = Uplink(channel, plan, self.total, state, self, late_C)
         self._bits_mixed = self._exchanges = 0
         self._on_ring = clock is not None and clock.times.devices.collectives
         self._top = dict(state.groups)
@@ -128,13 +129,15 @@ class Clients(Ledger):
         answer = ask(self.fleet, request)  # hosts run their blocks, and their sums are added
         if self.statistics:
             self.statistics.take_out(answer)
+        if exchange.measure or (exchange.reduce != "none" and not sends):
+            self.looks.append((exchange.function, exchange.measure))
         if not exchange.measure:
             self._exchanges += 1
             self._continue_reports(answer)
             self.count([answer], sends and not self._on_ring)  # reports, work, and bits to the server
             sent: float | np.ndarray | Collective | None = None
+            self._uplink.count(answer, sends)
             if sends:
-                self._uplink.count(answer)
                 sent = (
                     self._passed(self._collective(answer, exchange)) if self._on_ring else sent_bits(answer)
                 )
@@ -477,13 +480,15 @@ class Clients(Ledger):
     def settled(self, server: Server) -> Server:
         """The server after the round, with its running statistics and the state of channel and clock."""
         self._downlink.settle(answered=self._uplink.used)
-        self._uplink.settle()
+        self._uplink.settle(self.cohort_shows)
         if self.protects:
             self.ignore_diverged_clients()  # such a transform sends zeros for rows that are not finite
         return self.skipped(self.statistics.settled(server) if self.statistics else server)
 
     def skipped(self, server: Server) -> Server:
         """The server with the state of channel and clock: all that changes if no client is counted."""
+        if not self.number and not self.plan.expected:  # an empty secret sample still gets its noise
+            self._uplink.settle_skipped()
         state = replace(
             server.state, uplink=self._uplink.state, downlink=self._downlink.copies, groups=self._top
         )
@@ -497,8 +502,9 @@ class Clients(Ledger):
         return Server(server.x_or_deferred, server.round, state, server.statistics)
 
     def follow(self, message: Clients) -> None:
-        """Remember what all clients received before the round was skipped, or the next difference would omit it."""
+        """Remember what clients received and sent before the round was skipped, for the next difference and for ε."""
         self._downlink.copies = message._downlink.copies
+        self._uplink.follow(message._uplink)
 
     def hold(self, earlier: Clients) -> None:
         """Do not send again what these clients received as candidates of this round."""

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import warnings
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any
 
 import numpy as np
 
@@ -12,6 +15,7 @@ from raysim.channel.exchange import Partial
 from raysim.engine.work import EXAMPLES, Work
 
 BITS = "message_bits"  # metric: bits that each client sent through transforms
+OF_STAGE = "report of stage "  # a transform's report travels under this, its position, a space and its name
 LOST = (
     "The training of some clients diverged. The rule continues without them, and metrics leave them out. The metric "
     "lost_clients counts them in each round."
@@ -24,6 +28,13 @@ class Ledger:
     Args:
         weight_C: each client's weight in metrics: its number of examples.
         recording: whether hosts keep what each client sends (see ``channel/recorded.py``).
+
+    Attributes:
+        reports: by name, [C]. Of several with one name, that of the client function, or else of the last transform.
+        stage_reports: those of each transform, by its position in the uplink.
+        withdrawn: why a column of ε does not hold after this round, by column.
+        looks: client functions whose results the server got without a message, and whether each only measured.
+        cohort_shows: whether the model may show who took part, by more than their rows.
     """
 
     withstand = old_names.Attribute("ignore_diverged_clients")
@@ -40,6 +51,16 @@ class Ledger:
         # Whether clients have taken local steps, and whether they have used all their examples.
         self.stepped = self.passed = False
         self.works: list[Work] = []  # of each exchange
+        self.stage_reports: defaultdict[int, dict[str, np.ndarray]] = defaultdict(dict)
+        self._of_functions: set[str] = set()  # names of the client functions' reports
+        self.withdrawn: dict[str, str] = {}
+        self.looks: list[tuple[Callable[..., Any], bool]] = []
+        self.cohort_shows = False
+
+    def withdraw(self, columns: tuple[str, ...], reason: str) -> None:
+        """Say that these columns of ε do not hold, if the run has them (see ``runtime/guarantee.py``)."""
+        for column in columns:
+            self.withdrawn.setdefault(column, reason)
 
     def note(self, name: str, value: float) -> None:
         """Add a metric of the whole round."""
@@ -57,7 +78,7 @@ class Ledger:
         self.stepped |= bool(work.rounds or work.steps)
         self.passed |= bool(work.passes)
         for name in partials[0].reports:
-            self.reports[name] = np.concatenate([p.reports[name] for p in partials])
+            self._keep(name, np.concatenate([p.reports[name] for p in partials]))
         bits = [p.bits_C for p in partials if p.bits_C is not None]
         if bits:
             self.sent_bits_C = self.sent_bits_C + np.concatenate(bits)
@@ -68,6 +89,17 @@ class Ledger:
         elif sends:
             self.bits_up += FLOAT * partials[0].width * len(self._weight_C)
             self.bits_C += FLOAT * partials[0].width
+
+    def _keep(self, name: str, value_C: np.ndarray) -> None:
+        """Keep a report where the part that made it reads it, and for the metrics."""
+        if not name.startswith(OF_STAGE):
+            self._of_functions.add(name)
+            self.reports[name] = value_C
+            return
+        place, _, name = name.removeprefix(OF_STAGE).partition(" ")
+        self.stage_reports[int(place)][name] = value_C
+        if name not in self._of_functions:
+            self.reports[name] = value_C
 
     def ignore_diverged_clients(self) -> None:
         """Leave clients whose training diverged out of the metrics, for rules that tolerate them.

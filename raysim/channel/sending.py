@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import warnings
 from collections.abc import Callable
 from typing import Any
@@ -11,6 +12,7 @@ from torch import Tensor
 
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Exchange, name_of, parts_of
+from raysim.channel.ledger import OF_STAGE
 from raysim.channel.over_senders import OverSenders
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Transform
@@ -93,11 +95,16 @@ def _sent(
     for i, stage in enumerate(exchange.uplink):
         mine = {name.removeprefix(f"{p}."): v for name, v in known[i].items()}
         sender = Sender.of(cohort, f"{message}.{i}", mine)
+        sender.report = functools.partial(_report, cohort, i)
         if rows_CP.shape[1] == cohort.P:  # with any running statistics
             sender.shapes = cohort.shapes
         rows_CP, fewer = stage.transform.apply(rows_CP, sender)
         bits = bits if fewer is None else fewer
     return rows_CP, bits
+
+
+def _report(cohort: Cohort, place: int, name: str, value_C: Tensor) -> None:
+    cohort.report(f"{OF_STAGE}{place} {name}", value_C)
 
 
 def _refuse_unprotected(exchange: Exchange, part: Tensor) -> None:

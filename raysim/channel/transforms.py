@@ -81,6 +81,9 @@ class Transform(Plugin):
     def settle(self, context: ServerContext) -> None:
         """End a round at the server: update ``context.state`` and add metrics with ``context.note``."""
 
+    def settle_skipped(self, context: ServerContext) -> None:
+        """As ``settle``, for a round in which no client is counted. Late clients may have sent rows."""
+
 
 class Compressor(Transform):
     """Encodes rows in fewer bits. The receiver decodes them."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
+from collections import ChainMap
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -21,6 +23,7 @@ from raysim.channel.sender import hostile_ids
 from raysim.channel.sending import warn_of_untouched
 from raysim.channel.server_context import ServerContext
 from raysim.channel.transforms import Compressor, Transform
+from raysim.channel.watched import EPSILON, WatchedReports, broken_by
 from raysim.core import streams
 from raysim.core.norms import SHORT, UNIT
 from raysim.core.plugin import ConfigError
@@ -41,10 +44,17 @@ class Uplink:
         total: number of clients in the experiment.
         state: the server's state before the round.
         ledger: has the clients' reports, and takes the transforms' metrics.
+        late_C: clients that began the round, but are not counted.
     """
 
     def __init__(
-        self, channel: Channel, plan: RoundPlan, total: int, state: ServerState, ledger: Ledger
+        self,
+        channel: Channel,
+        plan: RoundPlan,
+        total: int,
+        state: ServerState,
+        ledger: Ledger,
+        late_C: np.ndarray,
     ) -> None:
         self.channel, self.ids_C, self.total = channel, plan.ids_C, total
         self.used = False
@@ -57,12 +67,14 @@ class Uplink:
                 number=len(plan.ids_C),
                 total=total,
                 state=dict(state.uplink.get(i, {})),
-                reports=ledger.reports,
+                reports=_reports_for(channel.uplink, i, ledger),
                 note=ledger.note,
                 key=streams.key(channel.seed, plan.round, "uplink", i),
                 ids_C=plan.ids_C,
                 uniform=plan.uniform,
                 expected=plan.expected,
+                late_C=late_C,
+                withdraw=functools.partial(ledger.withdraw, (EPSILON,)),
             )
             for i in range(len(channel.uplink))
         ]
@@ -120,30 +132,55 @@ class Uplink:
             seen |= {f"{p}.row": row for p, row in enumerate(parts)}
         return seen
 
-    def count(self, answer: Partial) -> None:
+    def count(self, answer: Partial, sends: bool) -> None:
         """Note how much each client sent through the transforms, and whether clients keep rows."""
-        if answer.bits_C is not None:
+        self._keeps |= answer.keeps
+        if sends and answer.bits_C is not None:
             width = answer.width // 2 if self._over_senders else answer.width  # marks are not sent
             self._rows += width // self.channel.P if self.channel.P else 0
             self._numbers += width
-            self._keeps |= answer.keeps
 
     def received(self, parts: tuple[Tensor, ...], weight_C: np.ndarray, equal: bool) -> tuple[Tensor, ...]:
         """Weighted sums as the server uses them; ``equal``: all clients have the same weight in any cohort."""
-        self._equal &= equal
+        if self._contexts:
+            self._equal &= equal and bool((weight_C == weight_C[0]).all())
         if self._over_senders:
             parts = (self._over_senders.mean(parts[0], parts[1], self.channel.trained_shapes),)
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
-            covered, share = lambda p: p.shape == (self.channel.P,), float(weight_C.max())
+            covered, share = lambda p: p.shape == (self.channel.P,), float(np.abs(weight_C).max())
             parts = tuple(transform.received(p, share, context) if covered(p) else p for p in parts)
         return parts
 
-    def settle(self) -> None:
+    def settle(self, cohort_shows: bool) -> None:
         """Let the transforms end the round, and warn of messages that passed them by."""
         if self._numbers and not self._rows:
             warn_of_untouched(self.channel.uplink, "shorter rows that this rule sends")
+        equal = self._equal and not cohort_shows
         for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
-            transform.settle(replace(context, rows=self._rows, equal=self._equal, keeps=self._keeps))
+            transform.settle(replace(context, rows=self._rows, equal=equal, keeps=self._keeps))
+
+    def follow(self, tried: Uplink) -> None:
+        """Take over how many rows each client sent before the round was skipped."""
+        self._rows = tried._rows
+
+    def settle_skipped(self) -> None:
+        """Let the transforms end a round in which no client is counted."""
+        for transform, context in zip(self.channel.uplink, self._contexts, strict=True):
+            transform.settle_skipped(replace(context, rows=self._rows))
+
+
+def _reports_for(transforms: tuple[Transform, ...], place: int, ledger: Ledger) -> WatchedReports:
+    """Return the reports as a transform reads them. Only its own keep ε, and only if no mechanism follows it."""
+    its_own = ledger.stage_reports[place]
+
+    def notice(name: str) -> None:
+        reason = f"{type(transforms[place]).__name__} reads the clients' report '{name}', which has no noise"
+        if name not in its_own:
+            ledger.withdraw(broken_by(name), reason)
+        elif any(later.covers for later in transforms[place + 1 :]):
+            ledger.withdraw((EPSILON,), f"{reason}. To adapt the norm, give the mechanism clip=AdaptiveClip")
+
+    return WatchedReports(ChainMap(its_own, ledger.reports), notice)
 
 
 def check_order(transforms: tuple[Transform, ...]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -19,7 +19,7 @@ class DPSGD(Plugin):
     drawn examples. Optimiser and rule use g in place of the gradient of a batch. Every g has its own batch and its own
     noise, also where a step takes several, as with ``SAM`` or ``Ditto``.
 
-    Each client pays for its own gradients at its own q. They are added up as Rényi differential privacy, for data sets
+    Each client pays for its own gradients at its own q. The accountant adds them up, for data sets
     that differ by adding or removing one example. The metric "example_epsilon" is the ε of the client that lost most.
 
     Paper: Abadi, Chu, Goodfellow, McMahan, Mironov, Talwar, Zhang, Deep Learning with Differential Privacy, 2016,
@@ -31,6 +31,8 @@ class DPSGD(Plugin):
             client exceeds ``epsilon`` in the planned rounds.
         epsilon: budget of each client, above 0. A client stops before a round that would exceed it. None for no limit.
         delta: δ at which ε is stated, in (0, 1). Choose it well below one over a client's number of examples.
+        accountant: "rdp" for Rényi differential privacy, or "pld" for privacy loss distributions, which give a smaller
+            ε. They need the package dp-accounting, and time for each size of client.
     """
 
     example_fields = ({"clip": 1.0, "noise_multiplier": 1.0}, {"clip": 1.0, "epsilon": 3.0})
@@ -39,6 +41,7 @@ class DPSGD(Plugin):
     noise_multiplier: NonNegative | None = None
     epsilon: Positive | None = None
     delta: Annotated[float, Field(gt=0, lt=1)] = 1e-5
+    accountant: Literal["rdp", "pld"] = "rdp"
 
     def check(self) -> None:
         """Require noise, or a budget from which it follows."""

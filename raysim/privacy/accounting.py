@@ -8,12 +8,13 @@ the cohorts are known, so the state stores ρ = Σ 1/(2σ²) for every client.
 
 If cohorts stay secret, a uniformly drawn cohort of m out of N clients costs less (amplification: Wang, Balle,
 Kasiviswanathan, Subsampled Rényi Differential Privacy and Analytical Moments Accountant, 2019,
-https://arxiv.org/abs/1808.00087, computed by dp-accounting). For "add_or_remove" there is no such bound, so m / N is
-taken as every client's probability to take part, as in most papers. The state counts such rounds by (σ, m, N). A bound
-may exceed the cost of a round with all clients, which is also valid, because the Rényi divergence of mixtures is at
-most the largest of their parts. So each order uses the smaller one.
+https://arxiv.org/abs/1808.00087, computed by dp-accounting). Under "add_or_remove", a client
+that enters a cohort of fixed size pushes another out. The round then costs as much as a Poisson sample of rate m / N,
+but with the Δ of a replaced client (Lebeda, Regehr, Kamath, Steinke 2024, https://arxiv.org/abs/2405.20769). The state
+counts such rounds by (σ, m, N). A bound may exceed the cost of a round with all clients, which is also valid, because
+the Rényi divergence of mixtures is at most the largest of their parts. So each order uses the smaller one.
 
-Under Poisson sampling, that probability is exact for "add_or_remove". To replace a client is to remove it and add
+Under Poisson sampling, the rate m / N is exact for "add_or_remove". To replace a client is to remove it and add
 another, which are two steps of half the size. The weak triangle inequality joins them (Mironov, Rényi Differential
 Privacy, 2017, https://arxiv.org/abs/1702.07476): D_α(P, Q) <= (α - 1/2) / (α - 1) D_2α(P, R) + D_(2α - 1)(R, Q).
 """
@@ -30,6 +31,8 @@ from typing import Any, Literal
 import numpy as np
 import torch
 from torch import Tensor
+
+from raysim.privacy import pld
 
 # Entries of the state: ρ of each client, and counts of rounds with hidden cohorts, of fixed size or Poisson samples.
 PUBLIC, HIDDEN, POISSON = "rho", "hidden", "poisson"
@@ -70,6 +73,17 @@ def epsilon(state: Mapping[str, Tensor], delta: float, neighbours: Neighbours = 
         for sigma, cohort, clients, times in state[drawn].tolist() if drawn in state else ():
             rdp = rdp + times * one_round(sigma, int(cohort), int(clients), neighbours)
     return float(package.rdp.compute_epsilon(orders, rdp, delta)[0])
+
+
+def pld_epsilon(state: Mapping[str, Tensor], delta: float, neighbours: Neighbours) -> float | None:
+    """As ``epsilon``, by privacy loss distributions; None if a client is replaced in hidden cohorts."""
+    rows = [row for drawn in (HIDDEN, POISSON) if drawn in state for row in state[drawn].tolist()]
+    if rows and neighbours == "replace":
+        return None
+    releases = [pld.Releases(cohort / clients, sigma, int(times)) for sigma, cohort, clients, times in rows]
+    if PUBLIC in state and (rho := float(state[PUBLIC].max())):
+        releases.append(pld.Releases(1.0, (2 * rho) ** -0.5, 1))
+    return pld.epsilon(releases, delta)
 
 
 def accounting() -> Any:

@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import functools
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import numpy as np
 
 from raysim.core.plugin import ConfigError
+from raysim.privacy import pld
 
 _GROUPS = (1 + np.arange(1, 100) / 10, np.arange(11.0, 64), 2.0 ** np.arange(6, 11))
 ORDERS = np.concatenate(_GROUPS)
@@ -63,6 +64,12 @@ def epsilon(rate: float, sigma: float, gradients: float, delta: float) -> float:
     )
 
 
+def pld_epsilon(rate: float, sigma: float, gradients: float, delta: float) -> float:
+    """As ``epsilon``, by privacy loss distributions where these give less."""
+    tighter = pld.epsilon([pld.Releases(rate, sigma, int(gradients))], delta)
+    return min(tighter, epsilon(rate, sigma, gradients, delta))
+
+
 class Accountant:
     """Converts numbers of gradients to ε. Its work grows with the kinds of clients, which are far fewer than these.
 
@@ -76,6 +83,7 @@ class Accountant:
     def __init__(
         self, rate_N: np.ndarray, sigma: float, delta: float, earlier: Mapping[float, np.ndarray]
     ) -> None:
+        self._allowed: dict[float, np.ndarray] = {}
         self._kind_N, kinds = _kinds(rate_N, *earlier.values())
         self._each_KA = np.stack([divergences(rate, sigma) for rate in kinds[0].tolist()])
         self._begun_KA = np.tile(_conversion(delta), (len(self._each_KA), 1))
@@ -94,6 +102,49 @@ class Accountant:
         """Return how many gradients with the noise ``sigma`` each client may compute in all, [N]."""
         return np.floor(((budget - self._begun_KA) / self._each_KA).max(1) * (1 - 1e-12))[self._kind_N]
 
+    def affords(self, gradients_N: np.ndarray, budget: float) -> np.ndarray:
+        """Return whether each client stays within a budget with so many gradients in all, [N] bool."""
+        if budget not in self._allowed:
+            self._allowed[budget] = self.allowed(budget)
+        return gradients_N <= self._allowed[budget]
+
+
+class PLDAccountant(Accountant):
+    """As ``Accountant``, by privacy loss distributions where these give less."""
+
+    def __init__(
+        self, rate_N: np.ndarray, sigma: float, delta: float, earlier: Mapping[float, np.ndarray]
+    ) -> None:
+        super().__init__(rate_N, sigma, delta, earlier)
+        self._rate_N = rate_N
+        self._sigma = sigma
+        self._delta = delta
+        self._earlier = earlier
+
+    def _spent(self, client: int, gradients: int) -> float:
+        rate = float(self._rate_N[client])
+        releases = [pld.Releases(rate, sigma, int(done_N[client])) for sigma, done_N in self._earlier.items()]
+        releases.append(pld.Releases(rate, self._sigma, gradients))
+        return pld.epsilon(releases, self._delta)
+
+    def worst(self, ids_C: np.ndarray, gradients_C: np.ndarray) -> float:
+        """Return the largest ε of some clients. Those whose Rényi bound is below it need no distribution."""
+        kind_C = self._kind_N[ids_C]
+        bound_C = (self._begun_KA[kind_C] + gradients_C[:, None] * self._each_KA[kind_C]).min(1)
+        worst = 0.0
+        for c in np.argsort(-bound_C):
+            if bound_C[c] > worst:
+                spent = self._spent(int(ids_C[c]), int(gradients_C[c]))
+                worst = max(worst, min(spent, float(bound_C[c])))
+        return worst
+
+    def affords(self, gradients_N: np.ndarray, budget: float) -> np.ndarray:
+        """Return whether each client stays within a budget with so many gradients in all, [N] bool."""
+        able_N = super().affords(gradients_N, budget)
+        for client in np.flatnonzero(~able_N).tolist():
+            able_N[client] = self._spent(client, int(gradients_N[client])) <= budget
+        return able_N
+
 
 def _kinds(*columns: np.ndarray) -> tuple[np.ndarray, list[np.ndarray]]:
     """Return each client's kind, [N], and the values of each kind; clients of a kind are equal in all columns."""
@@ -104,8 +155,16 @@ def _kinds(*columns: np.ndarray) -> tuple[np.ndarray, list[np.ndarray]]:
     return kind_N, [value_N[first_K] for value_N in columns]
 
 
-def least_noise(rate_N: np.ndarray, gradients_N: np.ndarray, budget: float, delta: float) -> float:
+def least_noise(
+    rate_N: np.ndarray,
+    gradients_N: np.ndarray,
+    budget: float,
+    delta: float,
+    spent: Callable[..., float] = epsilon,
+) -> float:
     """Return the least noise multiplier, to four digits, with which no client's gradients exceed the budget.
+
+    ``spent`` is ``epsilon`` or ``pld_epsilon``.
 
     Raises:
         ConfigError: no noise suffices.
@@ -116,8 +175,8 @@ def least_noise(rate_N: np.ndarray, gradients_N: np.ndarray, budget: float, delt
     )  # about the costliest first: few others need a search
     sigma = LEAST
     for rate, gradients in kinds:
-        spends = functools.partial(epsilon, rate, gradients=gradients, delta=delta)
-        if spends(sigma) <= budget:
+        spends = functools.partial(spent, rate, gradients=gradients, delta=delta)
+        if epsilon(rate, sigma, gradients, delta) <= budget or spends(sigma) <= budget:
             continue
         if spends(MOST) > budget:
             raise ConfigError(

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import math
 import warnings
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Literal
 
+import numpy as np
 import torch
 from pydantic import Field
 from torch import Tensor
@@ -22,6 +24,17 @@ from raysim.privacy.clip import AdaptiveClip, Clip, Clipping
 
 CHUNK = 1 << 16  # columns per draw, each with its own key, to limit memory
 MISSING = "epsilon is not computed: pip install 'raysim[privacy]'"
+DISPLACES = (
+    "In a cohort of fixed size, an added client pushes another out. With neighbours='add_or_remove' the same epsilon "
+    "needs twice the noise. Most papers assume the selection Poisson: use it to compare with them."
+)
+PRESENCE_SHOWS = (
+    "neighbours='add_or_remove' must hide whether a client exists, but {}. Use neighbours='replace'"
+)
+NO_PLD = (
+    "GaussianMechanism.accountant is 'pld', which has no effect: only 'rdp' can count a replaced client in secret "
+    "cohorts. Leave it out, or use neighbours='add_or_remove'."
+)
 
 
 @dataclass(frozen=True)
@@ -44,10 +57,11 @@ class GaussianMechanism(Privacy):
     - neighbours="replace": all data of one client are replaced by any other data (with weights by examples, by equally
       many, because sizes are public). A clipped row then changes by up to 2S: a release has noise multiplier z / 2.
     - neighbours="add_or_remove": one client is added or removed, as in most papers. A row changes by S, so ε is less
-      than half as large. For small cohorts it assumes, as they do, that each client takes part with probability cohort
-      / clients. This is exact with the selection ``Poisson``.
+      than half as large. This needs noise at the server, equal weights, and either all clients or a secret sample in
+      each round; otherwise there is no ε. In a sample of fixed size (``Uniform``) a client pushes another out, so the
+      sum changes by 2S: use ``Poisson``.
 
-    ε is computed by Rényi differential privacy and needs the package dp-accounting.
+    Computing ε needs the package dp-accounting.
 
     - Every row that a client sends is a release, and releases add up: SCAFFOLD has two per round.
     - The noise of ``AdaptiveClip``, which hides each client's bit, is one more release per round.
@@ -58,12 +72,12 @@ class GaussianMechanism(Privacy):
       at="client"), the model reveals more of who took part, or the server sees who sends. ε then assumes known cohorts,
       and clients pay for the rounds in which they took part. With little noise this may be less than the bound for
       hidden cohorts.
-    - Losses that a selection reads, as ``PowerOfChoice`` and ``Oort`` do, have no noise. ε does not cover them.
+    - With at="client", late clients pay too, since the server can read what it discards.
+    - If data reach the model or a decision without noise, "epsilon" is NaN, and a warning says why.
 
-    Only what clients send is protected. The simulator's other metrics (train_loss, clipped, probes) are computed from
-    the original data, and the seed reveals the noise: use this to study the mechanism, on data that need no
-    protection. ε ignores what attackers that observe honest clients (LittleIsEnough) put into their own rows. Rows
-    that are not finite have no bounded length, so they are sent as zeros.
+    The simulator's other metrics (train_loss, clipped, probes) are computed from the original data, and the seed
+    reveals the noise: use this to study the mechanism, on data that need no protection. Rows that are not finite have
+    no bounded length, so they are sent as zeros.
 
     Paper: McMahan, Ramage, Talwar, Zhang, Learning Differentially Private Recurrent Language Models, 2018,
     https://arxiv.org/abs/1710.06963; Mironov, Rényi Differential Privacy, 2017,
@@ -76,6 +90,8 @@ class GaussianMechanism(Privacy):
         at: where noise is added: "server" or "client".
         epsilon: the largest ε that the run may spend; None for no limit.
         neighbours: the definition of neighbouring data sets: "replace" or "add_or_remove".
+        accountant: "rdp" for Rényi differential privacy, or "pld" for privacy loss distributions, which are slower and
+            give a smaller ε. For "replace" with secret cohorts there is only "rdp".
     """
 
     covers: ClassVar[bool] = True
@@ -87,7 +103,7 @@ class GaussianMechanism(Privacy):
             "clip": {"name": "AdaptiveClip", "initial": 0.5, "noise": 1.0},
             "delta": 1e-05,
         },
-        {"epsilon": 8, "clip": {"name": "Clip", "norm": 0.5}, "neighbours": "add_or_remove"},
+        {"epsilon": 8, "clip": {"name": "Clip", "norm": 0.5}, "delta": 1e-06},
     )
 
     noise_multiplier: NonNegative | None = None
@@ -96,6 +112,7 @@ class GaussianMechanism(Privacy):
     at: Literal["server", "client"] = "server"
     epsilon: Positive | None = None
     neighbours: accounting.Neighbours = "replace"
+    accountant: Literal["rdp", "pld"] = "rdp"
 
     def check(self) -> None:
         """Require noise on everything that is released."""
@@ -147,12 +164,28 @@ class GaussianMechanism(Privacy):
         assert self.noise_multiplier is not None
         return self.noise_multiplier
 
-    def sigma(self, rows: int) -> float:
-        """Return the noise multiplier of one release that costs as much as a round with this many rows."""
-        releases = [self.z / 2 if self.neighbours == "replace" else self.z] * rows
+    def sigma(self, rows: int, fixed_sample: bool = False) -> float:
+        """Return the noise multiplier of one release that costs as much as a round with this many rows.
+
+        Args:
+            rows: that each client sends.
+            fixed_sample: whether the cohort is a secret sample of fixed size, where an added client replaces another.
+        """
+        releases = [self.z / 2 if fixed_sample or self.neighbours == "replace" else self.z] * rows
         if isinstance(self.clip, AdaptiveClip):
             releases.append(self.clip.noise)  # the number of short rows changes by at most 1
         return accounting.together(*releases)
+
+    def spent(self, state: Mapping[str, Tensor]) -> float | None:
+        """Return the ε of the releases in these accounts; None without the package dp-accounting."""
+        bound = accounting.epsilon(state, self.delta, self.neighbours)
+        if bound is None or self.accountant == "rdp":
+            return bound
+        tighter = accounting.pld_epsilon(state, self.delta, self.neighbours)
+        if tighter is None:
+            warnings.warn(NO_PLD, stacklevel=1)
+            return bound
+        return min(bound, tighter)
 
     def fit(self, rule: RuleTraits, clients: int) -> None:
         """Refuse noise at the server for rules in which the server sees single rows."""
@@ -205,13 +238,23 @@ class GaussianMechanism(Privacy):
                 f"{context.rows} rows each: the rule uses single clients' rows. Use at='client', or a rule that "
                 "works on means."
             )
-        if not context.rows:
+        if context.rows:
+            self._spend(context)
+            self.clip.settle(context)
+        self._note(context)
+
+    def settle_skipped(self, context: ServerContext) -> None:
+        """Record the rows that the server has discarded, if clients do not trust it."""
+        if self.at == "client" and context.rows:
+            self._spend(context)
+        self._note(context)
+
+    def _note(self, context: ServerContext) -> None:
+        if not context.state:  # nothing has been released
             return
-        self._spend(context)
-        self.clip.settle(context)
         if self.epsilon is not None:
             context.note("noise_multiplier", self.z)
-        spent = accounting.epsilon(context.state, self.delta, self.neighbours)
+        spent = self.spent(context.state)
         if spent is None:
             self._warn(context)
         elif math.isfinite(spent):
@@ -222,12 +265,32 @@ class GaussianMechanism(Privacy):
         if context.keeps:
             context.state["kept"] = torch.tensor(True)
         hidden = self.at == "server" and context.equal and "kept" not in context.state
+        adds = self.neighbours == "add_or_remove"
+        begun_C = np.r_[context.ids_C, context.late_C]
+        # If all begin and some fail, the size of the cohort tells how many clients there are.
+        drawn = len(begun_C) if adds else context.number
         if hidden and context.expected:
             accounting.spend_hidden(context.state, sigma, context.expected, context.total, accounting.POISSON)
-        elif hidden and context.uniform and context.number < context.total:
+        elif hidden and context.uniform and drawn < context.total:
+            sigma = self.sigma(context.rows, fixed_sample=True)
             accounting.spend_hidden(context.state, sigma, context.number, context.total)
+            if adds:
+                warnings.warn(DISPLACES, stacklevel=2)
         else:
-            accounting.spend(context.state, sigma, context.ids_C, context.total)
+            heard_C = begun_C if self.at == "client" else context.ids_C
+            accounting.spend(context.state, sigma, heard_C, context.total)
+            if adds and (reason := self._presence_shows(context)):
+                context.withdraw(PRESENCE_SHOWS.format(reason))
+
+    def _presence_shows(self, context: ServerContext) -> str:
+        """Return how a round with a known cohort tells whether a client exists; "" if it does not."""
+        if self.at == "client":
+            return "with at='client' the server sees who sends"
+        if not context.equal:
+            return "weights or steps depend on who takes part, as with any weighting but 'uniform'"
+        if context.number < context.total or context.expected:
+            return "the cohorts are not secret"
+        return ""
 
     def _warn(self, context: ServerContext) -> None:
         """Warn once per run, even if it is resumed."""

@@ -62,14 +62,15 @@ class Releases:
 
     def epsilon(self, mechanism: GaussianMechanism) -> float:
         """Return what a mechanism spends on these releases."""
-        sigma, state = mechanism.sigma(self.rows), dict[str, Tensor]()
+        sigma = mechanism.sigma(self.rows, fixed_sample=self.hidden and not self.poisson)
+        state: dict[str, Tensor] = {}
         if self.hidden:
             state[accounting.POISSON if self.poisson else accounting.HIDDEN] = torch.tensor(
                 [[sigma, self.cohort, self.clients, self.rounds]], dtype=torch.float64
             )
         else:
             state[accounting.PUBLIC] = torch.tensor([self.most / (2 * sigma**2)], dtype=torch.float64)
-        return accounting.epsilon(state, mechanism.delta, mechanism.neighbours) or 0.0
+        return mechanism.spent(state) or 0.0
 
 
 def secret_size(simulation: Experiment, clients: int) -> int:
@@ -91,7 +92,7 @@ def _hidden(simulation: Experiment, clients: int, rule: Rule) -> bool:
     # A round in which all clients fail adds no noise, which would tell that the sample was small.
     random = kind is Uniform or (kind is Poisson and not (sim.devices and sim.devices.loses))
     keeps = sim.local.remembers or sim.keep or rule.kept_rows
-    equal = getattr(rule, "weighting", "uniform") != "examples"
+    equal = getattr(rule, "weighting", "uniform") != "examples" and sim.local.work != "equal time"
     return random and not _skewed(sim) and equal and not keeps and sim.cohort_size(clients) < clients
 
 
@@ -151,9 +152,13 @@ def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -
             "rows. Increase epsilon, or AdaptiveClip.noise if that is the clipping."
         )
     least, most = LEAST, MOST
-    known = replace(releases, hidden=False, most=releases.rounds)  # quick to compute, and spends no less
-    if known.epsilon(loudest) <= budget:
-        most = _least_noise(mechanism, known, budget, least, most)
+    # This is quick to compute, and spends no less.
+    known = replace(releases, hidden=False, most=releases.rounds)
+    cautious = replace(loudest, accountant="rdp")
+    if releases.hidden and not releases.poisson:
+        cautious = replace(cautious, neighbours="replace")
+    if known.epsilon(cautious) <= budget:
+        most = _least_noise(cautious, known, budget, least, most)
         least = most * releases.cohort / releases.clients / 2
     z = _least_noise(mechanism, releases, budget, least, most)
     digit = 10.0 ** (math.floor(math.log10(z)) - 3)
@@ -204,8 +209,9 @@ def cautions(simulation: Experiment, clients: int) -> list[str]:
         return []
     equal = replace(sim.rule, weighting="uniform")  # type: ignore[call-arg]  # it has the field
     now, then = (Releases.of(sim, clients, "server", rule) for rule in (sim.rule, equal))
-    if not then.hidden:
+    if not then.hidden or private.neighbours == "add_or_remove":  # which has no ε with these weights
         return []
+    private = replace(private, accountant="rdp")  # the only one that can count both
     if private.noise_multiplier is None:
         private = _noisy(private, sim, clients)
     spent, less = replace(now, rows=1).epsilon(private), replace(then, rows=1).epsilon(private)

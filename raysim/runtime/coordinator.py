@@ -41,6 +41,7 @@ from raysim.runtime.evaluating import Evaluator, require_apart
 from raysim.runtime.events import EventLog
 from raysim.runtime.examples_seen import examples_seen
 from raysim.runtime.folder.run_folder import RunRecord
+from raysim.runtime.guarantee import Guarantee
 from raysim.runtime.outcome import Outcome, Tally
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.probing import measure
@@ -96,6 +97,7 @@ class Coordinator:
         self.listeners: tuple[Listener, ...] = (self.record, *listeners, self.log)
         self._stepper = stepper_for(ready, fleet)
         self.evaluator = Evaluator(ready, fleet)
+        self._guarantee = Guarantee(ready)
         self.server = Server(ready.initial())
         self._length = tokens_per_example(ready.setup.dataset.y_train)
         self.tally = self._new_tally()
@@ -132,6 +134,7 @@ class Coordinator:
     def begin(self) -> None:
         """Continue from the last checkpoint, or evaluate the initial model."""
         warn_of_unread(self.simulation)
+        self._guarantee.warn_of_measurements()
         if self.record.last:
             self.restore()
         else:
@@ -267,12 +270,15 @@ class Coordinator:
         else:
             after = self._run_rule(clients, server)
         after = self.rounds.settled(clients, server, after)
+        after = self._guarantee.settled(clients, server, after)
         return Server(after.x_or_deferred, server.round + 1, after.state, after.statistics)
 
     def _run_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
         begun = Server(server.x_or_deferred, server.round, server.state, self.ready.statistics)
         with self._stepper.in_use():
-            return clients.settled(server_after(self._rule, clients, begun))
+            with self._guarantee.watching(clients) as watched:
+                after = server_after(self._rule, watched, begun)
+            return clients.settled(after)
 
     def probe(self, clients: Clients | Arrivals, after: bool) -> dict[str, float]:
         """Return the probes' measurements before or after an evaluated round."""
@@ -307,7 +313,7 @@ class Coordinator:
         sim, round = self.simulation, self.server.round
         if self.is_evaluated(round):
             self._evaluate(clients)
-        measured = clients.measured() | self._spent()
+        measured = clients.measured() | self._spent() | self._guarantee.withdrawn(self.server)
         self.tell(RoundDone(round, self.tally.client_updates, self.tally.seconds, measured))
         if round >= sim.rounds or self.ending.reason:  # run() writes the last one
             return
@@ -330,12 +336,21 @@ class Coordinator:
         return last or round % self.simulation.evaluate_every == 0
 
     def _evaluate(self, clients: Clients | Arrivals | None) -> None:
-        self.server = self.evaluator.with_statistics(self.evaluator.with_layers(self.server))
+        self._complete_layers()
+        if not self._guarantee.hides_clients:
+            self.server = self.evaluator.with_statistics(self.server)
         with self._seeded(self.server.round, "evaluation"):
             numbers, table = self.evaluator.measure(self.server, self._ends)
         if table is not None:
             self.tables.append(table)
         self.evaluated(numbers, clients)
+
+    def _complete_layers(self) -> None:
+        """Give the server's model values for the layers that clients keep."""
+        if self._guarantee.hides_clients:
+            self.server = self._guarantee.with_initial_layers(self.server)
+        else:
+            self.server = self.evaluator.with_layers(self.server)
 
     def _ends(self, numbers: Mapping[str, float]) -> bool:
         """Return whether the run ends with an evaluation that gives these numbers."""
@@ -362,6 +377,7 @@ class Coordinator:
         self.ending.see(row)
         if clients and clients.number and stops_of(self.simulation):
             self.ending.require_measured(row)
+        row |= self._guarantee.withdrawn(self.server, clients)
         self.rows.append(row)
         self.tell(Evaluated(row["round"], row))
 
@@ -377,7 +393,7 @@ class Coordinator:
         return times if ready.channel.group_N is None else times | top_bits(state)
 
     def _checkpoint(self, timed: bool = False) -> None:
-        self.server = self.evaluator.with_layers(self.server)
+        self._complete_layers()
         if self.record.needs_checkpoint(self.server):
             with self._timer.writing():
                 self.tell(Saved(self.server.round, timed))

@@ -15,6 +15,7 @@ import torch
 
 from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
+from raysim.channel.watched import EXAMPLE_EPSILON
 from raysim.clock.kinds import NoMoreRounds
 from raysim.core import streams
 from raysim.core.local import Local
@@ -23,13 +24,15 @@ from raysim.core.server import Server
 from raysim.engine.private.lots import GRADIENTS
 from raysim.engine.round_plan import Tasks
 from raysim.experiment import Experiment
-from raysim.privacy.examples import Accountant, least_noise
+from raysim.privacy.accounting import accounting
+from raysim.privacy.examples import Accountant, PLDAccountant, epsilon, least_noise, pld_epsilon
 from raysim.privacy.planned import Releases
 from raysim.rule import Rule
 from raysim.rules import Leader
 from raysim.rules.asynchronous import Asynchronous
 
-EPSILON, NOISE = "example_epsilon", "example_noise_multiplier"
+NOISE = "example_noise_multiplier"
+HOLDS = "holds "  # with a column of ε, the entry of the state that guarantee.py keeps
 WORST = "epsilon"  # the other entries of the state are each client's gradients, by noise multiplier
 
 
@@ -37,7 +40,7 @@ def with_example_noise(simulation: Experiment, sizes_N: np.ndarray) -> Local:
     """Return an experiment's local training, with the noise that the budget of ``Local.privacy`` needs.
 
     Raises:
-        ConfigError: the rule reads losses, or no noise meets the budget.
+        ConfigError: the rule reads losses, a package is missing, or no noise meets the budget.
     """
     local, rule, privacy = simulation.local, simulation.rule, simulation.local.privacy
     if privacy is not None and isinstance(rule, Leader):
@@ -45,10 +48,15 @@ def with_example_noise(simulation: Experiment, sizes_N: np.ndarray) -> Local:
             "Leader chooses its leaders by their losses, which Local.privacy does not protect. Use EASGD, which pulls "
             "clients towards their mean."
         )
+    if privacy is not None and privacy.accountant == "pld" and accounting() is None:
+        raise ConfigError(
+            "DPSGD.accountant 'pld' needs the package dp-accounting. Install it: pip install 'raysim[privacy]'"
+        )
     if privacy is None or privacy.epsilon is None or privacy.noise_multiplier is not None:
         return local
     gradients_N = _planned_steps(simulation, sizes_N) * _per_step(simulation)
-    sigma = least_noise(_rates(local, sizes_N), gradients_N, privacy.epsilon, privacy.delta)
+    spent = pld_epsilon if privacy.accountant == "pld" else epsilon
+    sigma = least_noise(_rates(local, sizes_N), gradients_N, privacy.epsilon, privacy.delta, spent)
     return replace(local, privacy=replace(privacy, noise_multiplier=sigma))
 
 
@@ -100,14 +108,15 @@ class ExampleSpending:
         self._steps_N, self._per_step = local.steps_of(sizes_N), _per_step(simulation)
         self._name = repr(float(self.privacy.sigma))
         self._accountant: Accountant | None = None
-        self._allowed_N: np.ndarray | None = None
 
     def _accounts(self, server: Server) -> tuple[Accountant, np.ndarray]:
         """Return the accountant, and each client's gradients with this run's noise so far."""
         privacy, state = self.privacy, server.state.privacy
         if self._accountant is None:
-            earlier = {float(n): v.numpy() for n, v in sorted(state.items()) if n not in (WORST, self._name)}
-            self._accountant = Accountant(self._rate_N, privacy.sigma, privacy.delta, earlier)
+            names = [n for n in sorted(state) if n not in (WORST, self._name) and not n.startswith(HOLDS)]
+            earlier = {float(name): state[name].numpy() for name in names}
+            kind = PLDAccountant if privacy.accountant == "pld" else Accountant
+            self._accountant = kind(self._rate_N, privacy.sigma, privacy.delta, earlier)
         done = state.get(self._name)
         return self._accountant, np.zeros(len(self._rate_N), np.int64) if done is None else done.numpy()
 
@@ -124,9 +133,8 @@ class ExampleSpending:
         if self.privacy.epsilon is None:
             return None
         accountant, done_N = self._accounts(server)
-        if self._allowed_N is None:
-            self._allowed_N = accountant.allowed(self.privacy.epsilon)
-        able_N = done_N + self._per_step * (self._steps_N if steps_1 is None else steps_1) <= self._allowed_N
+        after_N = done_N + self._per_step * (self._steps_N if steps_1 is None else steps_1)
+        able_N = accountant.affords(after_N, self.privacy.epsilon)
         if not able_N.any() and not server.round:
             raise ConfigError(
                 f"With DPSGD.noise_multiplier {self.privacy.sigma:g}, the first round would exceed epsilon "
@@ -164,7 +172,7 @@ class ExampleSpending:
         done_N, state = done_N.copy(), before.state.privacy
         np.add.at(done_N, ids_C, gradients_C)  # a client may arrive twice
         worst = max(float(state.get(WORST, 0.0)), accountant.worst(ids_C, done_N[ids_C]))
-        clients.note(EPSILON, worst)
+        clients.note(EXAMPLE_EPSILON, worst)
         clients.note(NOISE, self.privacy.sigma)
         spent = {self._name: torch.from_numpy(done_N), WORST: torch.tensor(worst, dtype=torch.float64)}
         return replace(after, state=replace(after.state, privacy={**state, **spent}))

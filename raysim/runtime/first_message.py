@@ -30,11 +30,13 @@ class FirstMessage:
         bits_C: length of each client's message, [C], or [1] if all have the same.
         work: what each client computes.
         varies: whether the length may differ from client to client.
+        width: numbers in each client's rows.
     """
 
     bits_C: np.ndarray
     work: Work
     varies: bool
+    width: int = 0
 
     @classmethod
     def of(cls, clients: Clients, exchange: Exchange, compressor: Compressor | None = None) -> FirstMessage:
@@ -44,7 +46,7 @@ class FirstMessage:
         varies = answer.bits_C is not None  # without transforms: a client function that counts its own bits
         if request.uplink:
             varies = any(stage.transform.lengths_vary for stage in request.uplink)
-        return cls(np.atleast_1d(sent_bits(answer)), answer.work, varies)
+        return cls(np.atleast_1d(sent_bits(answer)), answer.work, varies, answer.width)
 
 
 class _Sending(BaseException):
@@ -75,6 +77,7 @@ class BeginningClients(Clients):
         if sends and exchange.reduce != "none" and not exchange.measure:
             plan = replace(self._senders, weight_C=np.ones(len(self._senders.ids_C)))
             self.message = FirstMessage.of(self, replace(exchange, plan=plan), compressor)
+            self._uplink.count(Partial(bits_C=self.message.bits_C, width=self.message.width), sends=True)
             if self.clock:
                 self.clock.exchange(self.received - before, self.message.work, self.message.bits_C)
             raise _Sending

@@ -14,6 +14,7 @@ from raysim.channel.clients import Clients
 from raysim.channel.exchange import Fleet
 from raysim.channel.held_sums import HeldSums
 from raysim.channel.server_statistics import ServerStatistics
+from raysim.channel.watched import EPSILON
 from raysim.clock.kinds import SECOND, NoMoreRounds
 from raysim.clock.round_clock import RoundClock
 from raysim.core.plugin import ConfigError
@@ -25,6 +26,7 @@ from raysim.runtime.candidates import Candidates
 from raysim.runtime.example_privacy import ExampleSpending
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.secret_cohort import EmptyCohort, SecretCohort
+from raysim.runtime.unprotected_settings import claimed
 from raysim.selection import Poisson, Uniform, history
 from raysim.selection.chosen import Roll, cohort_of
 from raysim.selection.fitting import needs_everyone
@@ -36,6 +38,10 @@ C = TypeVar("C", bound=Clients)
 TOO_FEW = (
     "A round is skipped, and the model does not change, if Simulation.selection chooses no client, or fewer than the "
     "rule needs. The metric client_updates does not grow in such rounds."
+)
+LOSSES_READ = (
+    "Simulation.selection reads the clients' losses, which reach the server without noise and decide who trains. Use a "
+    "selection that reads none, such as Poisson or Uniform"
 )
 
 
@@ -51,7 +57,7 @@ class Rounds:
         self.ready, self.fleet, sim = ready, fleet, ready.simulation
         self.recording = sim.record is not None
         self._roll = Roll(ready.shards.number, lambda: client_names(ready.setup.dataset, ready.shards))
-        noised = any(getattr(t, "delta", None) for t in sim.uplink)
+        noised = any(getattr(t, "delta", None) for t in sim.uplink) and EPSILON not in claimed(sim)
         self._private: Protected = "examples" if sim.local.privacy else "clients" if noised else None
         self._spending = sim.local.privacy and ExampleSpending(sim, ready.setup.local, ready.shards.sizes_N)
         self._expected = secret_size(sim, ready.shards.number)
@@ -98,6 +104,8 @@ class Rounds:
         finally:
             self._asked = None
         candidates.charge(clients)
+        if pool.losses_read:
+            clients.withdraw((EPSILON,), LOSSES_READ)
         return clients
 
     def _plan(self, ids: np.ndarray, round: int, uniform: bool) -> RoundPlan:
@@ -172,6 +180,7 @@ class Rounds:
         empty = self.clients(plan, after, kind=EmptyCohort, recording=False)
         after = run(empty, after)
         clients.notes |= empty.notes
+        clients.withdrawn |= empty.withdrawn
         clients.bits_unused += (empty.received - empty.received_alone) * clients.total
         return after
 

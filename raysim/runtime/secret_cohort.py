@@ -41,6 +41,7 @@ class EmptyCohort(SecretCohort):
         for part in answer.parts:
             if part.shape == (self._P,):
                 part.zero_()
-        if "clipped" in self.reports:  # which adds nothing to the centred count of AdaptiveClip
-            self.reports["clipped"] = np.array([0.5])
+        for reports in self.stage_reports.values():
+            if "clipped" in reports:  # which adds nothing to the centred count of AdaptiveClip
+                reports["clipped"] = np.array([0.5])
         return [answer]

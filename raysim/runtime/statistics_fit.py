@@ -47,7 +47,7 @@ def fit_statistics(
         warnings.warn(
             f"{private[0]} also clips and adds noise to the running statistics of the model's layer '{names[0]}', "
             "which evaluation uses. Use nn.GroupNorm instead of batch normalisation, or "
-            "Simulation.keep=['*.running_*'], so that each client keeps its own.",
+            "Simulation.keep=['*.running_*'], so that each client keeps its own and the server has none.",
             stacklevel=3,
         )
     size = sim.local.batch_size

@@ -40,12 +40,13 @@ class Pool:
         stored: what the server has kept for the selection.
         remembers: whether this includes the clients' history.
         ask: ids -> their losses; sends, computes and counts.
-        private: for what the run claims differential privacy.
+        private: for what the run claims differential privacy, unless that claim is an ε which can be withdrawn.
 
     Attributes:
         round: this round, from 0.
         size: clients per round, as ``Simulation.cohort`` gives it.
         total: N, the number of clients.
+        losses_read: whether the selection has read losses.
     """
 
     def __init__(
@@ -60,6 +61,7 @@ class Pool:
         self.round, self.size, self.total = reach.round, reach.cohort, reach.total
         self._reach, self._roll, self._stored, self._remembers = reach, roll, stored, remembers
         self._ask, self._private, self._draws = ask, private, 0
+        self.losses_read = False
 
     @functools.cached_property
     def state(self) -> dict[str, Any]:
@@ -152,6 +154,7 @@ class Pool:
             )
 
     def _warn_if_private(self) -> None:
+        self.losses_read = True
         if self._private == "examples":
             raise ConfigError(UNPROTECTED)
         if self._private:

@@ -47,7 +47,7 @@ def gradients(sim):
     coordinator = coordinator_of(sim)
     coordinator.begin()
     coordinator.run()
-    counts = (v for name, v in coordinator.server.state.privacy.items() if name != "epsilon")
+    counts = (v for name, v in coordinator.server.state.privacy.items() if "epsilon" not in name)
     return sum(counts).tolist(), coordinator.rows
 
 
@@ -300,7 +300,7 @@ def test_gradients_with_earlier_noise_keep_their_price():
     longer = coordinator_of(hospitals(DPSGD(1.0, epsilon=2.0), rounds=9))
     server = first.step()
     state = longer.step(server).state.privacy
-    sigmas = [float(name) for name in state if name != "epsilon"]
+    sigmas = [float(name) for name in state if "epsilon" not in name]
     rdp = lambda a: sum(2 * plain.divergence(0.2, sigma, a) for sigma in sigmas)
     wanted = min(rdp(a) + math.log(1 - 1 / a) - math.log(a * 1e-5) / (a - 1) for a in plain.ORDERS)
     assert len(sigmas) == 2

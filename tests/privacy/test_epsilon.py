@@ -58,12 +58,13 @@ def test_equals_the_package_for_hidden_cohorts(z, cohort):
 
 
 def test_equals_the_package_for_clients_added_or_removed():
-    """A row changes by up to S, and papers take the cohort's share as a probability."""
-    event = dp.PoissonSampledDpEvent(8 / 30, dp.GaussianDpEvent(2.0))
+    """An added client pushes another out of a cohort of fixed size, so the sum changes by up to 2S."""
+    event = dp.PoissonSampledDpEvent(8 / 30, dp.GaussianDpEvent(1.0))
     accountant = dp.rdp.RdpAccountant().compose(event, 4)
-    found = spent(gaussian(2.0, neighbours="add_or_remove"), cohort=8, rounds=4)[-1]
+    with pytest.warns(UserWarning, match="selection Poisson"):
+        found = spent(gaussian(2.0, neighbours="add_or_remove"), cohort=8, rounds=4)[-1]
     assert found == pytest.approx(accountant.get_epsilon(DELTA), rel=1e-9)
-    assert found < 0.5 * spent(gaussian(2.0), cohort=8, rounds=4)[-1]
+    assert found < spent(gaussian(2.0), cohort=8, rounds=4)[-1]
 
 
 def test_full_participation_has_no_amplification():

@@ -83,7 +83,7 @@ def budgeted(rounds=6, **changes):
 
 
 @pytest.mark.sample(3)
-@pytest.mark.filterwarnings("ignore:With weights by examples")
+@pytest.mark.filterwarnings("ignore:With weights by examples", "ignore:In a cohort of fixed size")
 @pytest.mark.parametrize("changes", BUDGETED.values(), ids=BUDGETED)
 def test_the_noise_spends_the_budget_in_the_planned_rounds(changes):
     metrics = budgeted(**changes)

@@ -1,5 +1,7 @@
 """Privacy of whole clients under each selection."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 import torch
@@ -89,17 +91,19 @@ class Favourite(S.Uniform):
     ],
 )
 def test_no_amplification_otherwise(sim):
-    result = sim.run(None)
+    """Known cohorts hide no client's presence, so they have an ε only for a replaced one."""
+    result = sim.replaced(uplink=[replace(sim.uplink[0], neighbours="replace")]).run(None)
     most = int(result.cohort()["client"].value_counts().max())
-    assert result.metrics["epsilon"].max() == pytest.approx(epsilon(dp.GaussianDpEvent(Z), most))
+    assert result.metrics["epsilon"].max() == pytest.approx(epsilon(dp.GaussianDpEvent(Z / 2), most))
+    with pytest.warns(UserWarning, match="whether a client exists"):
+        assert sim.run(None).metrics["epsilon"].isna().all()
 
 
 @pytest.mark.parametrize("selection", [S.PowerOfChoice(4), S.Oort()], ids=repr)
 def test_losses_are_not_covered(selection):
     with pytest.warns(UserWarning, match="losses, which reach the server without noise"):
-        result = private(selection).run(None)
-    most = int(result.cohort()["client"].value_counts().max())
-    assert result.metrics["epsilon"].max() == pytest.approx(epsilon(dp.GaussianDpEvent(Z), most))
+        result = private(selection, neighbours="replace").run(None)
+    assert np.isnan(result.metrics["epsilon"].iloc[-1])
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,58 @@
+"""ε from privacy loss distributions (PLD), which dp-accounting composes numerically, rounding ε up.
+
+A release is Gaussian noise on the sum over a Poisson sample, for data sets of which one has a unit more.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import math
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+LEAST = 0.1  # with less noise on a sample, losses are too large to compute with
+POINTS = 10_000  # of one release's distribution, at most
+
+
+class Releases(NamedTuple):
+    """So many releases, with this noise multiplier, on samples of this rate."""
+
+    rate: float
+    sigma: float
+    times: int
+
+
+def epsilon(releases: Iterable[Releases], delta: float) -> float:
+    """Return ε at this δ after all releases; infinity if they have too little noise to compute it."""
+    made = [each for each in releases if each.times]
+    kinds = [each for each in made if each.rate < 1]
+    precision = math.fsum(each.times / each.sigma**2 for each in made if each.rate >= 1)
+    if precision:  # releases without sampling equal a single one
+        kinds.append(Releases(1.0, precision**-0.5, 1))
+    if any(each.sigma < LEAST for each in kinds):
+        return math.inf
+    return _composed(tuple(kinds), delta) if kinds else 0.0
+
+
+@functools.lru_cache(maxsize=8192)
+def _composed(kinds: tuple[Releases, ...], delta: float) -> float:
+    spacing = max(map(_spacing, kinds))
+    losses = [_one(each.rate, each.sigma, spacing).self_compose(each.times) for each in kinds]
+    total = functools.reduce(lambda a, b: a.compose(b), losses)
+    return float(total.get_epsilon_for_delta(delta))
+
+
+def _spacing(releases: Releases) -> float:
+    """Return the spacing of losses: a small part of their spread, unless that takes too many points."""
+    exponent = 10 / releases.sigma + 0.5 / releases.sigma**2  # at ten standard deviations
+    largest = math.log1p(releases.rate * math.expm1(exponent))
+    return max(releases.rate / releases.sigma / 30, largest / POINTS, 1e-6)
+
+
+@functools.lru_cache(maxsize=256)
+def _one(rate: float, sigma: float, spacing: float) -> Any:
+    distributions = importlib.import_module("dp_accounting.pld.privacy_loss_distribution")
+    return distributions.from_gaussian_mechanism(
+        sigma, value_discretization_interval=spacing, sampling_prob=rate
+    )

@@ -1,0 +1,166 @@
+"""An ε that does not hold is NaN, with the reason, also after a run is resumed; and parts read their own reports."""
+
+from dataclasses import dataclass
+
+import numpy as np
+import pytest
+import torch
+
+import raysim as rs
+from raysim import parts
+from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
+from raysim.runtime.guarantee import Guarantee
+from raysim.runtime.prepare import prepare
+from raysim.stopping import Ending
+from tests.privacy.own_parts import Adding, update
+from tests.privacy.test_unrelated_data import FIRST, OPTIONS, experiment
+from tests.selection.small import clients
+
+P = rs.privacy
+EQUAL = rs.rules.Averaging(weighting="uniform")
+ADDED = P.GaussianMechanism(2.0, neighbours="add_or_remove")
+
+
+@pytest.mark.parametrize(("level", "column"), [("server", "epsilon"), ("examples", "example_epsilon")])
+def test_one_round_without_noise_ends_the_guarantee_for_good(level, column, tmp_path):
+    sim = experiment(level, rule=Adding("reports", only_in=1), rounds=3)
+    with pytest.warns(UserWarning, match=f"and {column} is NaN: Adding reads the clients' train_loss"):
+        sim.run(tmp_path / "run")
+    result = rs.resume(tmp_path / "run", sim.replaced(rounds=4))
+    assert result.status == "finished"
+    assert result.metrics[column].notna().tolist() == [False, True, False, False, False]
+
+
+def test_a_budget_ends_a_run_without_guarantee_in_the_same_round():
+    sim = clients(uplink=[P.GaussianMechanism(8.0, epsilon=2.0)], cohort=None, rounds=50)
+    with pytest.warns(UserWarning, match="no privacy guarantee"):
+        broken = sim.replaced(rule=Adding("reports")).run(None)
+    assert broken.totals["round"] == sim.run(None).totals["round"] < 50
+    assert broken.metrics["epsilon"].isna().all()
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"rule": rs.rules.Averaging()}, "weights"),
+        ({"selection": rs.selection.RoundRobin()}, "not secret"),
+        ({"cohort": None, "devices": rs.Devices(dropout=0.5)}, "not secret"),
+        ({"uplink": [P.GaussianMechanism(2.0, at="client", neighbours="add_or_remove")]}, "sees who sends"),
+    ],
+)
+def test_no_epsilon_for_an_added_client_that_shows(fields, reason):
+    with pytest.warns(UserWarning, match=f"{reason}.*neighbours='replace'"):
+        result = clients(**({"uplink": [ADDED], "rule": EQUAL} | fields)).run(None)
+    assert result.metrics["epsilon"].isna().all()
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_patience_is_judged_by_the_metric_that_it_watches_by_default():
+    fields = {"rule": rs.rules.Ditto(lam=0.1), "evaluation": rs.Evaluation(test=0.25)}
+    sim = experiment("server", stop=[rs.Stop(patience=2)], **fields)
+    [(_, metric, _)] = Ending(sim)._watched
+    assert sim.run(None).metrics["epsilon"].notna().any() == (metric == "loss")
+
+
+@dataclass(frozen=True)
+class Overlapping(parts.Partition):
+    shared: int
+
+    def split(self, data, seed):
+        return [np.arange(10 + self.shared), np.arange(10, 20)]
+
+
+def test_no_epsilon_if_two_clients_have_the_same_example():
+    assert experiment("examples", partition=Overlapping(0)).run(None).metrics["example_epsilon"].notna().any()
+    with pytest.warns(UserWarning, match="an example more than once"):
+        experiment("examples", partition=Overlapping(1)).run(None)
+
+
+def test_kept_layers_are_trained_but_stay_out_of_the_servers_model(tmp_path):
+    sim = experiment("server", **OPTIONS["kept layers"][1])
+    with pytest.warns(UserWarning, match="has their initial values"):
+        result = sim.run(tmp_path / "run")
+    initial = sim.initial_model()[1].weight
+    assert torch.equal(result.weights(client="server")["1.weight"], initial)
+    assert not torch.equal(result.weights(client=0)["1.weight"], initial)
+
+
+@dataclass(frozen=True)
+class Signed(parts.Rule):
+    sign: int
+
+    def round(self, clients, server):
+        return server.at(clients.weighted(update, server.x_P, weight_C=np.array([1.0, 5.0 * self.sign])))
+
+
+def test_noise_covers_a_negative_weight():
+    plus, minus = (experiment("server", rule=Signed(sign), cohort=2).run(None).x_P for sign in (1, -1))
+    torch.testing.assert_close(minus, plus)
+
+
+# ---- reports -------------------------------------------------------------------------------------------------------
+
+
+def test_an_idle_clip_does_not_change_an_adaptive_one():
+    adaptive, idle = P.AdaptiveClip(0.01), P.Clip(1e3)
+    runs = [
+        clients(uplink=uplink, rounds=5).run(None)
+        for uplink in ([adaptive], [adaptive, idle], [idle, adaptive])
+    ]
+    assert all(run.metrics["clip_norm"].equals(runs[0].metrics["clip_norm"]) for run in runs)
+
+
+def reporting(cohort, x_P):
+    cohort.report("clipped", torch.full((len(cohort),), 7.0))
+    return cohort.update(x_P)
+
+
+@dataclass(frozen=True)
+class Reporting(parts.Rule):
+    def round(self, clients, server):
+        change_P = clients.mean(reporting, server.x_P)
+        assert (clients.reports["clipped"] == 7).all()
+        clients.run(reporting, server.x_P)
+        return server.at(server.x_P + change_P)
+
+
+def test_a_rule_and_a_transform_each_read_their_own_report():
+    sim = clients(uplink=[P.AdaptiveClip(0.01)], rounds=3)
+    assert (
+        sim.replaced(rule=Reporting())
+        .run(None)
+        .metrics["clip_norm"]
+        .equals(sim.run(None).metrics["clip_norm"])
+    )
+
+
+# ---- runs of earlier releases --------------------------------------------------------------------------------------
+
+EARLIER = {
+    "plain": (experiment("server"), "", True),
+    "DP-SGD": (experiment("examples", **FIRST), "", True),
+    "Poisson": (clients(uplink=[ADDED], rule=EQUAL, selection=rs.selection.Poisson()), "", True),
+    "fixed size": (clients(uplink=[ADDED], rule=EQUAL), "changes the cohort", False),
+    "weights": (clients(uplink=[ADDED], cohort=None), "or the weights", False),
+    "late": (experiment("client", **FIRST), "late clients", False),
+    "kept": (experiment("server", **OPTIONS["kept layers"][1]), "kept layers", True),
+    "reestimated": (experiment("server", **OPTIONS["reestimated"][1]), "re-estimated", False),
+    "before": (experiment("server", before=[P.AdaptiveClip(1.0)]), "before the mechanism", False),
+    "two clips": (experiment("client", after=[P.AdaptiveClip(1.0), P.Clip(1.0)]), "later transform", True),
+    "period": (experiment("examples", **OPTIONS["adaptive period"][1]), "without noise", False),
+    "own rule": (experiment("server", rule=Adding("reports", only_in=0)), "user's parts", False),
+}
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize(("sim", "fault", "holds"), EARLIER.values(), ids=EARLIER)
+def test_an_earlier_run_names_its_fault_and_keeps_only_a_true_epsilon(
+    sim, fault, holds, tmp_path, monkeypatch
+):
+    faults = " ".join(wrong_privacy_in_fourth(prepare(sim)))
+    assert fault in faults if fault else not faults
+    with monkeypatch.context() as patch:  # those releases stored no verdict
+        patch.setattr(Guarantee, "settled", lambda self, clients, before, after: after)
+        sim.replaced(rounds=1).run(tmp_path / "run")
+    last = rs.resume(tmp_path / "run", sim.replaced(rounds=3)).metrics.iloc[-1]
+    assert np.isfinite(last["example_epsilon" if sim.local.privacy else "epsilon"]) == holds
