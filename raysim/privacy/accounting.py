@@ -75,11 +75,11 @@ def epsilon(state: Mapping[str, Tensor], delta: float, neighbours: Neighbours = 
     return float(package.rdp.compute_epsilon(orders, rdp, delta)[0])
 
 
-def pld_epsilon(state: Mapping[str, Tensor], delta: float, neighbours: Neighbours) -> float | None:
-    """As ``epsilon``, by privacy loss distributions; None if a client is replaced in hidden cohorts."""
+def pld_epsilon(state: Mapping[str, Tensor], delta: float, neighbours: Neighbours) -> float:
+    """As ``epsilon``, by privacy loss distributions; infinity if a client is replaced in hidden cohorts."""
     rows = [row for drawn in (HIDDEN, POISSON) if drawn in state for row in state[drawn].tolist()]
     if rows and neighbours == "replace":
-        return None
+        return math.inf
     releases = [pld.Releases(cohort / clients, sigma, int(times)) for sigma, cohort, clients, times in rows]
     if PUBLIC in state and (rho := float(state[PUBLIC].max())):
         releases.append(pld.Releases(1.0, (2 * rho) ** -0.5, 1))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import warnings
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, ClassVar, Literal
 
 import numpy as np
@@ -32,8 +32,8 @@ PRESENCE_SHOWS = (
     "neighbours='add_or_remove' must hide whether a client exists, but {}. Use neighbours='replace'"
 )
 NO_PLD = (
-    "GaussianMechanism.accountant is 'pld', which has no effect: only 'rdp' can count a replaced client in secret "
-    "cohorts. Leave it out, or use neighbours='add_or_remove'."
+    "GaussianMechanism.accountant is 'pld', which has no effect: it has no better bound than 'rdp' for a replaced "
+    "client in secret cohorts, or with very little noise. Leave it out."
 )
 
 
@@ -181,11 +181,7 @@ class GaussianMechanism(Privacy):
         bound = accounting.epsilon(state, self.delta, self.neighbours)
         if bound is None or self.accountant == "rdp":
             return bound
-        tighter = accounting.pld_epsilon(state, self.delta, self.neighbours)
-        if tighter is None:
-            warnings.warn(NO_PLD, stacklevel=1)
-            return bound
-        return min(bound, tighter)
+        return min(bound, accounting.pld_epsilon(state, self.delta, self.neighbours))
 
     def fit(self, rule: RuleTraits, clients: int) -> None:
         """Refuse noise at the server for rules in which the server sees single rows."""
@@ -259,6 +255,12 @@ class GaussianMechanism(Privacy):
             self._warn(context)
         elif math.isfinite(spent):
             context.note("epsilon", spent)
+        if (
+            self.accountant == "pld"
+            and spent
+            and spent == replace(self, accountant="rdp").spent(context.state)
+        ):
+            warnings.warn(NO_PLD, stacklevel=2)
 
     def _spend(self, context: ServerContext) -> None:
         sigma = self.sigma(context.rows)

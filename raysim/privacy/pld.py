@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-LEAST = 0.1  # with less noise on a sample, losses are too large to compute with
+LEAST = 0.1  # with less noise, losses are too large to compute with
 POINTS = 10_000  # of one release's distribution, at most
 
 
