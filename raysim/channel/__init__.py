@@ -9,7 +9,7 @@ The server's half:
     message_names.py      names messages, so that each has its own memory and random numbers
     server_statistics.py  averages the running statistics of batch normalisation
     held_sums.py          leaves means that are only measured on the hosts, until they are read
-    ledger.py             the bits and reports of a round
+    ledger.py             the bits and reports of a round; uncounted.py warns of what escapes it or the clock
 
 The clients' half:
     answer.py             runs the client function on each block of a host

@@ -8,6 +8,7 @@ from __future__ import annotations
 import torch
 
 from raysim.core.optimizer import Formula as Formula, Optimizer, Scaled as Scaled, Velocity
+from raysim.core.own_code import OwnOptimizer
 
 
 def declares(optimizer: Optimizer, method: str) -> bool:
@@ -38,6 +39,14 @@ def takes_any_lr(optimizer: Optimizer) -> bool:
 def needs_loss(optimizer: Optimizer) -> bool:
     """Return whether a step looks at the loss, as a line search does, and not only at one gradient."""
     return type(optimizer).step is not Optimizer.step
+
+
+def passes_vary(optimizer: Optimizer) -> bool:
+    """Return whether the data may decide how often a step passes through the network."""
+    if isinstance(optimizer, OwnOptimizer):
+        return "LBFGS" in repr(optimizer)  # torch's only one
+    own = not type(optimizer).__module__.startswith("raysim.")
+    return optimizer.searches or (own and needs_loss(optimizer))
 
 
 def keeps_state(optimizer: Optimizer) -> bool:

@@ -12,9 +12,11 @@ from raysim.channel.transforms import Compressor, Transform
 from raysim.channel.watched import EPSILON, EXAMPLE_EPSILON
 from raysim.data import loading
 from raysim.data.partitions.partitioner import OwnPartitioner, Partitioner
+from raysim.engine.formulas import passes_vary
 from raysim.engine.global_generators import has_own_code
 from raysim.losses import ClassWeights
 from raysim.privacy import AdaptiveClip, GaussianMechanism
+from raysim.report.headline import meant
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -45,6 +47,11 @@ def unprotected(simulation: Simulation, column: str) -> Iterator[str]:
     if column != EPSILON:
         return
     yield from _in_uplink(simulation)
+    if _passes_decide(simulation):
+        yield (
+            "the data decide how long a client trains, and so who is chosen or when the run ends. Stop by rounds and "
+            "use a selection of raysim, or train without a line search or a training function"
+        )
     if _counts_labels(simulation.loss):
         yield (
             "with balanced ClassWeights, one client's labels change the rows of all. Give the weights as numbers"
@@ -58,7 +65,7 @@ def _in_stops(simulation: Simulation, column: str) -> Iterator[str]:
     if column == EXAMPLE_EPSILON:  # which is about the examples that are trained on
         public |= {f"val_{name}" for name in evaluation.measured}
     for stop in simulation.stop:
-        metric = stop.on(evaluation).column
+        metric = stop.on(evaluation, meant("loss", [simulation])).column
         if metric not in public:
             yield f"Simulation.stop watches {metric}, which has no noise. Watch a metric of the test set"
 
@@ -96,6 +103,15 @@ def _costs_decide(simulation: Simulation) -> bool:
     if devices is None:
         return False
     return bool(simulation.waiting or devices.availability or has_own_code(simulation.selection))
+
+
+def _passes_decide(simulation: Simulation) -> bool:
+    """Return whether passes that are counted as clients train can change the cohorts or the last round."""
+    local, devices = simulation.local, simulation.devices
+    if devices is None or devices.loses or simulation.waiting:  # times are then fixed before training
+        return False
+    reads_time = any(stop.sim_seconds for stop in simulation.stop) or has_own_code(simulation.selection)
+    return reads_time and bool(local.train or passes_vary(local.optimizer))
 
 
 def _counts_labels(loss: object) -> bool:

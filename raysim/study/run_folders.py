@@ -13,7 +13,7 @@ from raysim.files.folder_names import command
 from raysim.report.headline import is_personal, metrics_table
 from raysim.runtime import launch
 from raysim.runtime.folder import resuming
-from raysim.runtime.folder.metric_corrections import FOURTH, warn_of_reused
+from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
 from raysim.runtime.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stopping import written

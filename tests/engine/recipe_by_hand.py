@@ -45,11 +45,12 @@ def experiment(module, local, form="auto", **changes):
     return rs.Simulation(**(fields | changes))
 
 
-def steps_of(share, local):
+def steps_of(share, local, round):
     """The batches of each step of a client, in stored order."""
     batches = [share[a : a + local.batch_size] for a in range(0, len(share), local.batch_size)]
     epoch = [batches[a : a + local.accumulate] for a in range(0, len(batches), local.accumulate)]
-    return epoch * local.epochs if local.epochs else (epoch * local.steps)[: local.steps]
+    steps = local.steps or len(epoch) * local.epochs
+    return [epoch[(round * steps + k) % len(epoch)] for k in range(steps)]
 
 
 def backward(model, batches, server, mu, clip_norm):
@@ -78,12 +79,12 @@ def by_hand(module, local, optimizers, scheduler=None, mu=0.0, rounds=3):
     server, models = copy.deepcopy(module), [copy.deepcopy(module) for _ in SHARES]
     own = [optimizers(model) for model in models]
     schedulers = [[scheduler(o) for o in of_client if scheduler] for of_client in own]
-    for _ in range(rounds):
+    for round in range(rounds):
         for model, share, of_client, its_schedulers in zip(models, SHARES, own, schedulers, strict=True):
             model.load_state_dict(server.state_dict())
             for optimizer in () if local.keep_state else of_client:
                 optimizer.state.clear()
-            for batches in steps_of(share, local):
+            for batches in steps_of(share, local, round):
                 backward(model, batches, server, mu, local.clip_norm)
                 for stepping in (*of_client, *its_schedulers):
                     stepping.step()

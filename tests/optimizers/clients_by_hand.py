@@ -34,11 +34,11 @@ class WithLoss(ByHand):
     def averaged(self, rounds, step, note):
         """Federated averaging: ``step(client, y, x, batch)`` moves a client on from y, ``note()`` ends a round."""
         x = self.start
-        for _ in range(rounds):
+        for round in range(rounds):
             ends = []
             for client in range(len(self.shares)):
                 y = x
-                for batch in (slice(16), slice(16, 32)):
+                for batch in self.batches(client, round):
                     y = step(client, y, x, batch)
                 ends.append(y)
             note()

@@ -82,12 +82,13 @@ def test_unscaled_steps_diverge_through_top_k_with_memory(d, k):
 def by_hand(sim, lr, scale, k):
     """Every worker searches on its batch, adds its memory, sends its k largest; in torch, one after the other."""
     workers = WithLoss(sim)
-    x, number, batch = workers.start, len(workers.shares), slice(8)
+    x, number = workers.start, len(workers.shares)
     memory, alphas = [torch.zeros_like(x) for _ in range(number)], [lr / 1.2] * number
-    for _ in range(sim.rounds):
+    for round in range(sim.rounds):
         total = torch.zeros_like(x)
         for j in range(number):
-            value = lambda at, j=j: workers.value(j, at, batch)
+            [batch] = workers.batches(j, round)
+            value = lambda at, j=j, batch=batch: workers.value(j, at, batch)
             g = workers.gradient(j, x, batch)
             alphas[j], _ = naive_search(value, x, g, 1.2 * alphas[j])
             memory[j] += scale * alphas[j] * g

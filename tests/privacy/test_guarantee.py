@@ -12,6 +12,7 @@ from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
 from raysim.runtime.guarantee import Guarantee
 from raysim.runtime.prepare import prepare
 from raysim.stopping import Ending
+from tests.experiments import digits
 from tests.privacy.own_parts import Adding, update
 from tests.privacy.test_unrelated_data import FIRST, OPTIONS, experiment
 from tests.selection.small import clients
@@ -164,3 +165,30 @@ def test_an_earlier_run_names_its_fault_and_keeps_only_a_true_epsilon(
         sim.replaced(rounds=1).run(tmp_path / "run")
     last = rs.resume(tmp_path / "run", sim.replaced(rounds=3)).metrics.iloc[-1]
     assert np.isfinite(last["example_epsilon" if sim.local.privacy else "epsilon"]) == holds
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        (
+            {
+                "local": rs.Local(rs.optimizers.Armijo(lr=1.0), steps=1),
+                "devices": rs.Devices(),
+                "stop": [rs.Stop(sim_seconds=9)],
+            },
+            "how long a client trains",
+        ),
+        (
+            {"evaluation": rs.Evaluation(test=0.2, models=["tuned"]), "stop": [rs.Stop(patience=3)]},
+            "watches .*loss",
+        ),
+    ],
+    ids=["a line search's time", "patience on the clients' own models"],
+)
+def test_a_last_round_that_the_data_decide_has_no_epsilon(changes, reason):
+    mechanism = rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), noise_multiplier=1.0, delta=1e-5)
+    simulation = digits(
+        uplink=[mechanism], rule=rs.rules.Averaging(weighting="uniform"), cohort=None, rounds=1, **changes
+    )
+    with pytest.warns(UserWarning, match=reason):
+        assert simulation.run(None).metrics["epsilon"].isna().iloc[-1]

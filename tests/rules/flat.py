@@ -72,12 +72,13 @@ class ByHand:
         """The gradient alone."""
         return self.loss_and_gradient(client, at, part)[1]
 
-    def batches(self, client):
-        """The parts of a client's examples that its local steps see, in order."""
+    def batches(self, client, round=0):
+        """The parts of a client's examples that its local steps see in a round, if it took part in all before."""
         local, n = self.sim.local, self.sizes[client]
         size = local.batch_size or n
         epoch = [slice(a, a + size) for a in range(0, n, size)]
-        return epoch * local.epochs if local.steps is None else (epoch * local.steps)[: local.steps]
+        steps = len(epoch) * local.epochs if local.steps is None else local.steps
+        return [epoch[(round * steps + k) % len(epoch)] for k in range(steps)]
 
     def train(self, client, y, optimizer, more=lambda y: 0.0):
         """A client's local steps on y, which the torch optimiser holds; ``more`` is added to every gradient."""

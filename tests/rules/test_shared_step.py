@@ -29,10 +29,10 @@ def by_hand(sim, combine, scale=0.6, server_lr=1.0):
     """Everyone searches, everyone steps by the mean or the least; each goes on from what it found. Model and steps."""
     hand = ByHand(sim)
     x, own = hand.start, [None] * CLIENTS
-    for _ in range(sim.rounds):
+    for round in range(sim.rounds):
         gradients = []
         for i in range(CLIENTS):
-            (batch,) = hand.batches(i)
+            (batch,) = hand.batches(i, round)
             f, g = hand.loss_and_gradient(i, x, batch)
             own[i] = 1.0 if own[i] is None else 1.2 * own[i]
             while hand.loss_and_gradient(i, x - own[i] * g, batch)[0] > f - 0.1 * own[i] * g.dot(g):

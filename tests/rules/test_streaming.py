@@ -40,11 +40,11 @@ def by_hand(sim, compress=lambda change: change):
     schedules = [torch.optim.lr_scheduler.CosineAnnealingLR(o, 21) for o in inner]
     shared = [nn.Parameter(hand.start[columns]) for columns in COLUMNS]
     outer = [torch.optim.SGD([x], lr=rule.lr, momentum=rule.momentum, nesterov=True) for x in shared]
-    for _ in range(sim.rounds):
+    for round in range(sim.rounds):
         losses = []
         for step in range(1, 8):
             for i, y in enumerate(workers):
-                loss, y.grad = hand.loss_and_gradient(i, y.detach().clone(), hand.batches(i)[step - 1])
+                loss, y.grad = hand.loss_and_gradient(i, y.detach().clone(), hand.batches(i, round)[step - 1])
                 inner[i].step()
                 schedules[i].step()
                 losses.append(loss)

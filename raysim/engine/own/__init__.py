@@ -5,5 +5,6 @@ loader.py     a ``DataLoader`` over a client's examples
 client.py     who the client is, and the state that it keeps
 additions.py  a rule's term and pull, on a module's parameters
 stepping.py   the training loop for torch optimisers
+passes.py     counts a training function's passes through its network
 returned.py   what a training function returns, as metrics
 """

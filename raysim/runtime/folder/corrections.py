@@ -48,6 +48,8 @@ from raysim.rules import (
     SlowMo,
 )
 from raysim.runtime.folder.cost_corrections import wrong_costs_in_fourth
+from raysim.runtime.folder.metric_corrections import wrong_metrics_in_fourth
+from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
 from raysim.runtime.torch_check import is_users
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import Origin
@@ -80,7 +82,7 @@ def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoin
         *(_wrong_in_first(last, ready) if format < 2 else ()),
         *(_wrong_in_second(ready) if format < 3 else ()),
         *(_wrong_in_third(ready) if format < 4 else ()),
-        *(wrong_costs_in_fourth(ready) if format < 5 else ()),
+        *(wrong_in_fourth(ready) if format < 5 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -90,6 +92,13 @@ def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoin
             stacklevel=3,
         )
     return _without_statistics(last, ready.P, ready.statistics) if format < 3 and ready.statistics else last
+
+
+def wrong_in_fourth(ready: Prepared) -> Iterator[str]:
+    """Yield what the fourth release and those before it got wrong in an experiment."""
+    yield from wrong_privacy_in_fourth(ready)
+    yield from wrong_metrics_in_fourth(ready)
+    yield from wrong_costs_in_fourth(ready)
 
 
 def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:

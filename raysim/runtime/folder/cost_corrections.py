@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from raysim.channel.transforms import Compressor
-from raysim.core.own_code import OwnOptimizer
-from raysim.engine.formulas import needs_loss
+from raysim.engine.formulas import passes_vary
 from raysim.engine.gpu_choice import has_frozen
 from raysim.rules import AsyncDiLoCo, Averaging, Scaffnew
 
@@ -47,11 +46,8 @@ def wrong_in_experiment(simulation: Simulation) -> Iterator[str]:
             yield "a rule's term had no effect if the function used GradScaler with a fused optimiser"
     if devices is None:
         return
-    optimizer = local.optimizer
-    own = needs_loss(optimizer) and not type(optimizer).__module__.startswith("raysim.")
-    closure = isinstance(optimizer, OwnOptimizer) and "LBFGS" in repr(optimizer)
     planned = simulation.waiting or devices.loses or not rule.waits
-    if (optimizer.searches or own or closure) and not planned:
+    if passes_vary(local.optimizer) and not planned:
         yield "an optimiser's further passes in a step, as in a line search, took no simulated time"
     parts = (*simulation.uplink, *vars(rule).values())
     if devices.collectives and any(isinstance(part, Compressor) and part.dense for part in parts):
