@@ -1,14 +1,20 @@
 """docs/privacy.md: the epsilons that it prints."""
 
-import itertools
 import re
 from dataclasses import replace
 
 import pytest
 
+import raysim as rs
 from tests.docs.samples import page_text
 
-MARKS = [pytest.mark.filterwarnings("ignore:With weights by examples")]
+MARKS = [
+    pytest.mark.filterwarnings(
+        "ignore:With weights by examples",
+        "ignore:In a cohort of fixed size",
+        "ignore:The run has no privacy guarantee",
+    )
+]
 
 
 def check(page, folder):
@@ -23,11 +29,17 @@ def check(page, folder):
 
 
 def check_table_of_epsilons(private, mechanism):
-    rows = re.findall(r"^\| `(\w+)` \| ([\d.]+) \| ([\d.]+) \|$", page_text("privacy"), re.M)
-    assert len(rows) == 2
-    for (neighbours, *printed), (column, weighting) in itertools.product(
-        rows, enumerate(("uniform", "examples"))
-    ):
-        noisy = replace(mechanism, epsilon=None, noise_multiplier=1, neighbours=neighbours)
-        result = private.replaced({"rule.weighting": weighting, "local.steps": 1}, uplink=[noisy]).run(None)
-        assert f"{result.metrics['epsilon'].iloc[-1]:.1f}" == printed[column]
+    rows = re.findall(
+        r"^\| `(add_or_remove|replace)`(, `accountant: pld`)? \| (.*) \|$", page_text("privacy"), re.M
+    )
+    assert len(rows) == 3
+    uniform = private.replaced(selection=rs.selection.Uniform())
+    columns = private, uniform, uniform.replaced({"rule.weighting": "examples"})
+    for neighbours, pld, cells in rows:
+        accountant = "pld" if pld else "rdp"
+        noisy = replace(
+            mechanism, epsilon=None, noise_multiplier=1, neighbours=neighbours, accountant=accountant
+        )
+        for sim, printed in zip(columns, cells.split(" | "), strict=True):
+            result = sim.replaced({"local.steps": 1}, uplink=[noisy]).run(None)
+            assert f"{result.metrics['epsilon'].iloc[-1]:.1f}" == printed.replace("none", "nan")
