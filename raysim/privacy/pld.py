@@ -28,11 +28,30 @@ def epsilon(releases: Iterable[Releases], delta: float) -> float:
     made = [each for each in releases if each.times]
     kinds = [each for each in made if each.rate < 1]
     precision = math.fsum(each.times / each.sigma**2 for each in made if each.rate >= 1)
+    if precision and not kinds:
+        return _gaussian(math.sqrt(precision), delta)
     if precision:  # releases without sampling equal a single one
         kinds.append(Releases(1.0, precision**-0.5, 1))
     if any(each.sigma < LEAST for each in kinds):
         return math.inf
     return _composed(tuple(kinds), delta) if kinds else 0.0
+
+
+@functools.lru_cache(maxsize=8192)
+def _gaussian(shift: float, delta: float) -> float:
+    """Return the exact ε between N(0, 1) and N(shift, 1), whose loss is normal and needs no grid."""
+    from scipy.special import log_ndtr, ndtr  # imported late, like the rest of SciPy
+
+    low = 0.0
+    high = shift * (shift / 2 + 40)
+    for _ in range(50):
+        middle = (low + high) / 2
+        other = math.exp(min(0.0, middle + log_ndtr(-shift / 2 - middle / shift)))
+        if ndtr(shift / 2 - middle / shift) - other > delta:
+            low = middle
+        else:
+            high = middle
+    return high
 
 
 @functools.lru_cache(maxsize=8192)
