@@ -29,8 +29,8 @@ DISPLACES = (
     "needs twice the noise. Most papers assume the selection Poisson: use it to compare with them."
 )
 PRESENCE_SHOWS = (
-    "neighbours='add_or_remove' must hide whether a client exists, except with probability delta={:g}, but {}. Use "
-    "neighbours='replace'"
+    "neighbours='add_or_remove' must hide whether a client exists, but {}. So the accountant '{}' has no bound at "
+    "delta={:g}. Use neighbours='replace'"
 )
 NO_PLD = (
     "GaussianMechanism.accountant is 'pld', which has no effect: it has no better bound than 'rdp' for a replaced "
@@ -283,7 +283,7 @@ class GaussianMechanism(Privacy):
             heard_C = begun_C if self.at == "client" else context.ids_C
             accounting.spend(context.state, sigma, heard_C, context.total)
             if adds and (reason := self._presence_shows(context)):
-                context.withdraw(PRESENCE_SHOWS.format(self.delta, reason))
+                context.withdraw(PRESENCE_SHOWS.format(reason, self.accountant, self.delta))
 
     def _presence_shows(self, context: ServerContext) -> str:
         """Return how a round with a known cohort tells whether a client exists; "" if it does not."""
