@@ -169,8 +169,9 @@ class Clients(Ledger):
         compressors = [
             stage.transform for stage in exchange.uplink if isinstance(stage.transform, Compressor)
         ]
-        dense = all(c.dense for c in compressors) if compressors else (bits_C == FLOAT * answer.width).all()
-        if exchange.reduce != "rows" and dense:
+        plain = (bits_C == FLOAT * answer.width).all()
+        quantised = bool(compressors) and all(compressor.dense for compressor in compressors)
+        if exchange.reduce != "rows" and (plain or quantised):
             return all_reduce(float(bits_C.max()), self.number)
         return all_gather(bits_C, self.ids)
 

@@ -386,7 +386,8 @@ _MESSAGES = Group(
         ),
         Column(
             "example_epsilon",
-            "privacy loss ε of single examples so far, at the δ of ``DPSGD``, for the client that lost most.",
+            "privacy loss ε of single examples so far, at the δ of ``DPSGD``, for the client that lost most; "
+            "NaN once the guarantee does not hold.",
             when="with ``Local.privacy``, if it adds noise",
             better="min",
         ),
@@ -397,7 +398,8 @@ _MESSAGES = Group(
         ),
         Column(
             "epsilon",
-            "privacy loss ε spent so far at the mechanism's δ, for the client that lost most.",
+            "privacy loss ε spent so far at the mechanism's δ, for the client that lost most; "
+            "NaN once the guarantee does not hold.",
             when="with ``GaussianMechanism``, if the package dp-accounting is installed",
             better="min",
         ),

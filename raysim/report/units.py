@@ -139,7 +139,7 @@ def axis_label(column: str, unit: str) -> str:
 def shown(column: str, value: float) -> str:
     """Return a column's value with its unit: "1.25 MB", "93.4 %", "0.213"."""
     if not math.isfinite(value):
-        return "not finite"
+        return "none" if column.endswith("epsilon") and math.isnan(value) else "not finite"
     if is_count(column):
         return f"{value:,.0f}"
     divisor, unit = scale(column, abs(value))

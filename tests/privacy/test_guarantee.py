@@ -192,3 +192,17 @@ def test_a_last_round_that_the_data_decide_has_no_epsilon(changes, reason):
     )
     with pytest.warns(UserWarning, match=reason):
         assert simulation.run(None).metrics["epsilon"].isna().iloc[-1]
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("neighbours", ["replace", "add_or_remove"])
+def test_a_sweep_has_the_epsilon_of_its_single_runs(neighbours):
+    mechanism = rs.privacy.GaussianMechanism(
+        clip=rs.privacy.Clip(1.0), noise_multiplier=1.0, neighbours=neighbours
+    )
+    simulation = digits(uplink=[mechanism], rounds=2)
+    alone = simulation.run(None).metrics["epsilon"]
+    assert alone.isna().iloc[-1] == (neighbours == "add_or_remove")
+    for run in rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.1, 0.2]}, folder=None).runs:
+        assert run.status == "finished"
+        assert run.rows[-1]["epsilon"] == pytest.approx(alone.iloc[-1], nan_ok=True)

@@ -22,7 +22,7 @@ from tests.reference.network import Network
 from tests.reference.private import Private
 from tests.reference.recipe import LayerSteps, clipped, step_size, value
 from tests.reference.steps import ScheduleFree, Steps
-from tests.reference.transforms import compressed, sent as transformed
+from tests.reference.transforms import compressed, quantises, sent as transformed
 
 
 class Skipped(Exception):
@@ -277,7 +277,8 @@ class Simulator:
             answers, bits = self.answers(work, transforms)
         self.exchanges += 1
         self.private.exchange += 1
-        gathers = rows or any(bits[c] != 32 * sum(map(len, sent)) for c, sent in answers.items())
+        plain = all(bits[c] == 32 * sum(map(len, sent)) for c, sent in answers.items())
+        gathers = rows or not (plain or any(map(quantises, transforms[-1:])))
         if self.on_ring:
             self.pass_on(sum(bits.values()) if gathers else 2 * max(bits.values()))
         else:

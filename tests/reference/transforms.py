@@ -60,6 +60,13 @@ def compressed(of, vector, shapes, memory):
     raise NotImplementedError(of)
 
 
+def quantises(of):
+    """Whether a transform sends every number in fewer bits."""
+    return (
+        quantises(of.compressor) if isinstance(of, (C.Feedback, C.DCT)) else isinstance(of, (C.Sign, C.Bins))
+    )
+
+
 def _layers(vector, shapes):
     return vector.split([shape.numel() for shape in shapes])
 
