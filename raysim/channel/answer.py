@@ -116,7 +116,8 @@ def run_block(
 def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
     """Return the request with a user's function made to report if it reaches examples or losses past DP-SGD."""
     function = exchange.function
-    noised = cohort.local.privacy is not None and cohort.local.privacy.noise_multiplier != 0
+    privacy = cohort.host.local.privacy  # a stack of trials has no single ``cohort.local``
+    noised = privacy is not None and privacy.noise_multiplier != 0
     if cohort.measure or not noised or not global_generators.has_own_code((function, exchange.shared)):
         return exchange
 

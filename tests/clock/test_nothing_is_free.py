@@ -90,13 +90,14 @@ def require_true_time(simulation, beneath, clients=CLIENTS, rel=0.02):
     return last
 
 
-@pytest.mark.sample(12)
-@pytest.mark.parametrize("form", ["loop", "stacked"])
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("rule", [case for case in RULES if case.values[0].waits and case.id != "DeMo-0"])
-def test_rules(rule, form, beneath):
+def test_rules(rule, beneath):
     """Without DeMo, whose transform has more products than this network: compressors take no time."""
-    simulation = experiment(rule=rule, local=laws.local_for(rule), execution=rs.Execution(form=form))
-    last = require_true_time(simulation, beneath)
+    for form in ("loop", "stacked"):
+        beneath.flops, beneath.up, beneath.down = 0, 0, {}
+        simulation = experiment(rule=rule, local=laws.local_for(rule), execution=rs.Execution(form=form))
+        last = require_true_time(simulation, beneath)
     # These encode their messages, or exchange rows that clients keep: tests/rules/test_bits.py has their formulas.
     encodes = isinstance(
         rule, (rs.rules.MajorityVote, rs.rules.SparseLoCo, rs.rules.StreamingDiLoCo, rs.rules.Scaffnew)

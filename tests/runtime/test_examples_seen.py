@@ -101,6 +101,7 @@ def test_asynchronous_clients_count_when_they_arrive(rule):
     assert result.metrics["examples_seen"].tolist() == [0, *np.cumsum(rounds)]
 
 
+@pytest.mark.filterwarnings("ignore:raysim sees no backward pass")  # the function only draws batches
 def test_a_training_function_counts_in_an_asynchronous_rule():
     own = rs.Local(train=two_batches, batch_size=4, steps=2)
     assert seen(three(rule=R.FedAsync(), local=own, rounds=3))[-1] == 5 + 8 + 8
