@@ -170,7 +170,7 @@ class Clients(Ledger):
             stage.transform for stage in exchange.uplink if isinstance(stage.transform, Compressor)
         ]
         plain = (bits_C == FLOAT * answer.width).all()
-        quantised = bool(compressors) and all(compressor.dense for compressor in compressors)
+        quantised = bool(compressors) and compressors[-1].dense  # which writes the message
         if exchange.reduce != "rows" and (plain or quantised):
             return all_reduce(float(bits_C.max()), self.number)
         return all_gather(bits_C, self.ids)
