@@ -113,6 +113,8 @@ def reached(rows: list[dict[str, Any]], metric: str, mode: str, at: str | dict[s
     """Return the last, best or target value of a metric; NaN if there is none, or the last one is not finite."""
     if isinstance(at, dict):
         return spent(rows, at, metric)
+    if metric.endswith("epsilon") and rows and rows[-1].get(metric) is None:
+        return math.nan  # the guarantee was withdrawn, and earlier values are not the final model's
     every = [float(row[metric]) for row in rows if row.get(metric) is not None]
     values = [value for value in every if math.isfinite(value)]
     if not values or (at == "last" and not math.isfinite(every[-1])):

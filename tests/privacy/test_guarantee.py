@@ -206,3 +206,22 @@ def test_a_sweep_has_the_epsilon_of_its_single_runs(neighbours):
     for run in rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.1, 0.2]}, folder=None).runs:
         assert run.status == "finished"
         assert run.rows[-1].get("epsilon", float("nan")) == pytest.approx(alone.iloc[-1], nan_ok=True)
+
+
+class ReadsLater(rs.rules.Averaging):
+    def round(self, clients, server):
+        after = super().round(clients, server)
+        if server.round == 1:
+            clients.note("worst", clients.reports["train_loss"].max())
+        return after
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_tables_do_not_show_the_last_epsilon_that_held():
+    mechanism = rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), noise_multiplier=1.0)
+    simulation = digits(uplink=[mechanism], rule=ReadsLater(), rounds=2)
+    assert simulation.run(None).metrics["epsilon"].notna().tolist() == [False, True, False]
+    study = rs.Study("late", {"one": simulation}, columns=["epsilon"]).run(None)
+    sweep = rs.tuning.sweep(simulation, {"local.optimizer.lr": [0.1]}, metric="epsilon", folder=None)
+    assert study.table()["epsilon"].isna().all()
+    assert sweep.table()["epsilon"].isna().all()
