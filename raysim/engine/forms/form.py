@@ -15,7 +15,7 @@ from raysim.engine.batches import Batches
 from raysim.engine.by_layer import by_layer_in
 from raysim.engine.clipping import clip
 from raysim.engine.forms import accumulation
-from raysim.engine.formulas import needs_loss
+from raysim.engine.formulas import passes_vary
 from raysim.engine.local_training import LocalStep, LocalTraining, Trained, weighted_sum
 from raysim.engine.private.lots import Lot
 from raysim.engine.terms import Term
@@ -169,7 +169,7 @@ class Form:
             Each client's losses summed over its steps, [C], without the term.
         """
         total_C = x_CP.new_zeros(len(x_CP))
-        passes_C = torch.zeros_like(total_C, dtype=torch.float64) if needs_loss(step.optimizer) else None
+        passes_C = torch.zeros_like(total_C, dtype=torch.float64) if passes_vary(step.optimizer) else None
         self._passes_C = passes_C
         for k in range(batches.steps):
             C = batches.active(k)
