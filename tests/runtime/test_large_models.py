@@ -67,7 +67,7 @@ def print_growth(rule, folder):
     [
         ("diloco", 8 + 1 + 2 + 2),  # moments, velocity, two sums, a row and its gradient
         ("fedavg", 2 + 2),
-        ("fedadam", 2 + 5 + 1),  # the server's moments, its step, and the host's gradient
+        ("fedadam", 2 + 4 + 1),  # the server's moments, its step, and the host's gradient
     ],
 )
 def test_a_run_with_checkpoints_holds_only_the_vectors_that_it_needs(rule, vectors, tmp_path):
