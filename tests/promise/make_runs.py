@@ -26,6 +26,7 @@ from raysim.runtime.coordinator import Coordinator
 PARTS = Path(__file__).parent  # where the user's own files are
 FIRST = importlib.util.find_spec("raysim.runtime.launch") is None  # the release d55aaed
 THIRD = hasattr(rs.rules, "FedExP")  # 2910da0 or later
+FOURTH = hasattr(rs.rules, "DESLOC")  # 210cbca3 or later
 o, c, a, p, r = rs.optimizers, rs.compressors, rs.attacks, rs.privacy, rs.rules
 SGD = o.SGD(lr=0.05)
 ONE = rs.Local(optimizer=SGD, steps=1, batch_size=4)
@@ -149,6 +150,21 @@ def third():
     yield "table of numbers", experiment(data=prices, partition=rs.partitions.ByGroup(), cohort=None)
 
 
+def fourth():
+    """Experiments with what was new in the fourth release."""
+    s = rs.selection
+    yield "oort", experiment(selection=s.Oort(), devices=rs.Devices(speed=rs.devices.LogNormal()))
+    yield "power of choice", experiment(selection=s.PowerOfChoice(candidates=5))
+    yield "round robin", experiment(selection=s.RoundRobin())
+    yield "hierarchical", experiment(rule=r.Hierarchical(groups=2), cohort=None)
+    adam = {"local": rs.Local(o.Adam(lr=0.05), steps=2, batch_size=4, keep_state=True), "cohort": None}
+    yield "moments", experiment(rule=r.DESLOC(), **adam)
+    yield "streaming", experiment(rule=r.StreamingDiLoCo(fragments=2), model=rs.models.MLP((3,)), **adam)
+    yield "pairs", experiment(rule=r.NoLoCo(), **adam)
+    private = p.DPSGD(clip=1.0, noise_multiplier=1.0, delta=1e-3)
+    yield "private examples", experiment(local=rs.Local(SGD, steps=2, batch_size=4, privacy=private))
+
+
 def leave(simulation, place, finished=False):
     """Leave in ``run`` what a kill after the checkpoint of round 4 leaves, and beside it the end without a kill."""
     write = Coordinator._checkpoint
@@ -175,7 +191,12 @@ def main(out):
         shutil.copytree(PARTS, Path(tempfile.mkdtemp()) / "mine")
     )  # a path that no other machine has
     root = Path(tempfile.mkdtemp())
-    for name, simulation in [*both(), *([] if FIRST else later()), *(third() if THIRD else [])]:
+    for name, simulation in [
+        *both(),
+        *([] if FIRST else later()),
+        *(third() if THIRD else []),
+        *(fourth() if FOURTH else []),
+    ]:
         leave(simulation, root / name.replace("/", "-"), finished=name in ("averaging", "diverged"))
         if THIRD and name.startswith("table"):  # what that release predicts from the run that it left
             predicted = rs.Result.read(root / name / "run").predict(pd.read_csv(PARTS / "sales.csv"))

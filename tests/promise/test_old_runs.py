@@ -24,7 +24,7 @@ from tests.promise import make_runs
 from tests.promise.old_ends import resumed
 
 HERE = Path(__file__).parent
-RELEASES = ["d55aaed", "0a81547", "2910da0"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3"]
 pytestmark = pytest.mark.filterwarnings(
     "ignore:.*The run began on other hardware or libraries"
 )  # other CPUs, other builds
@@ -48,7 +48,7 @@ CORRECTED_SINCE_THIRD = (
     "server link",
     "server link, asynchronous",
 )
-"""Runs that end elsewhere, with a warning, whichever of these releases began them."""
+"""Runs that end elsewhere, with a warning, whichever of the first three releases began them."""
 
 
 def names(release):
@@ -98,10 +98,12 @@ def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name):
     if (release, name) in CORRECTED:
         assert differences
         assert any(CORRECTED[release, name] in fault for fault in faults), differences
-    elif name in CORRECTED_SINCE_THIRD:
+    elif name in CORRECTED_SINCE_THIRD and release != "210cbca3":
         assert differences
         assert faults, differences
-    elif name == "sharpness":  # the experiment does not show whether a gradient was tiny
+    elif (
+        name == "sharpness" and release != "210cbca3"
+    ):  # the experiment does not show whether a gradient was tiny
         assert (differences, ["uphill" in fault for fault in faults]) == ({}, [True])
     else:
         assert (differences, faults) == ({}, [])
@@ -169,7 +171,7 @@ def test_a_run_on_a_table_predicts_and_saves_what_its_release_predicted(old, nam
 
 
 @pytest.mark.filterwarnings("ignore:.*exceeded its budget")
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", RELEASES[:3])
 def test_a_run_that_counted_no_examples_gets_no_total_of_them(old, release):
     folder = old(release, "feddyn") / "run"
     limited = rs.Result.read(folder).simulation.replaced(stop=(rs.Stop(examples_seen=1e9),))

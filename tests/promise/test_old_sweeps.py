@@ -19,7 +19,7 @@ from tuning.population import population
 from tuning.sweep import Sweep
 
 HERE = Path(__file__).parent / "sweeps"
-RELEASES = ["d55aaed", "0a81547", "2910da0"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3"]
 
 
 @pytest.fixture(params=RELEASES)

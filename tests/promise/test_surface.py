@@ -23,6 +23,7 @@ INSIDE = "raysim makes and calls it, not the user's program"
 CAUGHT = "raysim raised and caught it; it reached no program"
 HEADLINE = "None is the loss, as it was, unless clients use their own models: a corrected result"
 CHANGED = {
+    "raysim.tuning.records.Run: default of format": "the format of the release that makes the run",
     "raysim.Result.plot: default of metric": HEADLINE,
     "raysim.Study.plot: default of metric": HEADLINE,
     "raysim.Study: default of panels": HEADLINE,
@@ -52,6 +53,7 @@ CHANGED = {
 
 def missing(record):
     """Everything in a record that a program would miss today, in words."""
+    described = {name: thing for names in record["names"].values() for name, thing in names.items() if thing}
     for module, names in record["names"].items():
         try:
             now = importlib.import_module(module)
@@ -63,6 +65,20 @@ def missing(record):
                 yield f"{module}: no {name}"
             elif before:
                 yield from _of_thing(f"{module}.{name}", before, getattr(now, name))
+                yield from _of_overrides(f"{module}.{name}", before, described, getattr(now, name))
+
+
+def _of_overrides(where, before, described, cls):
+    """A class that inherited a method, and has its own today, must take what the inherited one took."""
+    inherited = {}
+    for base in reversed(before.get("bases", ())):
+        inherited |= described.get(base, {}).get("members", {})
+    own = {
+        name: m
+        for name, m in inherited.items()
+        if name in vars(cls) and name not in before.get("members", ())
+    }
+    yield from _of_thing(where, {"call": None, "members": own}, cls)
 
 
 def _of_thing(where, before, thing):
@@ -94,8 +110,8 @@ def _of_call(where, before, now, by_name=True):
     if not by_name:
         if len(placed) != len([p for p in now if (not p[1] and len(p) < 3) or p[0] in placed]):
             yield f"{where}: places"
-        return
-    if places[: len(placed)] != placed:
+        before = [p for p in before if p[1] == "*"]  # these can only be given by name
+    elif places[: len(placed)] != placed:
         yield f"{where}: places"
     known, free = {p[0]: p for p in now}, any(p[1] == "**" for p in now)
     for name, _, *default in before:
