@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import functools
-import json
 import math
 import numbers
 import re
@@ -19,13 +17,10 @@ from torch import Tensor, nn
 from raysim.core import streams
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
-from raysim.data import loading
 from raysim.data.tables.tabular_data import Table
 from raysim.engine.personal_layers import whole_model
 from raysim.engine.torch_defaults import torch_defaults
-from raysim.evaluation.client_names import client_names
 from raysim.models import building
-from raysim.models.lora import LoRA
 from raysim.models.text_encoder import TextEncoder
 from raysim.network import torch_generator
 from raysim.network.copying import copy_network
@@ -38,6 +33,7 @@ from raysim.report.units import label, shown, unit
 from raysim.report.written_table import Format, write
 from raysim.simulation import Simulation
 from raysim.stored import client_models, reading, same_experiment, storage
+from raysim.stored.network_source import ADVICE, NetworkSource
 
 _TOTALS = ("round", "bits_up", "bits_down", "client_updates", "examples_seen", "tokens_seen")
 SERVER = "server"
@@ -108,6 +104,7 @@ class Result:
         self.seconds, self._module, self._shapes, self.reason = seconds, module, shapes or {}, reason
         self.metrics = metrics_table(rows, simulation is not None and is_personal(simulation))
         self.data_notes = dict(data_notes or {})
+        self._source = NetworkSource(simulation, folder, self.data_notes, len(x_P))
         self.metrics.attrs["units"] = {str(c): unit(str(c)) for c in self.metrics.columns if unit(str(c))}
         self.clients = pd.concat(clients, ignore_index=True) if clients else pd.DataFrame()
         self._cohorts = list(cohorts)
@@ -141,15 +138,14 @@ class Result:
         """
         if self._simulation is None:
             raise ConfigError(
-                f"The experiment of the run in {self.folder} has parts that exist in Python only. Pass it: "
-                "raysim.Result.read(folder, simulation); or, for model(), the network: read(folder, network=Net()). "
-                "Metrics, x_P and weights() are available without them."
+                f"The experiment of the run in {self.folder} has parts that exist in Python only, or that are gone or "
+                f"have changed. {ADVICE}"
             )
         return self._simulation
 
     @torch_defaults()
     def model(self, round: int | None = None, client: int | str | None = None) -> nn.Module:
-        """Return a new copy of the trained network, in evaluation mode and on the CPU.
+        """Return a new copy of the trained network, in evaluation mode and on the CPU. It needs no data.
 
         Args:
             round: return the model after this round, from its checkpoint; None for the final model. A run keeps all
@@ -159,8 +155,8 @@ class Result:
                 are read from the run's folder.
 
         Raises:
-            ConfigError: the result was read from a folder and parts of the experiment exist in Python only; or there is
-                no checkpoint of that round, or no model of that client.
+            ConfigError: the result was read from a folder and the model exists in Python only; or there is no
+                checkpoint of that round, or no model of that client.
             CheckpointError: the checkpoint is damaged.
         """
         return self._trained(self._row(round, client)).eval()
@@ -226,10 +222,7 @@ class Result:
         """The untrained network in training mode, which shows which layers' statistics are among the weights."""
         if self._module is not None:
             return copy_network(self._module, share_frozen).cpu()
-        simulation, data = self.simulation, self._data()
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # they were shown before the run
-            return simulation.initial_model(data).cpu()
+        return self._source.network()
 
     def _row(self, round: int | None, client: int | str | None) -> Tensor:
         """The weights of the server or a client after a round, [P]."""
@@ -249,11 +242,13 @@ class Result:
             raise ConfigError(f"This run has no folder, and so no {wanted}. Give run() a folder.")
         if client is None or client == SERVER:
             return whole_model(reading.read_model(self.folder, round))
-        return client_models.read_client_model(self.folder, round, self._number(client), self.simulation.rule)
+        return client_models.read_client_model(
+            self.folder, round, self._number(client), self._source.part("rule")
+        )
 
     def _number(self, client: int | str) -> int:
         """The number of a client that is given by number or by name."""
-        names = self._client_names
+        names = self._source.client_names
         if isinstance(client, str) and client in names:
             return names.index(client)
         if not isinstance(client, numbers.Integral):
@@ -265,21 +260,6 @@ class Result:
                 f"client={str(client)!r}."
             )
         return int(client)
-
-    @functools.cached_property
-    def _client_names(self) -> list[str]:
-        """The clients' names in order; none if they have none, or the data are no longer those of the run."""
-        try:
-            with warnings.catch_warnings():
-                warnings.simplefilter("ignore")  # they were shown before the run
-                dataset, shards = self.simulation.load()
-        except (ConfigError, DataError):
-            return []
-        # Earlier releases wrote no note of texts.
-        plain = lambda notes: json.loads(json.dumps({**notes, "texts": None}))
-        same = plain(dataset.notes) == plain(self.data_notes)
-        names_N = client_names(dataset, shards) if same else None
-        return [] if names_N is None else [str(name) for name in names_N]
 
     def uninterrupted(self) -> Result:
         """Return this result, for programs that combine several runs.
@@ -356,7 +336,8 @@ class Result:
         Args:
             path: the output file or folder.
             inputs: a few example inputs, [n, ...], or several inputs by keyword, used to export a program and to
-                compare outputs. By default they come from the experiment's data.
+                compare outputs. By default they are made up in the form of the run's data; a network of your own gets
+                real ones, if the data can still be read.
             client: as for ``model``.
 
         Raises:
@@ -368,12 +349,11 @@ class Result:
 
         # Some of peft's own adapters change frozen weights when they are loaded.
         module = self._trained(self._row(None, client), not hasattr(self._module, "peft_config"))
-        sim: Any = self._simulation
-        texts = sim is not None and isinstance(getattr(sim.model, "model", sim.model), TextEncoder)
+        texts = isinstance(self._source.base_model(), TextEncoder)
         folders = texts or has_adapters(module) or "features" in self.data_notes
         place, is_folder = saving.destination(path, folders)
-        if is_folder and texts and sim is not None:
-            saving.save_for_texts(module, place, sim.data.tokenizer, self.data_notes)
+        if is_folder and texts:
+            saving.save_for_texts(module, place, self._source.part("data").tokenizer, self.data_notes)
             return
         given = None if inputs is None else given_inputs(inputs)
         if is_folder and has_adapters(module):
@@ -381,7 +361,7 @@ class Result:
             few = given or (None if data is None else inputs_of(module, data))
             saving.save_adapters(module, place, few, lambda: self._rebuilt(data))
             return
-        examples = lambda: given or inputs_of(module, self._data())
+        examples = lambda: given or inputs_of(module, self._source.examples())
         if is_folder:
             saving.save_for_table(module, place, examples, self._table(), self.data_notes)
         else:
@@ -389,18 +369,15 @@ class Result:
 
     def _data_if_there(self) -> Dataset | None:
         try:
-            with warnings.catch_warnings():
-                warnings.simplefilter("ignore")  # they were shown before the run
-                return self._data()
+            return self._source.examples()
         except (ConfigError, DataError):
             return None
 
     def _rebuilt(self, data: Dataset | None) -> nn.Module | None:
         """The network from the user's function under another seed; None if it was not made by a function."""
-        if self._simulation is None:
+        model = self._source.base_model()
+        if model is None:
             return None
-        model = self._simulation.model
-        model = model.model if isinstance(model, LoRA) else model
         build = lambda: model.build(data)  # type: ignore[arg-type]  # users' functions take no data
         try:
             with torch_generator.seeded(streams.key("another start")):
@@ -416,7 +393,7 @@ class Result:
         Raises:
             ConfigError: the model was trained on other data.
         """
-        data = self.simulation.data
+        data = self._source.part("data")
         if not isinstance(data, Table) or "features" not in self.data_notes:
             raise ConfigError(
                 "This needs a run on a Table, with its data_notes.json, but this run's data is "
@@ -424,25 +401,6 @@ class Result:
                 "inputs like the training data, or save the network as .safetensors, .pt2 or .onnx."
             )
         return data
-
-    def _data(self) -> Dataset:
-        """Return data to build and test the network; synthetic rows for a table, whose file may have changed."""
-        if self._simulation is None:
-            raise ConfigError(
-                "Exporting a program needs a few examples, but the data of this run exist in memory only. Pass some: "
-                "save(path, inputs=x[:3])."
-            )
-        data, loss, model = self.simulation.data, self.simulation.loss, self.simulation.model
-        model = getattr(model, "model", model)  # the network that LoRA adapts
-        if (
-            type(data) is Table
-            and "features" in self.data_notes
-            and type(model).__module__.startswith("raysim.")  # a custom model may read the values
-        ):
-            from raysim.data.tables.encoding import examples  # imports pyarrow, which takes a while
-
-            return loading.with_loss(examples(self.data_notes, data.encode, data.tokenizer), loss, "Table")
-        return loading.load(data, loss)
 
     @overload
     def table(self) -> pd.DataFrame: ...
@@ -510,7 +468,8 @@ class Result:
 
         Args:
             folder: a path or a URL.
-            simulation: the experiment, if parts of it exist in Python only: ``model()`` needs it or the network.
+            simulation: the experiment, if parts of it exist in Python only. If the model does, ``model()`` needs this
+                or the network.
             network: the network as it is built for training, with any weights: ``model()`` fills a copy of it. Only
                 parameters that were frozen in the run keep their values.
 
@@ -545,7 +504,7 @@ class Result:
         if simulation is None:
             result.metrics.attrs["personal"] = was_personal(place, status)
             result._personal = server.state.personal is not None or _names_personal_rule(
-                reading.read_experiment(place)
+                storage.text(place, "experiment.yaml") or ""
             )
         return result
 

@@ -255,20 +255,7 @@ class Simulation(Plugin):
     @torch_defaults()
     def given_model(self, dataset: Dataset) -> nn.Module:
         """Return the network as the model builds it for this seed. It may be the user's own, so leave it as it is."""
-        unused = not torch.cuda.is_initialized()
-
-        def built() -> nn.Module:
-            with torch_generator.seeded(streams.key(self.seed, "model")):
-                return building.build(self.model, dataset)
-
-        module = global_generators.repeatable(
-            built,
-            lambda net: (p.detach().cpu().float().numpy() for p in net.parameters() if not is_lazy(p)),
-            f"The model {type(self.model).__name__}",
-            "Draw initial weights with torch, whose generator is seeded for this.",
-        )
-        # A network that is the first to use CUDA may have drawn its weights there, before a seed could be set.
-        return self.given_model(dataset) if unused and torch.cuda.is_initialized() else module
+        return seeded_network(self.model, self.seed, dataset)
 
     def run(
         self,
@@ -336,6 +323,24 @@ class Simulation(Plugin):
         ):
             return dataclasses.replace(self, **fields)
         return spec.changed(self, {**(changes or {}), **fields})
+
+
+def seeded_network(model: Model, seed: int, dataset: Dataset) -> nn.Module:
+    """Return the network that a model builds for a seed; see ``Simulation.given_model``."""
+    unused = not torch.cuda.is_initialized()
+
+    def built() -> nn.Module:
+        with torch_generator.seeded(streams.key(seed, "model")):
+            return building.build(model, dataset)
+
+    module = global_generators.repeatable(
+        built,
+        lambda net: (p.detach().cpu().float().numpy() for p in net.parameters() if not is_lazy(p)),
+        f"The model {type(model).__name__}",
+        "Draw initial weights with torch, whose generator is seeded for this.",
+    )
+    # A network that is the first to use CUDA may have drawn its weights there, before a seed could be set.
+    return seeded_network(model, seed, dataset) if unused and torch.cuda.is_initialized() else module
 
 
 @on_driver

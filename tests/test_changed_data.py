@@ -35,11 +35,12 @@ def here(tmp_path, monkeypatch):
 def test_a_study(here):
     study = lambda: Study.from_yaml(STUDY, name="s")
     study().run("s")
-    study().run("s")
+    table = study().run("s").table()
     data(1)
-    for again in (lambda: study().run("s"), lambda: study().read("s")):
-        with pytest.raises(rs.ConfigError, match=r"began with other data \(x_train\)"):
-            again()
+    with pytest.raises(rs.ConfigError, match=r"began with other data \(x_train\).*Study.read"):
+        study().run("s")
+    with pytest.warns(UserWarning, match="other data"):
+        assert study().read("s").table().equals(table)
 
 
 def test_a_study_whose_devices_are_in_a_file(here, tmp_path):

@@ -31,6 +31,7 @@ from typing import Any, Literal
 from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
+from raysim.evaluation.evaluation import Evaluation
 from raysim.files.file_paths import absolute, anchored, located, whole
 from raysim.report.headline import caution, is_personal, meant
 from raysim.report.targets import in_words, require_target
@@ -40,7 +41,8 @@ from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import change, is_number, merged, require_apart
 from raysim.stopping import why_over
 from raysim.stored import origin
-from raysim.stored.origin import of_device_files, of_files, of_test_files
+from raysim.stored.moved_files import followed, with_moved_code
+from raysim.stored.origin import of_device_files, of_test_files
 from raysim.study.variants import require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
@@ -49,7 +51,7 @@ from . import spaces
 from .processes import on_workers
 from .records import Run, by_validation
 from .spaces import KINDS, Listed, Range, Space, label
-from .sweep_folder import DATA
+from .sweep_folder import DATA, OWNERS
 from .tune import schedulers
 from .tune.schedulers import PBT, Scheduler
 
@@ -235,6 +237,10 @@ class SweepDefinition:
         ConfigError: the message names the field, the value given and the values allowed.
     """
 
+    _stored_in: Path | str | None = (
+        None  # the folder that it was read from, if its files may have moved with that
+    )
+
     def __init__(
         self, base: Simulation, block: SweepConfig, name: str = "", folder: Path | None = None
     ) -> None:
@@ -310,6 +316,15 @@ class SweepDefinition:
             base = _base_experiment(tree, block)
             return cls(base if folder is None else anchored(base, folder), block, folder=folder)
 
+    @classmethod
+    def stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:
+        """Read the sweep.yaml of the folder ``place``, with the new places of files and code that have moved."""
+        definition = with_moved_code(lambda text: cls.from_yaml(text, overrides), text, place)
+        definition.base = followed(definition.base, place)
+        if any(path.startswith(origin.READERS) for path in definition.spaces):
+            definition._stored_in = place.absolute() if isinstance(place, Path) else place
+        return definition
+
     def simulation(self, point: dict[str, Any], seed: int | None = None) -> Simulation:
         """Return the experiment of a configuration.
 
@@ -320,7 +335,8 @@ class SweepDefinition:
         values = {path: self.spaces[path].meant(value) for path, value in point.items()}
         if seed is not None:
             values["seed"] = seed
-        return spec.changed(self.base, values)
+        changed = spec.changed(self.base, values)
+        return changed if self._stored_in is None else followed(changed, self._stored_in)
 
     def require_metric(self, columns: Iterable[str]) -> None:
         """Refuse a metric that no run has, or whose direction is unknown.
@@ -355,6 +371,16 @@ class SweepDefinition:
             return ""
         varied = any(path.partition(".")[0] == "stop" for path in self.spaces)
         return why_over(self.simulation(run.values, run.seed) if varied else self.base, run.rows)
+
+    @property
+    def stops(self) -> bool:
+        """True if the experiment has stop rules."""
+        return bool(self.base.stop)
+
+    @property
+    def evaluation(self) -> Evaluation:
+        """The experiment's evaluation."""
+        return self.base.evaluation
 
     @property
     def mode(self) -> Mode:
@@ -403,13 +429,15 @@ class SweepDefinition:
     def text(self) -> str:
         """Return the sweep's identity: its YAML and a digest of its data files."""
         devices = of_device_files(self.base.devices).get("devices")
+        files = origin.file_digests(self.base.data)
         prints = [
-            of_files(self.base.data),
+            files and files.examples,
             devices and devices["digest"],
             of_test_files(self.base.evaluation),
         ]
         data = " ".join(filter(None, prints))
-        return self.written() + (f"{DATA}{data}\n" if data else "")
+        owners = f"{OWNERS}{files.owners}\n" if files else ""
+        return self.written() + owners + (f"{DATA}{data}\n" if data else "")
 
     def written(self) -> str:
         """Return the sweep as its folder records it; parts that exist only in Python are replaced by fingerprints."""

@@ -9,17 +9,21 @@ from pathlib import Path
 from typing import Any
 
 from raysim import spec
-from raysim.core.interfaces import DataError
+from raysim.core.interfaces import Data, DataError
 from raysim.core.plugin import ConfigError
+from raysim.data.earlier_text import FAULTS, earlier_readings
 from raysim.files.file_paths import absolute, moved
+from raysim.runtime.folder.reader_corrections import misread
 from raysim.stored import origin
+from raysim.stored.manifest import FORMAT
+from raysim.stored.moved_files import is_there
 from raysim.stored.origin import of_files
 from raysim.user_code.header import changed_code, missing
 
 from .definition import SweepConfig, SweepDefinition, read_block
 from .records import Run
 from .spaces import Listed, label
-from .sweep_folder import DATA, SHORTER
+from .sweep_folder import DATA, OWNERS, SHORTER
 
 _FREE = (*origin.FREE, "checkpoint_every", "seed")
 """Fields of the experiment that do not affect any run; each run has its own seed."""
@@ -47,10 +51,11 @@ def fitting(
     Raises:
         ConfigError: a difference affects every run; the message has its path and both values.
     """
-    old = None if missing(there) else SweepDefinition.from_yaml(there)
+    old = None if missing(there) else SweepDefinition.stored(there, folder)
     if old is not None:
         old.base = absolute(moved(old.base, definition.base))
     longer = _require_same(there, text, old, definition, folder)
+    _require_same_data(there, text, definition, runs, folder)
     written = _written_block(there)
     was = written and (old or definition).resolved(written)
     if old is not None:
@@ -115,7 +120,7 @@ def _first_of_block(old: SweepDefinition | None, definition: SweepDefinition) ->
 def _require_same(
     there: str, text: str, old: SweepDefinition | None, definition: SweepDefinition, folder: Path | str
 ) -> str:
-    """Refuse a different experiment, data files or code. Return a description of the added rounds, or ""."""
+    """Refuse a different experiment or code. Return a description of the added rounds, or ""."""
     varied = {path for sweep in (old, definition) if sweep for path in sweep.spaces}
     free = lambda path: (
         path in (*_FREE, *varied) or path.startswith(tuple(f"{p}." for p in (*_FREE, *varied)))
@@ -128,17 +133,11 @@ def _require_same(
             and difference.was < difference.now
         ):
             longer = longer or str(difference)
-        elif not free(difference.path):
+        elif not free(difference.path) and not _is_move(difference, there, definition):
             raise ConfigError(
                 f"{folder} holds another sweep: {difference}, so none of its runs fits. Undo the change; start again "
                 "with --fresh; or choose another --folder."
             )
-    data = [line for line in there.splitlines() if line.startswith(DATA)]  # the first release wrote none
-    if data and data != [line for line in text.splitlines() if line.startswith(DATA)]:
-        raise ConfigError(
-            f"The data files of the sweep in {folder} have changed since it started. Restore them, or choose another "
-            "--folder."
-        )
     for part in changed_code(there, text):
         if not free(part):
             raise ConfigError(
@@ -146,6 +145,50 @@ def _require_same(
                 "Restore it, or choose another --folder."
             )
     return "" if "rounds" in varied else longer
+
+
+def _is_move(difference: spec.Difference, there: str, definition: SweepDefinition) -> bool:
+    """Return whether a file has only another path, and digests can tell whether it is the same."""
+    if not origin.is_move(*difference, origin.data_paths(definition.base)):
+        return False
+    return bool(_digests(there, OWNERS) or (_digests(there, DATA) and not is_there(difference.was)))
+
+
+def _digests(text: str, prefix: str) -> list[str]:
+    return [
+        word for line in text.splitlines() if line.startswith(prefix) for word in line[len(prefix) :].split()
+    ]
+
+
+def _require_same_data(
+    there: str, text: str, definition: SweepDefinition, runs: list[Run], folder: Path | str
+) -> None:
+    """Refuse changed data files; a corrected reader is a warning. The first release wrote no digests."""
+    if all(_digests(there, prefix) in ([], _digests(text, prefix)) for prefix in (DATA, OWNERS)):
+        return
+    was = _digests(there, DATA)
+    if was and was[1:] == _digests(text, DATA)[1:] and not _digests(there, OWNERS):
+        format = min((run.format for run in runs), default=FORMAT)
+        if _warn_if_misread(definition.base.data, was[0], format, folder):
+            return
+    raise ConfigError(
+        f"The data files of the sweep in {folder} have changed since it started. Restore them, or choose another "
+        "--folder."
+    )
+
+
+def _warn_if_misread(data: Data, digest: str, format: int, folder: Path | str) -> bool:
+    """Return whether a corrected reader explains that runs of this format recorded another digest, and warn if so."""
+    texts = [origin.FileDigests.of(read).examples for read in earlier_readings(data)]
+    fault = FAULTS if digest in texts else misread(data, format)
+    if fault:
+        warnings.warn(
+            f"An earlier release of raysim began the sweep in {folder}, with other data than this release reads. If "
+            f"the files are unchanged, that release misread them ({fault}). New runs get the corrected data; compute "
+            "all again with --fresh (in Python: fresh=True).",
+            stacklevel=3,
+        )
+    return bool(fault)
 
 
 def _differences(
@@ -253,9 +296,12 @@ class VariedFiles:
         Raises:
             ConfigError: the message names the data.
         """
-        for run in runs:
+        for run in {(run.data, self.digest(run)): run for run in runs if run.data}.values():
             if run.data is not None and self.digest(run) != run.data:
                 values = {path: run.values[path] for path in self._varied}
+                data = self._definition.simulation(values).data
+                if self.digest(run) and _warn_if_misread(data, run.data, run.format, folder):
+                    continue
                 raise ConfigError(
                     f"The data files of {label(values)} have changed or are gone since the sweep in {folder} started. "
                     "Restore them, or choose another --folder."

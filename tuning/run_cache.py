@@ -18,19 +18,23 @@ from raysim import spec
 from raysim.core.interfaces import Data
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
+from raysim.files.file_paths import paths, with_paths
+from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
 from raysim.runtime.folder.run_folder import storable
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, storage
 from raysim.stored.manifest import FORMAT, file_digest
-from raysim.stored.origin import of_device_files, of_files, of_test_files
+from raysim.stored.moved_files import followed
+from raysim.stored.origin import of_device_files, of_test_files
+from raysim.user_code.header import without_folders
 
 from .earlier_runs import EarlierRuns
 from .population.population import grouped, run_all
 from .processes import Each, here
 from .released_fields import OF_0A81547, OF_D55AAED, written_then
+from .sweep_folder import OWNERS
 
 DIGITS = 16  # length of a digest in a file's name
-_FOLDER = re.compile(r"^# Imported from: .*\n", re.M)  # the fingerprints of such code are enough
 _TEXT = b"raysim.experiment"
 """Metadata key under which a file stores its experiment, for later releases to read."""
 _FORMAT = b"raysim.format"
@@ -62,11 +66,12 @@ class RunCache:
         shown: Path | str | None = None,
     ) -> None:
         self.folder, self.found, self._tell = folder and folder / "tried", 0, tell
-        self._data: dict[Data, str | None] = {}  # digests of the files' contents
+        self._data: dict[Data, origin.FileDigests | None] = {}  # digests of the files' contents
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
         self._shown = shown or folder
         self._earlier = EarlierRuns(f"The folder {self._shown}")
+        self._saw_fourth = False
         if self.folder is None:
             return
         if self.folder.exists():
@@ -121,16 +126,18 @@ class RunCache:
                 f"Runs cannot be stored: {', '.join(hidden)} exists only in Python and could not be recognised later. "
                 "Leave out the folder."
             )
-        text = origin.experiment_text(simulation.replaced(name="", placement=Placement()))
-        return _FOLDER.sub("", text) + self._files(simulation)
+        text = origin.experiment_text(_without_paths(simulation.replaced(name="", placement=Placement())))
+        files = self._files(simulation)
+        data = self._data[simulation.data]
+        return without_folders(text) + files + (f"{OWNERS}{data.owners}\n" if data else "")
 
     def _files(self, simulation: Simulation) -> str:
         if simulation.data not in self._data:
-            self._data[simulation.data] = of_files(simulation.data)
+            self._data[simulation.data] = origin.file_digests(simulation.data)
         data = self._data[simulation.data]
         devices = of_device_files(simulation.devices)
         digests = {
-            "data": data,
+            "data": data and data.examples,
             "devices": devices and devices["devices"]["digest"],
             "test sets": of_test_files(simulation.evaluation),
         }
@@ -148,9 +155,10 @@ class RunCache:
         """The metrics of an experiment, if this or an earlier release has run it."""
         if self._others is None and _name(text) not in kept:
             files = [file for files in kept.values() for file in files]
-            self._others = _read_again(files)
+            self._others = _read_again(files, self.folder or "")
             self._unread = len(files) > sum(map(len, self._others.values()))
-        others = (self._others or {}).get(text, [])
+        texts = dict.fromkeys((text, _with_paths(text, simulation)))
+        others = [file for each in texts for file in (self._others or {}).get(each, [])]
         for file in [*kept.get(_name(text), []), *others]:
             if (table := self._reused(file, simulation)) is not None:
                 return table
@@ -164,14 +172,20 @@ class RunCache:
     def _reused(self, file: Path, simulation: Simulation) -> pd.DataFrame | None:
         """The metrics in a file, with a warning if an earlier release computed them wrongly; None if it is damaged."""
         table = _metrics(file)
-        if table is not None and _FORMAT not in (pq.read_schema(file).metadata or {}):
+        if table is None:
+            return None
+        format = int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
+        if not format:
             self._earlier.reused(simulation)
+        if format <= FOURTH and not self._saw_fourth:  # a probe's runs differ only in sizes
+            self._saw_fourth = True
+            warn_of_reused(self._earlier.where, [simulation])
         return table
 
     def _earlier_names(self, simulation: Simulation) -> Iterator[str]:
         """Names that the releases d55aaed and 0a81547 gave to an experiment's file."""
         plain = simulation.replaced(name="", placement=Placement())
-        code = _FOLDER.sub("", origin.own_code(plain))
+        code = without_folders(origin.own_code(plain))
         then = spec.write_yaml(written_then(plain, OF_0A81547))
         yield _name(f"raysim 0.1.0\n{code}{then}{self._files(simulation)}")
         plain = plain.replaced(placement=Placement(threads=1))
@@ -214,17 +228,34 @@ def _name(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
-def _read_again(files: list[Path]) -> dict[str, list[Path]]:
+def _without_paths(simulation: Simulation) -> Simulation:
+    """The experiment with the names of its data files in place of their paths: digests identify them."""
+    files = origin.data_paths(simulation)
+    return with_paths(simulation, lambda path: (Path(path).name or path) if path in files else path)
+
+
+def _with_paths(text: str, simulation: Simulation) -> str:
+    """The text for files of earlier releases, which have no digest of the owners, so that the paths must agree."""
+    return text.partition(OWNERS)[0] + "".join(paths(simulation.data))
+
+
+def _read_again(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
     """Index the files by this release's text of their experiments, which other releases may write differently."""
     by_text: dict[str, list[Path]] = {}
     for file in files:
         with contextlib.suppress(OSError, ArrowException, ConfigError, UnicodeDecodeError):
             text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
             comments = [line for line in text.splitlines(keepends=True) if line.startswith("#")]
-            code = [line for line in comments if not line.startswith(("# data", "# devices"))]
+            code = [
+                line
+                for line in comments
+                if not line.startswith(("# data", "# devices", "# test sets", OWNERS))
+            ]
             if text:
-                again = "".join(code) + spec.dump(Simulation.from_yaml(text)) + "".join(comments[len(code) :])
-                by_text.setdefault(again, []).append(file)
+                simulation = Simulation.from_yaml(text)
+                again = "".join(code) + spec.dump(_without_paths(simulation)) + "".join(comments[len(code) :])
+                key = again if OWNERS in again else _with_paths(again, followed(simulation, folder))
+                by_text.setdefault(key, []).append(file)
     return by_text
 
 

@@ -44,6 +44,7 @@ from .records import Run, nearest, tested
 from .resuming import VariedFiles
 from .spaces import label
 from .sweep_folder import Folder
+from .sweep_outline import SweepOutline, WithoutExperiment
 from .verdict import Verdict
 
 if TYPE_CHECKING:
@@ -143,24 +144,32 @@ class Sweep:
 
     @classmethod
     def read(cls, folder: str | Path, overrides: list[str] | None = None) -> Sweep:
-        """Read a sweep with its runs so far.
+        """Read a sweep with its runs so far. That needs no data.
+
+        If parts of its experiment exist only in Python, or their code is gone, it has its tables and figures only.
 
         Args:
             folder: folder of the sweep.
             overrides: changes for resuming it, such as ``sweep.seeds=5``.
 
         Raises:
-            ConfigError: there is no sweep, or parts of it exist only in Python.
+            ConfigError: there is no sweep.
         """
         stored = Folder(located(folder))
         text = stored.text()
-        if text.startswith("# Not complete"):
-            raise ConfigError(
-                f"{folder}/sweep.yaml is not complete ({text.splitlines()[0].strip('# ')}). Resume it from Python: "
-                "raysim.tuning.sweep(experiment, over, folder=..., resume=True)."
-            )
         runs = stored.runs()  # first, since this checks that the runs belong to sweep.yaml
-        loaded = cls(SweepDefinition.from_yaml(text, overrides), folder)
+        try:
+            if text.startswith("# Not complete"):
+                raise ConfigError(
+                    f"{folder}/sweep.yaml is not complete ({text.splitlines()[0].strip('# ')}). Resume it from Python: "
+                    "raysim.tuning.sweep(experiment, over, folder=..., resume=True)."
+                )
+            definition = SweepDefinition.stored(text, stored.place, overrides)
+        except ConfigError as error:
+            if overrides or not runs or "\nsweep:" not in text:  # the first release wrote no block for these
+                raise
+            definition = WithoutExperiment(SweepOutline.read(text), str(error))
+        loaded = cls(definition, folder)
         loaded.runs = runs if not overrides else []
         return loaded
 
@@ -216,7 +225,7 @@ class Sweep:
         """Compare the best configuration's test metric with the result of selecting on the test set."""
         definition = self.definition
         block = definition.block
-        return tested(self._ended(), block.metric, block.at, definition.mode, definition.base.evaluation)
+        return tested(self._ended(), block.metric, block.at, definition.mode, definition.evaluation)
 
     def table(self) -> pd.DataFrame:
         """Return a row per configuration, best first, with mean and spread of the metric over seeds."""
@@ -254,6 +263,8 @@ class Sweep:
         """Draw the metric over the varied fields, or with ``parallel`` each configuration as a line across them."""
         from . import figures
 
+        if isinstance(self.definition, WithoutExperiment):
+            self.definition.outline.require_known(self.runs)
         draw = figures.parallel_coordinates if parallel else figures.figure
         return draw(self._ended(), self.definition)
 

@@ -38,6 +38,8 @@ from .records import Run, read, written
 
 DATA = "# data "
 """Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
+OWNERS = "# owners "
+"""Prefix of the line before it, with a digest of the examples' owners. Releases up to 0.4.0 wrote none."""
 NEXT = "sweep.yaml.next"
 """The new sweep.yaml, while the folder is being switched to another sweep."""
 LOG = "trials.jsonl"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 from raysim import spec
 from raysim.core.plugin import ConfigError
@@ -17,7 +17,7 @@ from raysim.report.units import Mode, direction
 from raysim.user_code.import_paths import imports_refused
 
 from . import spaces
-from .definition import SAMPLES, SweepConfig, read_block
+from .definition import SAMPLES, SweepConfig, SweepDefinition, read_block
 from .records import Run, tested
 from .spaces import Listed, Space
 from .sweep_folder import Folder
@@ -87,6 +87,39 @@ class SweepOutline:
                 raise ConfigError(f"Values of {path} exist only in Python: draw this sweep from Python.")
 
 
+class WithoutExperiment(SweepDefinition):
+    """A stored sweep whose experiment cannot be built here. Whatever needs that raises ``ConfigError(why)``."""
+
+    def __init__(self, outline: SweepOutline, why: str) -> None:
+        self.outline = outline
+        self.name = outline.name
+        self.block = outline.block
+        self.spaces = outline.spaces
+        self.seeds = outline.seeds
+        known = self.block.search == "random"
+        self.points = spaces.points(self.spaces, self.samples, self.block.seed) if known else []
+        self._why = why
+
+    @property
+    def base(self) -> NoReturn:  # type: ignore[override]
+        """The experiment, which is missing."""
+        raise ConfigError(self._why)
+
+    @property
+    def stops(self) -> bool:
+        """False, since only the experiment can tell why a run ended."""
+        return False
+
+    @property
+    def evaluation(self) -> Evaluation:
+        """The experiment's evaluation, unless that is code too."""
+        return self.outline.evaluation or self.base
+
+    def cautions(self) -> list[str]:
+        """Return none, since they depend on the experiment."""
+        return []
+
+
 def read_sweep(folder: Path) -> tuple[list[Run], SweepOutline]:
     """Read the finished runs of a sweep, and its outline.
 
@@ -111,6 +144,4 @@ def _evaluation(tree: object) -> Evaluation | None:
 
 
 if TYPE_CHECKING:
-    from .definition import SweepDefinition
-
     AnySweep = SweepDefinition | SweepOutline

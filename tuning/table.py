@@ -36,7 +36,7 @@ def trials(runs: list[Run], definition: SweepDefinition) -> pd.DataFrame:
             "rounds_done": run.round,
         }
         value = run.value(definition.block.metric, definition.mode, definition.block.at)
-        if definition.base.stop:
+        if definition.stops:
             head["reason"] = definition.why_over(run)
         last = {k: v for k, v in (run.rows[-1] if run.rows else {}).items() if k != "round"}
         rows.append(head | {"value": value} | last | {"wall_seconds": run.seconds, "error": run.error})

@@ -261,12 +261,18 @@ def _names(trials: dict[int, dict[str, Any]]) -> dict[int, str]:
 
 def _of_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, Path]:
     """A figure of an experiment, given as a YAML file or a run's folder."""
-    from raysim.runtime.experiment_pictures import draw_experiment
+    from raysim.runtime.experiment_pictures import draw_experiment, draw_run
+    from raysim.stored import origin, reading
 
     run = expanded(path).is_dir()
     name = f"{path.name if run else path.stem}-{kind}"
     file = figure_file(out, name)
-    return draw_experiment(kind, read(path / "experiment.yaml" if run else path), name), file
+    place = expanded(path)
+    if not (run and (place / "run.json").exists()):
+        return draw_experiment(kind, read(path / "experiment.yaml" if run else path), name), file
+    return draw_run(
+        kind, place, lambda: origin.parse_experiment(reading.read_experiment(place), place), name
+    ), file
 
 
 def _of_clients(run: str, metric: str, out: Path | None) -> tuple[Figure, Path]:

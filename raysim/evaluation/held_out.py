@@ -46,7 +46,7 @@ def hold_out(
         return shards, order_n
     order_n = np.asarray(order_n)
     N, client_n = shards.number, np.repeat(np.arange(shards.number), shards.sizes_N)
-    trains_N, draws = _trains(evaluation, N, seed), streams.key(seed, "held out")
+    trains_N, draws = trains_among(evaluation, N, seed), streams.key(seed, "held out")
     part_n = np.where(trains_N, TRAINS, 1 + PARTS.index(UNSEEN)).astype(np.int8)[client_n]
     label_n = np.zeros(len(order_n), np.int8) if isinstance(y_n, LazyArray) else y_n[order_n]
     sorted_n = by_label(client_n, label_n, streams.key(draws, torch.from_numpy(order_n)).numpy())
@@ -102,10 +102,11 @@ def training_clients(evaluation: Evaluation, clients: int) -> int:
 def who_trains(evaluation: Evaluation, shards: Shards, seed: int) -> np.ndarray:
     """Return which clients of the partition train, as booleans; the others are unseen."""
     unseen = shards.held[UNSEEN].number if UNSEEN in shards.held else 0
-    return _trains(evaluation, shards.number + unseen, seed)
+    return trains_among(evaluation, shards.number + unseen, seed)
 
 
-def _trains(evaluation: Evaluation, clients: int, seed: int) -> np.ndarray:
+def trains_among(evaluation: Evaluation, clients: int, seed: int) -> np.ndarray:
+    """Return the same for a partition into so many clients."""
     trains_N = np.ones(clients, bool)
     unseen = clients - training_clients(evaluation, clients)
     trains_N[streams.choice(streams.key(seed, "unseen"), clients, unseen).numpy()] = False

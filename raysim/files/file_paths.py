@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import filecmp
+import functools
 import glob
 import os
 import typing
@@ -89,8 +90,14 @@ def paths(plugin: Plugin) -> list[str]:
 
 
 def matching(path: Path | str) -> list[Path]:
-    """Return the file or folder at a path, or the sorted matches if it is a pattern (``sales/*.parquet``)."""
+    """Return the file or folder at a path, or the sorted matches if it is a pattern (``sales/*.parquet``).
+
+    Megatron names a file of tokens and its index by their common prefix, which gives both.
+    """
     path = Path(path)
+    pair = [Path(f"{path}.bin"), Path(f"{path}.idx")]
+    if not path.exists() and all(map(os.path.isfile, pair)):
+        return pair
     return [path] if path.exists() else [Path(name) for name in sorted(glob.glob(str(path), recursive=True))]
 
 
@@ -129,12 +136,17 @@ def anchored(plugin: P, folder: Path) -> P:
     Raises:
         ConfigError: a different file of the same name is in the current folder.
     """
-    return _mapped(plugin, lambda path, where, default: _beside(folder, path, where, default))
+    return _mapped(plugin, functools.partial(_beside, folder))
 
 
 def absolute(plugin: P) -> P:
     """Return a copy whose relative paths are absolute, from the current folder."""
-    return _mapped(plugin, lambda path, *_: _absolute(path))
+    return _mapped(plugin, lambda path, *_: _absolute(path) if _relative(path) else path)
+
+
+def with_paths(plugin: P, change: Callable[[str], str]) -> P:
+    """Return a copy in which a function has changed every path."""
+    return _mapped(plugin, lambda path, *_: change(path))
 
 
 def whole(path: str, where: str, folder: Path | None = None) -> str:
@@ -162,7 +174,7 @@ def _relative(path: str) -> bool:
 def _beside(folder: Path, path: str, where: str, default: bool) -> str:
     """Return the path of a file beside the experiment's, if it exists. For a default, the current folder wins."""
     beside, current = folder.absolute() / path, Path(path)
-    if not matching(beside) or (default and matching(current)):
+    if not _relative(path) or not matching(beside) or (default and matching(current)):
         return path
     if matching(current) and not _same_files(matching(beside), matching(current)):
         raise ConfigError(
@@ -179,7 +191,7 @@ def _same_files(files: list[Path], others: list[Path]) -> bool:
 
 
 def _mapped(plugin: P, change: Callable[[str, str, bool], str]) -> P:
-    """Return a copy with all relative paths changed; the experiment itself if none changes.
+    """Return a copy with all paths changed; the experiment itself if none changes.
 
     Args:
         plugin: the experiment, or a part of it.
@@ -190,7 +202,7 @@ def _mapped(plugin: P, change: Callable[[str, str, bool], str]) -> P:
         value = getattr(plugin, field.name)
         if isinstance(value, (str, tuple)) and located(field_types(type(plugin))[field.name]):
             where, default = f"{type(plugin).__name__}.{field.name}", value == field.default
-            each = tuple(change(path, where, default) if _relative(path) else path for path in _listed(value))
+            each = tuple(change(path, where, default) for path in _listed(value))
             new = each[0] if isinstance(value, str) else each
             changes |= {field.name: new} if new != value else {}
             continue

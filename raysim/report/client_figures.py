@@ -5,7 +5,7 @@ Each function returns a figure without a window; ``savefig`` writes it.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 # ---- data ------------------------------------------------------------------------------------------------------------
 
+_LABELS = 10_000
 _BARS = 60  # maximum number of clients drawn individually
 
 
@@ -36,33 +37,49 @@ def draw_partition(data: Dataset, shards: Sequence[np.ndarray]) -> Figure:
         data: the data set.
         shards: positions of each client's training examples.
     """
+    sizes_N = np.array([len(shard) for shard in shards])
+    return draw_shares(sizes_N, label_counts(data, len(shards), shards.__getitem__))
+
+
+def draw_shares(sizes_N: np.ndarray, counts: np.ndarray | None) -> Figure:
+    """Draw the figure of ``draw_partition`` from the clients' sizes and their ``label_counts``."""
     from raysim.report.notebook_figure import Figure
 
     figure = Figure(figsize=(10, 4.2), layout="constrained")
-    sizes = np.array([len(shard) for shard in shards])
-    labelled = data.y_train.ndim == 1 and data.y_train.dtype.kind in "iu"
-    if len(shards) <= _BARS:
+    N = len(sizes_N)
+    if N <= _BARS:
         axes = figure.subplots()
-        _draw_counts(axes, _counts(data, shards) if labelled else sizes[:, None], np.arange(len(shards)))
-        axes.set(ylabel="training examples", title=f"{len(shards)} client" + "s" * (len(shards) != 1))
-    elif labelled:
+        _draw_counts(axes, sizes_N[:, None] if counts is None else counts, _drawn_clients(N))
+        axes.set(ylabel="training examples", title=f"{N} client" + "s" * (N != 1))
+    elif counts is not None:
         axes, histogram = figure.subplots(1, 2, width_ratios=(2.2, 1))
-        shown = np.linspace(0, len(shards) - 1, _BARS).astype(np.int64)
-        count = _counts(data, [shards[int(i)] for i in shown])
-        _draw_counts(axes, count / np.maximum(count.sum(1, keepdims=True), 1), shown)
-        axes.set(
-            ylabel="share of the client's examples", title=f"{_BARS} of {len(shards)} clients", ylim=(0, 1)
-        )
-        _draw_sizes(histogram, sizes)
+        _draw_counts(axes, counts / np.maximum(counts.sum(1, keepdims=True), 1), _drawn_clients(N))
+        axes.set(ylabel="share of the client's examples", title=f"{_BARS} of {N} clients", ylim=(0, 1))
+        _draw_sizes(histogram, sizes_N)
     else:
-        _draw_sizes(figure.subplots(), sizes)
+        _draw_sizes(figure.subplots(), sizes_N)
     return figure
 
 
-def _counts(data: Dataset, shards: Sequence[np.ndarray]) -> np.ndarray:
-    """Return the number of examples with each label, [clients, labels]."""
+def label_counts(data: Dataset, N: int, rows_of: Callable[[int], np.ndarray | slice]) -> np.ndarray | None:
+    """Return the examples with each label, [drawn clients, labels]; None without labels, or with too many to draw.
+
+    Args:
+        data: the data set.
+        N: number of clients.
+        rows_of: returns the positions of a client's training examples.
+    """
+    if data.y_train.ndim != 1 or data.y_train.dtype.kind not in "iu":
+        return None
     labels = max(data.outputs, int(data.y_train.max()) + 1)  # a single output distinguishes two labels
-    return np.stack([np.bincount(data.y_train[shard], minlength=labels) for shard in shards])
+    drawn = [np.asarray(data.y_train[rows_of(int(client))], np.int64) for client in _drawn_clients(N)]
+    if labels > _LABELS or any((y < 0).any() for y in drawn):
+        return None
+    return np.stack([np.bincount(y, minlength=labels) for y in drawn])
+
+
+def _drawn_clients(N: int) -> np.ndarray:
+    return np.arange(N) if N <= _BARS else np.linspace(0, N - 1, _BARS).astype(np.int64)
 
 
 def _draw_counts(axes: Axes, height: np.ndarray, ids: np.ndarray) -> None:

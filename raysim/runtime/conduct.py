@@ -20,6 +20,7 @@ from raysim.runtime.actors.local_fleet import HostLost, LocalFleet, NoHosts
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device_advice import advice, computes
 from raysim.runtime.events import EventLog, Watch
+from raysim.runtime.folder.reader_corrections import text_to_resume_on
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.outcome import Outcome
 from raysim.runtime.prepare import Prepared, prepare
@@ -62,7 +63,8 @@ def conduct(
                 folder = None if place is None else RunFolder(place, resume)
                 stack.callback(_close, folder, log)
                 last = folder.open(simulation) if folder else None
-                ready = prepare(simulation, last.manifest if last else {})
+                read = text_to_resume_on(place or "", simulation, last)
+                ready = prepare(simulation, last.manifest if last else {}, read)
                 if folder:
                     folder.record_origin(ready)
                 coordinator = _started(ready, log, folder, telemetry, reserved)

@@ -9,10 +9,14 @@ import numpy as np
 from raysim.core.plugin import ConfigError
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
     from pandas import DataFrame
 
     from raysim.report.notebook_figure import Figure
     from raysim.simulation import Simulation
+    from raysim.stored.outline import Clients
 
 MOST = 20_000  # devices whose availability is sampled
 
@@ -28,7 +32,28 @@ def draw_experiment(kind: str, simulation: Simulation, title: str) -> Figure:
     Raises:
         ConfigError: the experiment has no topology, or no devices.
     """
-    return _PICTURES[kind](simulation, title)
+    return _PICTURES[kind](simulation, title, None)
+
+
+def draw_run(kind: str, place: Path | str, experiment: Callable[[], Simulation], title: str) -> Figure:
+    """Draw such a figure of a run, with the clients that its folder records. Only "clock" then needs the data.
+
+    Args:
+        kind: as for ``draw_experiment``.
+        place: the run's folder.
+        experiment: returns the run's experiment, if the figure needs it.
+        title: as for ``draw_experiment``.
+    """
+    from raysim.report.client_figures import draw_shares
+    from raysim.stored.outline import read_outline
+
+    outline = read_outline(place)
+    clients = None if outline is None else outline["clients"]
+    if kind == "partition" and clients is not None:
+        return draw_shares(
+            np.array(clients["sizes"]), np.array(clients["labels"]) if clients["labels"] else None
+        )
+    return _PICTURES[kind](experiment(), title, clients)
 
 
 def draw_clients(clients: DataFrame, metric: str, run: str, title: str) -> Figure:
@@ -54,7 +79,7 @@ def draw_clients(clients: DataFrame, metric: str, run: str, title: str) -> Figur
     return draw_client_metrics(clients, "accuracy" if metric == "loss" and known else metric, title)
 
 
-def _partition(simulation: Simulation, _: str) -> Figure:
+def _partition(simulation: Simulation, *_: object) -> Figure:
     from raysim.data.loading import load
     from raysim.report.client_figures import draw_partition
 
@@ -62,7 +87,7 @@ def _partition(simulation: Simulation, _: str) -> Figure:
     return draw_partition(data, simulation.split(data))
 
 
-def _topology(simulation: Simulation, _: str) -> Figure:
+def _topology(simulation: Simulation, _: str, recorded: Clients | None) -> Figure:
     """Draw the topology of the experiment's rule for one round's clients."""
     from raysim.core.interfaces import Topology
     from raysim.report.topology import draw_topology
@@ -73,11 +98,11 @@ def _topology(simulation: Simulation, _: str) -> Figure:
         raise ConfigError(f"The rule {type(rule).__name__} of this experiment has no topology to draw.")
     clients = getattr(simulation.partition, "clients", None)
     if not isinstance(clients, int):
-        clients = simulation.load()[1].number
+        clients = len(recorded["sizes"]) if recorded else simulation.load()[1].number
     return draw_topology(topologies[0], simulation.cohort_size(clients))
 
 
-def _clock(simulation: Simulation, title: str) -> Figure:
+def _clock(simulation: Simulation, title: str, _: object) -> Figure:
     from raysim.report.client_figures import draw_timeline
     from raysim.runtime.timeline import timeline
 
@@ -85,27 +110,22 @@ def _clock(simulation: Simulation, title: str) -> Figure:
     return draw_timeline(activity.spans, activity.changes, title)
 
 
-def _devices(simulation: Simulation, title: str) -> Figure:
+def _devices(simulation: Simulation, title: str, recorded: Clients | None) -> Figure:
     from raysim.clock.client_times import ClientTimes
     from raysim.clock.kinds import SECOND
-    from raysim.evaluation.client_names import client_names
-    from raysim.evaluation.held_out import who_trains
+    from raysim.evaluation.held_out import trains_among
     from raysim.report.client_figures import draw_devices
+    from raysim.stored.outline import clients_of
 
     if simulation.devices is None:
         raise ConfigError(
             "This experiment has no devices. Give it some, such as devices: {step_seconds: 0.01, speed: LogNormal}."
         )
-    dataset, shards = simulation.load()
-    trains_N = who_trains(simulation.evaluation, shards, simulation.seed)
-    times = ClientTimes(
-        simulation.devices,
-        simulation.local,
-        simulation.seed,
-        shards.sizes_N,
-        trains_N,
-        client_names(dataset, shards, invent=True) if simulation.devices.named else None,
-    )
+    clients = recorded or clients_of(*simulation.load())
+    sizes_N = np.array(clients["sizes"])
+    trains_N = trains_among(simulation.evaluation, len(sizes_N) + clients["unseen"], simulation.seed)
+    names_N = np.array(clients["names"], object) if simulation.devices.named and clients["names"] else None
+    times = ClientTimes(simulation.devices, simulation.local, simulation.seed, sizes_N, trains_N, names_N)
     numbers = {
         "speed, 1 for step_seconds": times.speed_N,
         "uplink, Mbit/s": times.up_N / 1e6,

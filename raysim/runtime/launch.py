@@ -18,7 +18,7 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.personal_layers import whole_model
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.experiment_file import read_file
-from raysim.files.file_paths import absolute, matching, paths
+from raysim.files.file_paths import absolute, paths
 from raysim.files.folder_names import command, expanded
 from raysim.report.progress import Progress
 from raysim.result import Result
@@ -29,6 +29,7 @@ from raysim.runtime.logged_runs import Loggers, RunLogging
 from raysim.runtime.outcome import Outcome
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, reading, same_experiment, storage
+from raysim.stored.moved_files import is_there
 
 
 def run(
@@ -166,11 +167,11 @@ def resume(
     try:
         return _run(wanted, place, True, on_ray, _listeners(wanted, place, progress, watch, on_event, group))
     except DataError as error:
-        if simulation is not None or all(map(matching, paths(wanted.data))):
+        if simulation is not None or all(map(is_there, paths(wanted.data))):
             raise
         raise DataError(
             f"{error} If the data have moved, or the run began on another machine, write their new path into "
-            f"{place}/experiment.yaml."
+            f"{place}/experiment.yaml, or give it as an override."
         ) from None
 
 

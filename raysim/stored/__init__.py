@@ -1,7 +1,12 @@
 """Stored runs: the files of a run's folder, and how they are read and checked. Each file imports only those below it.
 
+network_source.py   builds a result's network and examples, without the data
+single_parts.py     builds one part of an experiment whose others are not at hand
 same_experiment.py  reads a run's experiment, and refuses one that the run did not begin with
 origin.py           records what a run begins with: experiment, data, network
+earlier_outline.py  infers the form of the examples from the records of earlier releases
+outline.py          records what networks and figures need of the data
+moved_files.py      finds data and code that have moved with a result's folder
 client_models.py    reads one client's own model from a checkpoint
 reading.py          reads a folder for results, figures and commands
 checkpoint.py       writes, uploads, finds and reads checkpoints

@@ -37,6 +37,7 @@ LARGEST = 10**30
 
 STATUS, EXPERIMENT, METRICS = "run.json", "experiment.yaml", "metrics.jsonl"
 LAYERS, NOTES, CLIENTS, COHORTS = "model.json", "data_notes.json", "clients.parquet", "cohorts.parquet"
+OUTLINE = "data_outline.json"
 
 CHECKSUM = "crc32"
 _CHECKSUM, _SECONDS = f', "{CHECKSUM}": '.encode(), b', "seconds": '
@@ -86,6 +87,7 @@ class Origin(TypedDict):
     weights: Fingerprint
     outputs: Fingerprint
     machine: dict[str, str]
+    corrected: NotRequired[bool]  # data and outputs are today's, since the run's release got them wrong
 
 
 class Network(TypedDict):

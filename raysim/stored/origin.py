@@ -13,16 +13,17 @@ from __future__ import annotations
 import copy
 import functools
 import hashlib
+import math
 import os
 import platform
 import re
 import sys
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import fields
 from importlib import metadata
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 import numpy as np
 import torch
@@ -44,6 +45,7 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.test_set import TestSet
 from raysim.files import file_paths
 from raysim.files.file_paths import existing
+from raysim.models import TextEncoder
 from raysim.network import torch_generator
 from raysim.network.copying import deep_copy
 from raysim.network.errors import tensors_in
@@ -52,12 +54,15 @@ from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml
 from raysim.stopping import written
 from raysim.stored.manifest import Fingerprint, Origin
+from raysim.stored.moved_files import followed, with_moved_code
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, module_of
 from raysim.user_code.header import code_lines, missing
 from raysim.user_code.import_paths import folder_of, is_own, path_of
 
 FREE = ("placement", "name", "keep_checkpoints", "loggers", "record", "checkpoint_seconds")
 """Fields that change no number."""
+READERS = ("data", "devices", "evaluation")
+"""Fields whose files are recorded by digests."""
 HIDDEN = "in Python only"
 """Recorded in place of what no file can hold."""
 CODE = "code with all it uses"
@@ -67,6 +72,8 @@ PIECE = 1 << 20
 """Bytes that are hashed and summed at once, while they are in the cache."""
 FEW = 4
 """Inputs on which networks are compared."""
+CLOSE = 1e-5
+"""Relative difference that counts as rounding: far above the last bits, far below another random draw."""
 
 version = functools.cache(metadata.version)
 """The version of a package, as first seen by this process."""
@@ -163,24 +170,26 @@ def _fingerprinted(value: Any, hint: Any) -> Any:
 
 
 def parse_experiment(text: str, place: Any) -> Simulation:
-    """Return the experiment of a run.
+    """Return the experiment of a run, with the new places of files and code that have moved with its folder.
 
     Args:
         text: the run's experiment.yaml.
-        place: the run's folder, for messages.
+        place: the run's folder.
 
     Raises:
         ConfigError: the text is not an experiment, or one of a version of raysim with other parts.
     """
     try:
-        return Simulation.from_yaml(text)
+        return followed(with_moved_code(Simulation.from_yaml, text, place), place)
     except ConfigError as error:
         wrote, here = re.match(r"# raysim (\S+),", text), version("raysim")
         other = f" raysim {wrote[1]} wrote it, and this is {here}." if wrote and wrote[1] != here else ""
         raise ConfigError(f"{place}/experiment.yaml cannot be read: {error}{other}") from None
 
 
-def changed_fields(text: str, simulation: Simulation, place: Any = "") -> list[spec.Difference]:
+def changed_fields(
+    text: str, simulation: Simulation, place: Any = "", digested: bool = False
+) -> list[spec.Difference]:
     """Return the fields in which an experiment differs from experiment.yaml, except those in ``FREE``.
 
     Parts that exist in Python only are compared by their fingerprints. Code that a file names is compared by
@@ -189,11 +198,29 @@ def changed_fields(text: str, simulation: Simulation, place: Any = "") -> list[s
     Args:
         text: a run's experiment.yaml.
         simulation: the experiment.
-        place: the run's folder, for messages.
+        place: the run's folder.
+        digested: whether the run has digests of its data, so that paths do not count.
     """
     recorded = read_yaml(text, "experiment.yaml") if missing(text) else parse_experiment(text, place)
     differences = spec.changes_since(recorded, simulation)
-    return [difference for difference in differences if difference.path.split(".")[0] not in FREE]
+    files = data_paths(simulation) if digested else []
+    return [each for each in differences if each.path.split(".")[0] not in FREE and not is_move(*each, files)]
+
+
+def data_paths(simulation: Simulation) -> list[str]:
+    """Return the paths of the files whose content a run records by digests, as given and absolute."""
+    readers = (getattr(simulation, name) for name in READERS)
+    paths = [path for part in readers if part is not None for path in file_paths.paths(part)]
+    if isinstance(getattr(simulation.model, "model", simulation.model), TextEncoder):
+        # The tokenizer's folder then also holds the network, which no digest of the data covers.
+        network = getattr(getattr(simulation.data, "tokenizer", None), "folder", None)
+        paths = [path for path in paths if path != network]
+    return [*paths, *(str(Path(path).absolute()) for path in paths)]
+
+
+def is_move(field: str, was: Any, now: Any, files: Collection[str]) -> bool:
+    """Return whether a field has only another path now, one of the ``data_paths``."""
+    return field.startswith(READERS) and isinstance(was, str) and isinstance(now, str) and now in files
 
 
 # ---- the experiment in the manifests ---------------------------------------------------------------------------------
@@ -247,19 +274,23 @@ def _code(thing: Any) -> dict[str, str]:
     return {f"{CODE} ({python})": fingerprint(thing)}
 
 
-def difference(then: dict[str, Any], simulation: Simulation, *, form: bool) -> tuple[str, str] | None:
+def difference(
+    then: dict[str, Any], simulation: Simulation, *, form: bool, digested: bool = True
+) -> tuple[str, str] | None:
     """Return the first field in which an experiment differs from a recorded one, and both values as text; or None.
 
     Args:
         then: what ``described`` returned when the run began.
         simulation: the experiment that the run is to continue with.
         form: whether the execution form counts, because no checkpoint records it.
+        digested: as for ``changed_fields``.
     """
+    files = data_paths(simulation) if digested else []
     free = ("rounds", "stop") if form else ("rounds", "stop", "execution")
     changes = lambda: [
         change
         for change in _changes(then, described(simulation), "")
-        if change[0].split(".")[0].split("[")[0] not in free
+        if change[0].split(".")[0].split("[")[0] not in free and not is_move(*change, files)
     ]
     differences = but_for_module_names(changes, (part.thing for part in spec.own_parts(simulation)))
     if not differences:
@@ -268,6 +299,19 @@ def difference(then: dict[str, Any], simulation: Simulation, *, form: bool) -> t
     part, code, _ = path.partition(f".{CODE}")
     changed = f"the code of {part}, or something that it uses, has changed since"
     return path, changed if code else f"{path} was {shown(was)}, and is {shown(now)} now"
+
+
+def is_same_part(recorded: Any, part: Any, name: str) -> bool:
+    """Return whether the field ``name`` of an experiment is as ``described`` recorded it."""
+    files = file_paths.paths(part) if isinstance(part, Plugin) else []
+    return all(is_move(*change, files) for change in _changes(recorded, _plain(part), name))
+
+
+def has_code(recorded: Any) -> bool:
+    """Return whether a part, as ``described`` recorded it, has a user's class or function in it."""
+    if isinstance(recorded, dict):
+        return any(name.startswith("code ") or has_code(value) for name, value in recorded.items())
+    return isinstance(recorded, list) and any(map(has_code, recorded))
 
 
 def _changes(was: Any, now: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
@@ -330,6 +374,19 @@ def of_arrays(arrays: Iterable[AnyArray]) -> Fingerprint:
     return {"kind": " ".join(kinds), "digest": digest.hexdigest(), "sums": finite}
 
 
+def alike(then: Fingerprint, now: Fingerprint) -> bool:
+    """Return whether two fingerprints are of the same numbers up to rounding."""
+    if then["kind"] != now["kind"] or len(then["sums"]) != len(now["sums"]):
+        return False
+    if then["digest"] == now["digest"]:
+        return True
+    if "float" not in then["kind"]:
+        return False
+    number, _, squares = now["sums"]
+    apart = np.abs(np.subtract(then["sums"], now["sums"]))
+    return bool((apart <= CLOSE * np.array([0, math.sqrt(number * squares), squares])).all())
+
+
 def _pieces(array: np.ndarray) -> Iterator[np.ndarray]:
     """Yield the array in flat pieces."""
     if not array.size:
@@ -349,12 +406,29 @@ def of_data(dataset: Dataset, shards: Shards) -> dict[str, Fingerprint]:
     return prints
 
 
+class FileDigests(NamedTuple):
+    """Digests of the content of a data set's files: of the examples, and of their owners."""
+
+    examples: str
+    owners: str
+
+    @classmethod
+    def of(cls, dataset: Dataset) -> FileDigests:
+        """Return those of loaded data."""
+        examples = of_arrays([dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test])
+        owners = of_arrays([] if dataset.groups is None else [dataset.groups])
+        return cls(examples["digest"], owners["digest"])
+
+
+def file_digests(data: Data) -> FileDigests | None:
+    """Return digests of the content of a data set's files; None if the data are not from files."""
+    return FileDigests.of(load(data)) if file_paths.paths(data) else None
+
+
 def of_files(data: Data) -> str | None:
-    """Return a digest of the content of a data set's files; None if the data are not from files."""
-    if not file_paths.paths(data):
-        return None
-    dataset = load(data)
-    return of_arrays([dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test])["digest"]
+    """Return the digest of the examples alone."""
+    digests = file_digests(data)
+    return None if digests is None else digests.examples
 
 
 def of_test_files(evaluation: Evaluation) -> str | None:
@@ -388,18 +462,33 @@ def _numbers(value: Tensor) -> np.ndarray:
     return value.numpy()
 
 
-def of_network(module: nn.Module) -> str:
-    """Return a digest of a network's layers, their plain settings, and the names and shapes of its parameters."""
+def is_same_network(then: Origin, module: nn.Module) -> bool:
+    """Compare a network with a run's digest. That of releases up to 0.4.0 covers a pretrained network's path."""
+    tokenizer = then["experiment"]["data"].get("tokenizer")
+    folder = tokenizer.get("folder") if isinstance(tokenizer, dict) else None
+    return any(of_network(module, source) == then["network"] for source in ("", None, folder))
+
+
+def of_network(module: nn.Module, source: str | None = "") -> str:
+    """Return a digest of a network's layers, their plain settings, and the names and shapes of its parameters.
+
+    Args:
+        module: the network.
+        source: replaces the path from which transformers loaded it; None keeps that.
+    """
     words = [
-        f"{name}:{type(layer).__qualname__}:{_settings(layer)}" for name, layer in module.named_modules()
+        f"{name}:{type(layer).__qualname__}:{_settings(layer, source)}"
+        for name, layer in module.named_modules()
     ]
     words += [f"{name}:{tuple(p.shape)}:{p.requires_grad}" for name, p in module.named_parameters()]
     return hashlib.sha256("\n".join(words).encode()).hexdigest()
 
 
-def _settings(layer: nn.Module) -> list[tuple[str, object]]:
+def _settings(layer: nn.Module, source: str | None) -> list[tuple[str, object]]:
     plain = (int, float, bool, str)
     public = [(name, value) for name, value in vars(layer).items() if not name.startswith("_")]
+    if source is not None:
+        public = [(name, source if name == "name_or_path" and value else value) for name, value in public]
     return sorted((n, v) for n, v in public if type(v) in plain and n != "training")
 
 

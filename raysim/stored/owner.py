@@ -30,7 +30,8 @@ from raysim.stored.manifest import CheckpointError
 FILE = "owner.json"
 
 FILES = ("experiment.yaml", "run.json", "owner.json", "model.json", "data_notes.json", "metrics.jsonl",
-         "metrics.parquet", "clients.parquet", "cohorts.parquet", "loggers.json", "study_variant.json")  # fmt: skip
+         "metrics.parquet", "clients.parquet", "cohorts.parquet", "loggers.json", "study_variant.json",
+         "data_outline.json")  # fmt: skip
 """Files in a run's folder. A new kind of file is added here, so that it is not taken for a user's."""
 
 FOLDERS = ("checkpoints", "figures")
@@ -269,6 +270,8 @@ def _left_over(place: Path | str, name: str, text: str) -> bool:
         return not storage.content(place, name)
     if name == "data_notes.json":  # a user's notes may look the same
         return claimed(place) and "notes" in _json(place, name)
+    if name == "data_outline.json":
+        return claimed(place) and "examples" in _json(place, name)
     fields = {"owner.json": "token", "model.json": "parameters"}
     return name in fields and fields[name] in _json(place, name)
 

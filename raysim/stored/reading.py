@@ -255,7 +255,7 @@ def read_last(place: Path | str, status: Mapping[str, Any]) -> tuple[dict[str, A
         try:
             last = checkpoint.read(folder)
             began = status.get("origin")
-            if began and last.manifest.get("origin", began) != began:
+            if began and not _same_start(last.manifest, began):
                 raise CheckpointError("it is of another run")
         except CheckpointError as error:
             raise CheckpointError(
@@ -271,3 +271,10 @@ def read_last(place: Path | str, status: Mapping[str, Any]) -> tuple[dict[str, A
             stacklevel=4,
         )
     return last.manifest, server
+
+
+def _same_start(facts: Mapping[str, Any], began: Mapping[str, Any]) -> bool:
+    """Compare a checkpoint's origin with run.json's, which has the corrected data once an old run has resumed."""
+    then = facts.get("origin", began)
+    corrected = ("data", "outputs") if began.get("corrected") else ()
+    return all(then[name] == began.get(name) for name in then if name not in corrected)

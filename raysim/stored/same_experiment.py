@@ -13,7 +13,7 @@ from typing import Any
 
 from torch import nn
 
-from raysim.core.plugin import ConfigError, shown
+from raysim.core.plugin import ConfigError, DataError, shown
 from raysim.files.folder_names import command
 from raysim.simulation import Simulation
 from raysim.stopping import Stop, written as plain_rules
@@ -46,7 +46,7 @@ def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
     began = beginning(place)
     if began is None:
         if stored is not None:
-            _require_same_origin(place, origin.described(stored), wanted, form=True)
+            _require_same_origin(place, origin.described(stored), wanted, form=True, digested=False)
         return wanted
     _require_same_origin(place, began.origin["experiment"], wanted, form=began.form)
     if simulation is None:
@@ -64,22 +64,29 @@ def recorded_simulation(
 ) -> Simulation | None:
     """Return the experiment of a run that is read back; None if parts of it exist in Python only.
 
+    If experiment.yaml or the code that it names is gone or has changed, that is a warning, and None too.
+
     Args:
         place: the run's folder.
         simulation: the experiment, if the user gave it.
         network: the run's network, if the user gave it.
 
     Raises:
-        ConfigError: it is not the run's, or was changed.
+        ConfigError: what the user gave is not the run's.
     """
-    text = reading.read_experiment(place)
-    if simulation is not None:
-        require_same_experiment(text, simulation, place, free=("rounds", "stop"))
-    recorded = simulation or stored_experiment(text, place)
-    if recorded is not None:
-        require_unchanged(place, recorded, end=simulation is None)
     if network is not None:
         _require_network(place, network)
+    if simulation is not None:
+        require_same_experiment(reading.read_experiment(place), simulation, place, free=("rounds", "stop"))
+        require_unchanged(place, simulation, end=False)
+        return simulation
+    try:
+        recorded = stored_experiment(reading.read_experiment(place), place)
+        if recorded is not None:
+            require_unchanged(place, recorded)
+    except (ConfigError, DataError) as error:
+        warnings.warn(f"The result is read without its experiment. {error}", stacklevel=3)
+        return None
     return recorded
 
 
@@ -96,13 +103,14 @@ def require_same_experiment(
     Args:
         text: a run's experiment.yaml.
         simulation: the experiment.
-        place: the run's folder, for messages.
+        place: the run's folder.
         free: fields that may differ.
 
     Raises:
         ConfigError: the fields that differ.
     """
-    changes = [d for d in origin.changed_fields(text, simulation, place) if d.path.split(".")[0] not in free]
+    differences = origin.changed_fields(text, simulation, place, digested=beginning(place) is not None)
+    changes = [d for d in differences if d.path.split(".")[0] not in free]
     if changes:
         fields = ", ".join(dict.fromkeys(d.path.split(".")[0] for d in changes))
         raise ConfigError(
@@ -177,10 +185,10 @@ def _with_last_end(place: Path | str, began: Beginning, stored: Simulation) -> S
 
 
 def _require_same_origin(
-    place: Path | str, then: dict[str, Any], simulation: Simulation, *, form: bool
+    place: Path | str, then: dict[str, Any], simulation: Simulation, *, form: bool, digested: bool = True
 ) -> None:
     """Raise ConfigError with the first field that differs, and both values (see ``origin.difference``)."""
-    change = origin.difference(then, simulation, form=form)
+    change = origin.difference(then, simulation, form=form, digested=digested)
     if change:
         path, words = change
         part = path.split(".")[0].split("[")[0]
@@ -194,7 +202,7 @@ def _require_same_origin(
 def _require_network(place: Path | str, network: nn.Module) -> None:
     """Refuse a network that differs from the one that a run trained, other than by its weights."""
     began = beginning(place)
-    if began is not None and began.origin["network"] != origin.of_network(network):
+    if began is not None and not origin.is_same_network(began.origin, network):
         raise ConfigError(
             f"The run in {place} trained another network than this {type(network).__name__}: layers, their settings, "
             "or names and shapes of parameters differ. Build it as it was built for the run."

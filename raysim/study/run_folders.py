@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import warnings
 from pathlib import Path
 
 import pandas as pd
@@ -99,9 +100,24 @@ def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bo
 
 
 def ended(simulation: Simulation, place: Path | str, known: resuming.FingerprintCache) -> pd.DataFrame:
-    """Return the metrics of a finished run, if its data have not changed."""
+    """Return the metrics of a finished run, with a warning if its data have changed."""
     require_same(simulation, place)
-    resuming.require_same_files(place, simulation, known)
+    try:
+        resuming.require_same_files(place, simulation, known)
+    except ConfigError:
+        warnings.warn("The study's runs began with other data than its files have now.", stacklevel=3)
+    return metrics_table(reading.read_metrics(place), is_personal(simulation))
+
+
+def _reused(simulation: Simulation, place: Path | str, known: resuming.FingerprintCache) -> pd.DataFrame:
+    """Return the metrics of a finished run in place of running it, which needs the same data."""
+    require_same(simulation, place)
+    try:
+        resuming.require_same_files(place, simulation, known)
+    except ConfigError as error:
+        raise ConfigError(
+            f"{error} To read the finished runs, use --ended (in Python Study.read). {_CURE}"
+        ) from None
     return metrics_table(reading.read_metrics(place), is_personal(simulation))
 
 
@@ -136,24 +152,24 @@ def metrics(
     else:
         status = reading.read_status(place)["status"]
         if status in ENDED:
-            return ended(simulation, place, known)
+            return _reused(simulation, place, known)
         require_same(simulation, place)
         if status == "running" and isinstance(place, str):
             raise ConfigError(
                 f"{place} is running or was interrupted. If a cluster runs it, compare the finished runs with --ended; "
                 f"otherwise resume it first: {command('resume', place)}"
             )
-        result = launch.resume(place, simulation if _needed(place) else None, group=loggers)
+        result = launch.resume(place, simulation if _needed(simulation, place) else None, group=loggers)
     return result.uninterrupted().metrics
 
 
-def _needed(place: Path | str) -> bool:
+def _needed(simulation: Simulation, place: Path | str) -> bool:
     """Return True if resuming needs the given experiment, because its file is incomplete or its data have moved."""
     text = reading.read_experiment(place)
     if missing(text):
         return True
     stored = origin.parse_experiment(text, place)
-    return not all(file_paths.matching(Path(path).expanduser()) for path in file_paths.paths(stored))
+    return file_paths.paths(stored) != file_paths.paths(launch.placed(simulation))
 
 
 def _remove(place: Path | str) -> None:

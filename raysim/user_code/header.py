@@ -40,6 +40,11 @@ def code_folders(text: str) -> list[str]:
     return _comments(text, _FOLDER)
 
 
+def without_folders(text: str) -> str:
+    """Return a stored experiment without the folders of its code."""
+    return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(_FOLDER))
+
+
 def changed_code(was: str, now: str) -> list[str]:
     """Return the parts whose own code differs between two experiments with such comments."""
     old, new = (dict(line.split(" = ", 1) for line in _comments(text, _OWN_CODE)) for text in (was, now))

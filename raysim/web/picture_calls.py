@@ -96,7 +96,8 @@ def _sweep(kind: str, folder: Path) -> Figure:
 def _of_experiment(kind: str, place: str, title: str) -> Figure:
     from raysim.core.interfaces import DataError
     from raysim.report import notebook_figure  # noqa: F401  # matplotlib makes folders when it is imported
-    from raysim.runtime.experiment_pictures import draw_experiment
+    from raysim.runtime.experiment_pictures import draw_run
+    from raysim.stored.moved_files import followed
     from raysim.stored.reading import read_experiment
     from raysim.user_code.import_paths import imports_refused
 
@@ -107,7 +108,7 @@ def _of_experiment(kind: str, place: str, title: str) -> Figure:
         side_effects_refused(f"This figure would need to write or download files.{how}"),
     ):
         try:
-            return draw_experiment(kind, _experiment(text, kind), title)
+            return draw_run(kind, place, lambda: followed(_experiment(text, kind), place), title)
         except DataError as error:
             raise ConfigError(str(error)) from None
 

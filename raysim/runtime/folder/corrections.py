@@ -286,8 +286,8 @@ def as_corrected(then: Origin, now: Origin, ready: Prepared) -> Origin:
     if ready.setup.dataset.notes.get("transparent_images"):
         images = {name: now["data"][name] for name in ("x_train", "x_test")}
         if all(then["data"].get(name, {}).get("kind") == new["kind"] for name, new in images.items()):
-            then = {**then, "data": then["data"] | images, "outputs": now["outputs"]}
-    return {**then, "outputs": now["outputs"]} if unit_was_doubled(ready) else then
+            then = {**then, "data": then["data"] | images, "outputs": now["outputs"], "corrected": True}
+    return {**then, "outputs": now["outputs"], "corrected": True} if unit_was_doubled(ready) else then
 
 
 def _abstains(simulation: Simulation) -> bool:

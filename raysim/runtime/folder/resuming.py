@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import math
 import warnings
 from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
-
 from raysim import old_names
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.data.earlier_text import FAULTS
 from raysim.engine import kernels
 from raysim.files import file_paths
-from raysim.runtime.folder import corrections
+from raysim.runtime.folder import corrections, reader_corrections
 from raysim.stored import checkpoint, manifest, origin, reading, same_experiment, storage
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import EXPERIMENT, CheckpointError, Fingerprint, Origin, Row
@@ -28,9 +26,6 @@ __getattr__ = old_names.names(__name__)
 
 FingerprintCache = dict[str, "dict[str, Fingerprint] | None"]
 """Fingerprints of data by the fields that make them; None for data that cannot be read here."""
-
-CLOSE = 1e-5
-"""Relative difference that counts as rounding: far above the last bits, far below another random draw."""
 
 
 # ---- data and network ------------------------------------------------------------------------------------------------
@@ -56,20 +51,23 @@ def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready
     then: Origin | None = (last.manifest if last else reading.read_status_or_start(path)).get("origin")
     if then is None:  # an earlier release began the run
         return now
-    earlier = last is not None and last.manifest.get("format", 1) < 4
-    then = corrections.as_corrected(then, now, ready) if earlier else then
+    format = last.manifest.get("format", 1) if last else manifest.FORMAT
+    then = corrections.as_corrected(then, now, ready) if format < 4 else then
     try:
-        rounded = _require_same_arrays(place, then, now["data"], now["weights"])
+        _require_same_arrays(
+            place, then, {name: each for name, each in now["data"].items() if name != "devices"}
+        )
     except ConfigError as error:
-        if not earlier or not file_paths.paths(ready.simulation.data):
-            raise
-        raise ConfigError(
-            f"{error} If the files are unchanged, the earlier release that began the run misread them (a byte order "
-            "mark, speakers, numbers with separators, rotated images): only that release can finish it."
-        ) from None
-    other = then["network"] != now["network"] and then["machine"]["torch"] == now["machine"]["torch"]
+        fault = reader_corrections.misread(ready.simulation.data, format)
+        if not fault:
+            files = ", ".join(file_paths.paths(ready.simulation.data)[:3])
+            raise ConfigError(f"{error} The data were read from {files}." if files else str(error)) from None
+        then = reader_corrections.with_corrected_data(place, then, now, fault)
+    rounded = _require_same_arrays(place, then, now["data"], now["weights"])
+    same_torch = then["machine"]["torch"] == now["machine"]["torch"]
+    other = same_torch and not origin.is_same_network(then, ready.setup.module)
     recorded = then["outputs"]["kind"]  # "" if that version of raysim could not call the network
-    if other or (recorded and not _alike(then["outputs"], now["outputs"])):
+    if other or (recorded and not origin.alike(then["outputs"], now["outputs"])):
         raise ConfigError(
             f"The run in {place} began with another network: its layers, their settings or what it computes differ, "
             "though its weights have the same shapes. Continue it with the original, or start a new run."
@@ -94,7 +92,7 @@ def warn_of_other_gpus(place: Path | str, then: Origin, now: dict[str, str]) -> 
 def require_same_files(place: Path | str, simulation: Simulation, known: FingerprintCache) -> None:
     """Refuse an experiment whose data files have changed since a run was made with it.
 
-    Files that cannot be read, as on another machine than the run's, are a warning.
+    Files that cannot be read, as on another machine than the run's, are a warning. So is a corrected reader.
 
     Args:
         place: the run's folder.
@@ -104,9 +102,7 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
     Raises:
         ConfigError: which data changed.
     """
-    readers = (simulation.data, simulation.devices, simulation.evaluation)
-    files = [path for part in readers if part is not None for path in file_paths.paths(part)]
-    began = same_experiment.beginning(place) if files else None
+    began = same_experiment.beginning(place) if file_paths.paths(simulation) else None
     if began is None:
         return
     names = ("data", "partition", "uplink", "seed", "devices", "evaluation")
@@ -115,14 +111,28 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
     if fields not in known:
         known[fields] = _fingerprints(simulation)
     data = known[fields]
-    if data is not None:
+    if data is None:
+        return
+    _require_same_arrays(place, began.origin, {name: data[name] for name in data if name == "devices"})
+    try:
         _require_same_arrays(place, began.origin, data)
+    except ConfigError:
+        format = next(checkpoint.manifests(place), {}).get("format", manifest.FORMAT)
+        fault = reader_corrections.misread(simulation.data, format)
+        if not fault and reader_corrections.text_as_begun(simulation, began.origin) is None:
+            raise
+        warnings.warn(
+            f"Finished runs of an earlier release of raysim had other data than this release reads. If the files are "
+            f"unchanged, that release misread them ({fault or FAULTS}). Before you compare them with new runs, compute "
+            "them again.",
+            stacklevel=2,
+        )
 
 
 def _fingerprints(simulation: Simulation) -> dict[str, Fingerprint] | None:
     try:
         return origin.of_data(*simulation.load()) | origin.of_device_files(simulation.devices)
-    except DataError as error:
+    except (ConfigError, DataError) as error:
         warnings.warn(
             f"The data cannot be compared with those that the runs began with: {error}", stacklevel=2
         )
@@ -140,26 +150,13 @@ def _require_same_arrays(
     for what, (was, now) in pairs.items():
         if was is not None and was["digest"] == now["digest"] and was["kind"] == now["kind"]:
             continue
-        if was is None or not (elsewhere and _alike(was, now)):
+        if was is None or not (elsewhere and origin.alike(was, now)):
             kinds = f": {was['kind']} then, {now['kind']} now" if was and was["kind"] != now["kind"] else ""
             raise ConfigError(
                 f"The run in {place} began with other {what}{kinds}. Continue it with the original, or start a new run."
             )
         rounded.append(what)
     return rounded
-
-
-def _alike(then: Fingerprint, now: Fingerprint) -> bool:
-    """Return whether two fingerprints are of the same numbers up to rounding."""
-    if then["kind"] != now["kind"] or len(then["sums"]) != len(now["sums"]):
-        return False
-    if then["digest"] == now["digest"]:
-        return True
-    if "float" not in then["kind"]:
-        return False
-    number, _, squares = now["sums"]
-    apart = np.abs(np.subtract(then["sums"], now["sums"]))
-    return bool((apart <= CLOSE * np.array([0, math.sqrt(number * squares), squares])).all())
 
 
 # ---- the checkpoint --------------------------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ experiment.yaml      the experiment with every field, and the versions that ran 
 run.json             the run's status, and digests of its files (see stored/manifest.py)
 model.json           names and shapes of the parameters
 data_notes.json      what was done to the data, if their class reports that
+data_outline.json    shapes of the examples, and sizes and names of the clients (see stored/outline.py)
 owner.json           the process that writes here (see stored/owner.py)
 metrics.jsonl        a line for each evaluated round
 metrics.parquet      the same as a table, at the end
@@ -50,11 +51,13 @@ from raysim.stored.manifest import (
     LAYERS,
     METRICS,
     NOTES,
+    OUTLINE,
     STATUS,
     CheckpointError,
     Origin,
     Row,
 )
+from raysim.stored.outline import outline_text
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -247,7 +250,7 @@ class RunFolder(RunRecord):
             raise ConfigError(f"{remote.url} cannot be written: {error}. {advice(error)}") from None
         try:
             for name in (
-                (EXPERIMENT, CLIENTS, COHORTS, STATUS, METRICS, LAYERS, NOTES)
+                (EXPERIMENT, CLIENTS, COHORTS, STATUS, METRICS, LAYERS, NOTES, OUTLINE)
                 if self.resume
                 else (EXPERIMENT,)
             ):
@@ -283,17 +286,21 @@ class RunFolder(RunRecord):
             storage.write(file, "".join(map(self._metrics.add, rows)))
         tables = reading.read_clients(self.path, saved["round"], saved.get("client_rows", 0)) if saved else []
         if not saved:
-            self._write_layers_and_notes(run.ready)
+            self._describe(run.ready)
         self._client_tables, self._cohort_rows, run.cohorts = len(tables), saved.get("cohort_rows", 0), []
         self._set_status("running", run)
+        if OUTLINE not in self._files:  # an earlier release began the run
+            self._describe(run.ready)
         self._truncate_cohorts(run.server.round)
         return rows, tables
 
-    def _write_layers_and_notes(self, ready: Prepared) -> None:
+    def _describe(self, ready: Prepared) -> None:
+        """Write what readers of the result need of the network and the data."""
         shapes = dict(zip(ready.network.names, map(list, ready.network.shapes), strict=True))
         self._write_listed(LAYERS, json.dumps({"parameters": shapes}, indent=1).encode())
         if notes := ready.setup.dataset.notes:
             self._write_listed(NOTES, json.dumps({"notes": notes}, indent=1, ensure_ascii=False).encode())
+        self._write_listed(OUTLINE, outline_text(ready.setup.dataset, ready.shards).encode())
 
     def _truncate_cohorts(self, last: int) -> None:
         """Drop the recorded rounds after a checkpoint's. Warn if earlier ones are missing."""

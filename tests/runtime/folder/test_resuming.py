@@ -40,8 +40,10 @@ def test_an_edited_experiment_is_refused_with_the_difference(run, bench, tmp_pat
         (folder / "experiment.yaml").write_text(text.replace(old, new))
         with refused(said):
             rs.resume(folder)
-    with refused(said):
-        rs.Result.read(run)
+    with pytest.warns(UserWarning, match=said):
+        result = rs.Result.read(run)
+    with refused("have changed"):
+        _ = result.simulation
 
 
 @pytest.mark.parametrize(
@@ -205,9 +207,11 @@ def test_an_experiment_of_a_later_version(run):
     text = (run / "experiment.yaml").read_text()
     wrote = text.replace(text.split()[2], "99.1,", 1)
     (run / "experiment.yaml").write_text(f"{wrote}later: 3\n")
-    for read in (rs.resume, rs.Result.read):
-        with refused(r"run/experiment\.yaml .*'later'.*raysim 99\.1"):
-            read(run)
+    said = r"run/experiment\.yaml .*'later'.*raysim 99\.1"
+    with refused(said):
+        rs.resume(run)
+    with pytest.warns(UserWarning, match=said):
+        assert rs.Result.read(run).model()
 
 
 agg, r = rs.aggregators, rs.rules

@@ -1,0 +1,58 @@
+"""Builds one part of a stored experiment whose other parts are not at hand: arrays in Python, or a user's code."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from raysim import spec
+from raysim.core.interfaces import Data, Model
+from raysim.core.plugin import ConfigError, Plugin
+from raysim.rule import Rule
+from raysim.stored import origin, reading, same_experiment
+from raysim.stored.moved_files import followed, with_moved_code
+from raysim.user_code.header import code_folders, missing
+from raysim.user_code.import_paths import looked_for_in
+
+_FRAMES = {"data.path.frame": ("path", "rows.csv"), "data.test.frame": ("test", 0.2)}
+"""Stand-ins for a table's DataFrames. New rows are encoded by its other fields and its notes."""
+
+
+@dataclass(frozen=True)
+class _Parts(Plugin):
+    data: Data | None = None
+    model: Model | None = None
+    rule: Rule | None = None
+    seed: int = 0
+
+
+def stored_part(place: Path | str, name: str) -> Any:
+    """Return the "data", "model", "rule" or "seed" of the run in a folder. Such data may not be loadable.
+
+    Raises:
+        ConfigError: the part exists in Python only, cannot be built here, or is not what the run began with.
+    """
+    text = reading.read_experiment(place)
+    tree = spec.read_yaml(text, "experiment.yaml")
+    hidden = [field for field in missing(text).split(", ") if re.match(rf"{name}\b", field)]
+    began = same_experiment.beginning(place)
+    recorded = None if began is None else began.origin["experiment"].get(name)
+    # An incomplete file names a user's class without its module.
+    unnamed = bool(missing(text)) and origin.has_code(recorded) and not hidden
+    if not isinstance(tree, dict) or name not in tree or unnamed or set(hidden) - _FRAMES.keys():
+        raise ConfigError(f"The {name} of the run in {place} exists in Python only.")
+    stand_ins = dict(_FRAMES[field] for field in hidden)
+    fields = tree[name] | stand_ins if stand_ins else tree[name]
+
+    def built(header: str) -> _Parts:
+        with looked_for_in(*code_folders(header)):
+            return spec.build(_Parts, {name: fields}, "experiment", named=False)
+
+    part = getattr(followed(with_moved_code(built, text, place), place), name)
+    if isinstance(recorded, dict):
+        recorded = {field: value for field, value in recorded.items() if field not in stand_ins}
+    if recorded is not None and not origin.is_same_part(recorded, part, name):
+        raise ConfigError(f"The {name} of the run in {place} has changed since the run.")
+    return part
