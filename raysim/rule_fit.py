@@ -182,6 +182,7 @@ def warn_of_unread(simulation: Experiment) -> None:
     for part in _parts(simulation):
         for names, reason in _unread(part, simulation):
             _warn(part, names, reason)
+    _warn_of_unclear_rounds(simulation)
     optimizer, reason = simulation.local.optimizer, ""
     continues = isinstance(optimizer, (Armijo, PolyakStep)) and optimizer.growth is not None
     if isinstance(simulation.rule, MajorityVote):
@@ -193,6 +194,18 @@ def warn_of_unread(simulation: Experiment) -> None:
     if reason and isinstance(optimizer.lr, Schedule):
         warnings.warn(
             f"Local.optimizer.lr is {shown(optimizer.lr)}, which has no effect{reason}.", stacklevel=2
+        )
+
+
+def _warn_of_unclear_rounds(simulation: Experiment) -> None:
+    """Warn if an experiment does not say what a round is, and releases of raysim differ in that."""
+    rule = simulation.rule
+    if isinstance(rule, AsyncDiLoCo) and rule.buffer > 1 and rule.round_is is None:
+        warnings.warn(
+            f"AsyncDiLoCo has buffer={rule.buffer} and no round_is, so a round is one arrival. In some earlier "
+            f"releases it was a full buffer, and the same rounds trained {rule.buffer} times as much. For new runs, "
+            "set round_is='arrival' or round_is='buffer'.",
+            stacklevel=3,
         )
 
 
@@ -228,8 +241,9 @@ def _unread(part: Plugin, simulation: Experiment) -> Iterator[tuple[str, str]]:
         yield "overlap", f"clients of {type(rule).__name__} send only after their last step"
     elif isinstance(part, FedAsync) and part.weighting != "hinge":
         yield "a b" if part.weighting == "constant" else "b", f"weighting is {part.weighting!r}"
-    elif isinstance(part, AsyncDiLoCo) and not part.dynamic:
-        yield "least", "it belongs to dynamic=True"
+    elif isinstance(part, AsyncDiLoCo):
+        yield "" if part.dynamic else "least", "it belongs to dynamic=True"
+        yield "round_is" if part.buffer == 1 else "", "a buffer of 1 is one arrival"
     elif isinstance(part, Hierarchical) and not simulation.devices:
         yield "up down latency", "no time is simulated without Simulation.devices"
     elif isinstance(part, Leader):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 import torch
@@ -15,6 +15,7 @@ from raysim.core.local import Local
 from raysim.core.plugin import BelowOne, ConfigError, Count, NonNegative, Rate, at_round
 from raysim.core.server import Server
 from raysim.rules.asynchronous import Asynchronous
+from raysim.rules.diloco import outer_step
 
 
 @dataclass(frozen=True)
@@ -25,8 +26,10 @@ class AsyncDiLoCo(Asynchronous):
     it started. With N = ``buffer``, the outer optimiser is the paper's delayed Nesterov, with its c = 0:
     x ← x - lr g / N at every arrival;
     at every N-th also v ← momentum v + (the mean of the last N g), and x ← x - lr momentum v.
-    N = 1 is Nesterov's step for every worker. A larger N is more stable with momentum. A round is one arrival for any
-    N; for a model that only moves after N arrivals, use ``FedBuff`` with a server optimiser.
+    N = 1 is Nesterov's step for every worker. A larger N is more stable with momentum.
+
+    A round is one arrival, as in the paper. With ``round_is="buffer"`` it is N arrivals, as for ``FedBuff``: the same
+    ``rounds`` train N times as much. The model then moves once a round, by Nesterov's step for the mean of its g.
 
     With ``dynamic`` (DyLU), a worker that is half as fast takes half as many local steps, rounded down but at least
     ``least``, so that all workers finish about equally often. With ``grace``, a round also has the steps of workers
@@ -43,11 +46,20 @@ class AsyncDiLoCo(Asynchronous):
         grace: seconds of simulated time that the server waits for more arrivals.
         dynamic: choose each worker's number of local steps in proportion to its speed.
         least: smallest number of local steps with ``dynamic``.
+        round_is: what a round is, one "arrival" or a full "buffer". None is "arrival", with a warning if N is above 1.
     """
 
     example_fields = (
         {"lr": 0.3, "momentum": 0.5},
-        {"lr": 0.7, "momentum": 0.5, "buffer": 2, "grace": 0.5, "dynamic": True, "least": 1},
+        {
+            "lr": 0.7,
+            "momentum": 0.5,
+            "buffer": 2,
+            "grace": 0.5,
+            "dynamic": True,
+            "least": 1,
+            "round_is": "arrival",
+        },
     )
     local_needs: ClassVar[Mapping[str, Any]] = {"steps": 3}
     kept_rows: ClassVar[int] = 0
@@ -59,6 +71,7 @@ class AsyncDiLoCo(Asynchronous):
     grace: SecondsOrZero = 0.0
     dynamic: bool = False
     least: Count = 5
+    round_is: Literal["arrival", "buffer"] | None = None
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Refuse epochs with ``dynamic``, which needs a number of steps."""
@@ -67,6 +80,11 @@ class AsyncDiLoCo(Asynchronous):
                 "AsyncDiLoCo.dynamic sets each worker's local steps from its speed, but Local has "
                 f"epochs={local.epochs}. Set steps instead, to the number for the fastest worker."
             )
+
+    @property
+    def arrivals(self) -> int:
+        """The number of arrivals in a round, without those of ``grace``."""
+        return self.buffer if self.round_is == "buffer" else 1
 
     @property
     def grace_time(self) -> int:
@@ -81,12 +99,15 @@ class AsyncDiLoCo(Asynchronous):
         return np.maximum(self.least, np.floor(steps_N * (1 + 1e-12))).astype(np.int64)  # 10 · 0.3 / 3 is 1
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
-        """Take an outer step for each arrival."""
+        """Take an outer step for each arrival, or one for a full buffer."""
+        s_C = (1.0 + arrivals.staleness_C) ** -self.power
+        if self.arrivals > 1:
+            return outer_step(server, -arrivals.sum(s_C / arrivals.number), self.lr, self.momentum)
         x_P, lr, state = server.x_P, at_round(self.lr, server.round), server.state
         zero_P = torch.zeros_like(x_P)
         velocity_P, mean_P = state.get("velocity", zero_P), state.get("buffer", zero_P)
         buffered = int(state.get("buffered", 0))
-        for step_P in arrivals.each(-((1.0 + arrivals.staleness_C) ** -self.power) / self.buffer):
+        for step_P in arrivals.each(-s_C / self.buffer):
             mean_P, buffered = mean_P + step_P, buffered + 1
             if buffered >= self.buffer:
                 velocity_P = torch.add(mean_P, velocity_P, alpha=self.momentum)

@@ -13,6 +13,7 @@ from raysim.channel.arrivals import Arrivals
 from raysim.core.plugin import BelowOne
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.engine.local_training import weighted_sum
 from raysim.engine.table import Table
 from raysim.engine.terms import Shift
 from raysim.rules.asynchronous import Asynchronous
@@ -44,14 +45,16 @@ class AsyncEASGD(Asynchronous):
     beta: Annotated[float, Field(gt=0, le=1)] = 0.9
     alpha: BelowOne | None = None
 
-    # without the keyword weight_C the engine sums the rows
-    def work(self, cohort: Cohort, starts: Table) -> Tensor:  # type: ignore[override]
-        """Return where each worker ends, less the x_i - e that it received, [C, P]. Workers keep their x_i."""
+    def work(self, cohort: Cohort, starts: Table, *, weight_C: Tensor | None = None) -> Tensor:
+        """Return where each worker ends, less the x_i - e that it received, [C, P]; with weights, their sum, [P].
+
+        Workers keep their x_i.
+        """
         moved = cohort.of(starts)
         own_CP = cohort.state.rows("model", moved)
         change_CP = cohort.train(own_CP, pull=Shift.by(moved - own_CP)) - moved
         torch.add(moved, change_CP, out=own_CP)  # as the server rounds it
-        return change_CP
+        return change_CP if weight_C is None else weighted_sum(change_CP, weight_C)
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
         """Move one worker and the centre."""

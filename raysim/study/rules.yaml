@@ -86,7 +86,7 @@ study:
       evaluate_every: 64
     FedAsync: {rule: FedAsync, local.optimizer.lr: 0.6, rounds: 1920, evaluate_every: 64}
     FedBuff: {rule: {name: FedBuff, buffer: 8}, rounds: 240, evaluate_every: 8}
-    AsyncDiLoCo: {rule: {name: AsyncDiLoCo, buffer: 8}, rounds: 1920, evaluate_every: 64}
+    AsyncDiLoCo: {rule: {name: AsyncDiLoCo, buffer: 8, round_is: arrival}, rounds: 1920, evaluate_every: 64}
     AsyncEASGD: {rule: {name: AsyncEASGD, alpha: 0.6}, local.optimizer.lr: 0.6, rounds: 1920, evaluate_every: 64}
     AsyncDownpour: {rule: AsyncDownpour, local.optimizer.lr: 0.003, rounds: 1920, evaluate_every: 64}
     StreamingDiLoCo:

@@ -154,6 +154,11 @@ def FedBuff(w, rule):
 
 
 def AsyncDiLoCo(w, rule):
+    if rule.round_is == "buffer":
+        g = -_buffered(w, rule.buffer, rule.power)
+        w.state["v"] = rule.momentum * w.state.get("v", 0) + g
+        flight(w).changed(w.x - rule.lr * (g + rule.momentum * w.state["v"]))
+        return
     g, v, last = -_buffered(w, 1, rule.power), w.state.get("v", 0), w.state.get("last", [])
     x, w.state["last"] = w.x - rule.lr * g / rule.buffer, [*last, g]
     if (w.round + 1) % rule.buffer == 0:

@@ -1,10 +1,14 @@
 """Asynchronous rules against a naive event loop."""
 
+from dataclasses import dataclass
+
 import numpy as np
 import pytest
 import torch
 
 import raysim as rs
+from raysim.runtime.folder.round_meaning import with_rounds_as_begun
+from raysim.stored import checkpoint
 from tests.experiments import arrays, same
 from tests.rules.event_loop import Fleet, close, speeds
 
@@ -164,10 +168,58 @@ def delayed_nesterov(x, lr, momentum, buffer):
         step.step()
 
 
+def by_arrival(buffer):
+    return {"buffer": buffer, "round_is": "arrival"} if buffer > 1 else {}
+
+
+def test_a_round_of_async_diloco_is_what_the_user_says(tmp_path):
+    file, _ = speeds(tmp_path, N)
+    run = lambda rule: experiment(rule, file, rounds=5).run(None)
+    arrival = run(rs.rules.AsyncDiLoCo(buffer=4, round_is="arrival"))
+    buffer = run(rs.rules.AsyncDiLoCo(buffer=4, round_is="buffer"))
+    assert [result.metrics["client_updates"].iloc[-1] for result in (arrival, buffer)] == [5, 20]
+    outer = rs.optimizers.SGD(0.07, momentum=0.9, nesterov=True)
+    close(buffer.x_P, run(rs.rules.FedBuff(buffer=4, server=outer)).x_P)
+    with pytest.warns(UserWarning, match="buffer=4 and no round_is"):
+        assert torch.equal(run(rs.rules.AsyncDiLoCo(buffer=4)).x_P, arrival.x_P)
+
+
+@pytest.mark.parametrize("grace", [0, 10])
+@pytest.mark.parametrize(("meaning", "arrivals"), [("arrival", 1), ("buffer", 4)])
+def test_a_checkpoint_shows_what_a_round_was(tmp_path, meaning, arrivals, grace):
+    file, _ = speeds(tmp_path, N)
+    sim = experiment(rs.rules.AsyncDiLoCo(buffer=4, grace=grace, round_is=meaning), file, rounds=4)
+    sim.run(tmp_path / "run")
+    last = checkpoint.read(tmp_path / "run/checkpoints/000004")
+    assert with_rounds_as_begun(sim.replaced({"rule.round_is": None}), last).rule.arrivals == arrivals
+
+
+@dataclass(frozen=True)
+class PassesWeightsOn(rs.rules.AsyncEASGD):
+    def work(self, cohort, starts, *, weight_C=None):
+        return super().work(cohort, starts, weight_C=weight_C)
+
+
+@dataclass(frozen=True)
+class TakesNoWeights(rs.rules.AsyncEASGD):
+    def work(self, cohort, starts):
+        return super().work(cohort, starts)
+
+
+@pytest.mark.parametrize("steps", [1, 3])
+@pytest.mark.parametrize("record", [None, "clients"])
+def test_async_easgd_sums_its_rows_as_the_engine_does(tmp_path, monkeypatch, steps, record):
+    monkeypatch.setattr(rs.rules.AsyncEASGD, "grace_time", 1)  # clients that train ahead are given no weights
+    file, _ = speeds(tmp_path, N)
+    changes = {"rounds": 12, "record": record, "local": rs.Local(rs.optimizers.SGD(0.2), steps=steps)}
+    ends = [experiment(rule(), file, **changes).run(None).x_P for rule in (PassesWeightsOn, TakesNoWeights)]
+    assert torch.equal(*ends)
+
+
 @pytest.mark.parametrize("buffer", [1, 3])
 def test_async_diloco(tmp_path, buffer):
     file, seconds = speeds(tmp_path, N)
-    sim = experiment(rs.rules.AsyncDiLoCo(lr=0.3, momentum=0.5, buffer=buffer), file)
+    sim = experiment(rs.rules.AsyncDiLoCo(lr=0.3, momentum=0.5, **by_arrival(buffer)), file)
     result, naive = sim.run(None), Fleet(sim, seconds, sgd)
     outer = delayed_nesterov(naive.x, 0.3, 0.5, buffer)
     next(outer)
@@ -181,7 +233,9 @@ def test_async_diloco(tmp_path, buffer):
 def test_async_diloco_steps_for_each_arrival_of_a_grace_period(tmp_path, buffer):
     """All arrive within it, the fastest first, and start again together."""
     file, seconds = speeds(tmp_path, N)
-    sim = experiment(rs.rules.AsyncDiLoCo(lr=0.1, momentum=0.5, buffer=buffer, grace=10), file, rounds=4)
+    sim = experiment(
+        rs.rules.AsyncDiLoCo(lr=0.1, momentum=0.5, grace=10, **by_arrival(buffer)), file, rounds=4
+    )
     result, naive = sim.replaced(record="clients").run(None), Fleet(sim, seconds, sgd)
     outer = delayed_nesterov(naive.x, 0.1, 0.5, buffer)
     x = next(outer)
