@@ -8,11 +8,13 @@ import logging
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import ray
@@ -113,10 +115,34 @@ def shield_only_this_process() -> None:
 
 
 def end_by_sigkill(node: Any) -> None:
-    """Let a node of Ray end its shielded processes at once; it would send each a SIGTERM and wait."""
+    """Let a node of Ray end its shielded processes at once; it would send each a SIGTERM and wait.
+
+    Its agents also end if this process is killed.
+    """
     for kind in node.all_processes.values():
         for started in kind:
             started.process.terminate = functools.partial(_kill_with_children, started.process.pid)
+    for raylet in node.all_processes.get(ray_constants.PROCESS_TYPE_RAYLET, ()):
+        _start_reaper(raylet.process)
+
+
+def _start_reaper(raylet: Any) -> None:
+    """Start reaper.py for a raylet's process. It ends with the raylet."""
+    import psutil
+
+    agents = [str(child.pid) for child in psutil.Process(raylet.pid).children()]
+    command = [sys.executable, "-S", str(Path(__file__).with_name("reaper.py")), str(raylet.pid), *agents]
+    variables = os.environ | {"PYTHONPATH": str(Path(psutil.__file__).parents[1])}
+    silent: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+    with shielded():  # and its own session keeps Ctrl-C from it
+        reaper = subprocess.Popen(command, env=variables, start_new_session=True, **silent)
+    threading.Thread(target=reaper.wait, daemon=True).start()
+
+    def terminate() -> None:
+        _kill_with_children(raylet.pid)
+        reaper.kill()
+
+    raylet.terminate = terminate
 
 
 def _kill_with_children(pid: int) -> None:
