@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, get_args
 
 from raysim.core.plugin import ConfigError, shown
+from raysim.files.tables.writing import write_csv
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
 
 Format = Literal["text", "markdown", "latex", "html"]
 
-_FORMULA = re.compile(r"\s*[=+\-@＝＋－＠]")
 _NUMBER = re.compile(r"(?<![\w.])-(?=\d)")
 _POWER = re.compile(r"(\d)e([+-]\d+)")
 _LATEX = str.maketrans(
@@ -148,21 +148,4 @@ def csv(table: DataFrame) -> str:
     Args:
         table: the table; numbers, including negative ones, are left unchanged.
     """
-    safe = table.rename(columns=_marked)
-    for i, kind in enumerate(safe.dtypes):
-        if kind.kind == "O":
-            safe.isetitem(i, safe.iloc[:, i].map(_marked))
-    return safe.to_csv(index=False)
-
-
-def _marked(value: Any) -> Any:
-    formula = isinstance(value, str) and _FORMULA.match(value) and not _is_number(value)
-    return f"'{value}" if formula else value
-
-
-def _is_number(text: str) -> bool:
-    try:
-        float(text)
-    except ValueError:
-        return False
-    return True
+    return write_csv(table)

@@ -40,8 +40,7 @@ def main(paths: list[Path], folder: Path) -> None:
             inputs[column.name] = words[prediction_rows.category_numbers(column, note)]
         else:
             inputs[column.name] = column.value_n
-    output = "probabilities" if "classes" in notes["y"] else prediction_rows.predicted_name(notes["y"])
-    (out,) = InferenceSession(folder / "model.onnx").run([output], inputs)
+    out = InferenceSession(folder / "model.onnx").run(None, inputs)[-1]  # probabilities, or predicted numbers
     prediction_rows.write(prediction_rows.with_predictions(frame, np.asarray(out), notes["y"]), notes)
 
 

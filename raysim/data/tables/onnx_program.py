@@ -11,7 +11,7 @@ import onnx
 from onnx import TensorProto, compose, helper, numpy_helper
 
 from raysim.data.tables.new_rows import complete
-from raysim.data.tables.prediction_rows import predicted_name
+from raysim.data.tables.prediction_rows import free_name, predicted_name
 from raysim.data.tables.script_copy import write_script
 from raysim.files.tables.numerals import integer
 from raysim.files.tables.text_tables import MISSING
@@ -20,13 +20,15 @@ if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
 
 _LABELS = "ai.onnx.ml"
-_INNER = "/"  # begins all names but those of columns
 
 
 class _Graph:
-    """Nodes and constants of the program being built."""
+    """Nodes and constants of the program being built, whose inputs have the names of these columns."""
 
-    def __init__(self) -> None:
+    def __init__(self, columns: list[str]) -> None:
+        self.columns = columns
+        # Begins the names of all inner values, and that of no column:
+        self.inner = "/" * (1 + max(len(name) - len(name.lstrip("/")) for name in columns))
         self.nodes, self.constants = list[onnx.NodeProto](), list[onnx.TensorProto]()
 
     def add(
@@ -41,12 +43,12 @@ class _Graph:
             options: its attributes.
         """
         names = [value if isinstance(value, str) else self._constant(value) for value in given]
-        name = name or f"{_INNER}{len(self.nodes)}"
+        name = name or f"{self.inner}{len(self.nodes)}"
         self.nodes.append(helper.make_node(operator, names, [name], **options))
         return name
 
     def _constant(self, value: np.ndarray | np.generic) -> str:
-        name = f"{_INNER}constant {len(self.constants)}"
+        name = f"{self.inner}constant {len(self.constants)}"
         self.constants.append(numpy_helper.from_array(np.asarray(value), name))
         return name
 
@@ -56,6 +58,7 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any]) -
 
     A column of numbers is an input float64 [rows], NaN where a value is missing; one of words is an input string
     [rows], "" where one is missing. The outputs are "predicted NAME" and, for classes, "probabilities" [rows, classes].
+    If an input has such a name, the output's ends in an underscore.
     Rows that lack a number get no prediction, unless the training filled missing numbers.
 
     Args:
@@ -64,8 +67,9 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any]) -
         table: the table it was trained on.
         notes: ``Dataset.notes`` of the training rows.
     """
-    net = compose.add_prefix(onnx.load(network), f"{_INNER}network/")
-    graph, inputs = _Graph(), list[onnx.ValueInfoProto]()
+    graph = _Graph([note["column"] for note in notes["features"]])
+    net = compose.add_prefix(onnx.load(network), f"{graph.inner}network/")
+    inputs = list[onnx.ValueInfoProto]()
     parts: dict[str, list[str]] = {"numbers": [], "categories": []}
     for note in notes["features"]:
         is_text = "categories" in note
@@ -141,7 +145,10 @@ def _name_outputs(
         incomplete: a mask [rows, 1] of rows without prediction.
         y_note: the notes about the predicted column.
     """
-    name, none, flat = predicted_name(y_note), np.float32(np.nan), np.array([-1])
+    name = free_name(predicted_name(y_note), graph.columns)
+    shares = free_name("probabilities", graph.columns)
+    none = np.float32(np.nan)
+    flat = np.array([-1])
     if "classes" not in y_note:
         value = graph.add("Where", incomplete, none, graph.add("Reshape", out.name, np.array([-1, 1])))
         graph.add("Reshape", value, flat, name=name)
@@ -153,11 +160,11 @@ def _name_outputs(
         second = graph.add("Reshape", score, np.array([-1, 1]))
         score = graph.add("Concat", graph.add("Sub", second, second), second, axis=1)
     share = graph.add("Softmax", score, axis=1)
-    graph.add("Where", incomplete, none, share, name="probabilities")
+    graph.add("Where", incomplete, none, share, name=shares)
     best = graph.add("Where", incomplete, np.int64(-1), graph.add("ArgMax", score, axis=1))
     words = {"keys_int64s": list(range(len(classes))), "values_strings": classes, "default_string": ""}
     graph.add("LabelEncoder", graph.add("Reshape", best, flat), name=name, domain=_LABELS, **words)
     return [
         helper.make_tensor_value_info(name, TensorProto.STRING, ["rows"]),
-        helper.make_tensor_value_info("probabilities", TensorProto.FLOAT, ["rows", len(classes)]),
+        helper.make_tensor_value_info(shares, TensorProto.FLOAT, ["rows", len(classes)]),
     ]

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import sys
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -25,6 +25,7 @@ from raysim.files.tables.numerals import integer, is_number
 from raysim.files.tables.rows import Rows, names_in
 from raysim.files.tables.sources import FrameSource, Source
 from raysim.files.tables.text_tables import MISSING
+from raysim.files.tables.writing import marked_columns, write_csv
 
 Notes = Mapping[str, Any]
 
@@ -158,10 +159,22 @@ def with_predictions(frame: pd.DataFrame, out_n: np.ndarray, y_note: Notes) -> p
     """
     name = predicted_name(y_note)
     if "classes" not in y_note:
-        return frame.assign(**{name: out_n})
+        return _appended(frame, {name: out_n})
     share_n = out_n.max(1)
     labels = _labels(np.where(np.isnan(share_n), -1, out_n.argmax(1)), y_note)
-    return frame.assign(**{name: labels, f"{name}, probability": share_n})
+    return _appended(frame, {name: labels, f"{name}, probability": share_n})
+
+
+def _appended(frame: pd.DataFrame, columns: Mapping[str, Any]) -> pd.DataFrame:
+    """Return rows with more columns at their end. A column that has such a name already is kept under another."""
+    return frame.rename(columns={name: free_name(name, frame.columns) for name in columns}).assign(**columns)
+
+
+def free_name(name: str, taken: Container[str]) -> str:
+    """Return a name, followed by as many underscores as make it differ from the taken ones."""
+    while name in taken:
+        name += "_"
+    return name
 
 
 def _labels(class_n: np.ndarray, y_note: Notes) -> Any:
@@ -202,20 +215,28 @@ def _with_labels(frame: pd.DataFrame, y_note: Notes) -> pd.DataFrame:
     class_n = frame.iloc[:, at].fillna("").map(lambda word: number.get(integer(word.strip().lower())))
     if class_n.isna().any():
         return frame
-    return frame.assign(**{frame.columns[at]: _labels(class_n.to_numpy(np.int64), y_note)})
+    typed = frame.copy(deep=False)  # assign() takes no column named "self"
+    typed.isetitem(at, _labels(class_n.to_numpy(np.int64), y_note))
+    return typed
 
 
 def write(frame: pd.DataFrame, notes: Notes, file: Path | None = None) -> None:
     """Write rows as CSV like the training rows, to a file or to standard output; in UTF-8 if their letters need it."""
     form, frame = CsvFormat(**notes["format"]), _without_nul(frame)
-    options: dict[str, Any] = {"index": False, "sep": form.separator, "decimal": form.decimal}
+    options: dict[str, Any] = {"sep": form.separator, "decimal": form.decimal}
+    if marked := marked_columns(frame):
+        warnings.warn(
+            f"Text that a spreadsheet would take for a formula gets an apostrophe before it, first in column "
+            f"{frame.columns[marked[0]]!r}. Remove one apostrophe to get the exact text.",
+            stacklevel=2,
+        )
     if file is not None:
         try:
-            frame.to_csv(file, encoding=form.encoding, **options)
+            write_csv(frame, file, encoding=form.encoding, **options)
         except UnicodeEncodeError:
-            frame.to_csv(file, encoding="utf-8", **options)
+            write_csv(frame, file, encoding="utf-8", **options)
         return
-    text = frame.to_csv(lineterminator="\n", **options)
+    text = write_csv(frame, lineterminator="\n", **options)
     try:
         sys.stdout.write(text)
     except UnicodeEncodeError:

@@ -83,9 +83,13 @@ ${legend.join("")}
 
 const escaped = (text) => text.replace(/[&<>"]/g, (sign) => `&#${sign.charCodeAt(0)};`);
 
+// As in files/tables/writing.py:
+const FORMULA = /^'*\s*[=+\-@＝＋－＠]/;
+const NUMBER = /^\s*[+-]([$€£]?[.,]?[0-9]([.,'’\s]?[0-9])*[.,]?([eE][+-]?[0-9]+)?(\s?[%$€£])?)?\s*$/;
+
 /** Quote text for CSV. An apostrophe keeps spreadsheets from reading it as a formula. */
 function quoted(text) {
-  const cell = /^\s*[=+\-@＝＋－＠]/.test(text) && Number.isNaN(Number(text)) ? `'${text}` : text;
+  const cell = FORMULA.test(text) && !NUMBER.test(text) ? `'${text}` : text;
   return /[",\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell;
 }
 
