@@ -111,14 +111,14 @@ class PersonalState:
 
 
 @dataclass(frozen=True, eq=False)
-class ServerState(MutableMapping[str, Tensor]):
+class ServerState(MutableMapping[str, Any]):
     """The server's state from round to round, with one field for each owner.
 
     To a rule it is a mapping with the rule's own entries: ``server.state["velocity"]``. The mapping also has the
     entries of all other owners, under the names by which checkpoints store them.
 
     Args:
-        rule: the rule's own tensors.
+        rule: the rule's own tensors and plain values (see ``plain_values.py``).
         optimizer: state of the server optimiser.
         uplink: the server-side state of transforms, by their position in ``Simulation.uplink``.
         downlink: clients' copies of compressed messages, and the compressor's memory.
@@ -209,10 +209,10 @@ class ServerState(MutableMapping[str, Tensor]):
 
     # ---- as a mapping ----------------------------------------------------------------------------------------
 
-    def __getitem__(self, name: str) -> Tensor:
+    def __getitem__(self, name: str) -> Any:
         return self.stored[name] if _owned(name) else self.rule[name]
 
-    def __setitem__(self, name: str, value: Tensor) -> None:
+    def __setitem__(self, name: str, value: Any) -> None:
         self._replace_all(self.updated({name: value}))
 
     def __delitem__(self, name: str) -> None:
@@ -272,7 +272,7 @@ class Server:
     Args:
         x_P: parameters of the shared model, float32 [P]. If they are ``Deferred``, reading them fetches them.
         round: rounds done so far.
-        state: named tensors that a rule keeps, or a whole ``ServerState``.
+        state: named tensors and plain values that a rule keeps, or a whole ``ServerState``.
         statistics: number of trailing entries of ``x_P`` that are running statistics, which gradients do not change.
     """
 
@@ -311,11 +311,11 @@ class Server:
         """The model for another server, without fetching it."""
         return vars(self).get("_deferred") or self.x_P
 
-    def at(self, x_P: Tensor | Deferred, **state: Tensor) -> Server:
+    def at(self, x_P: Tensor | Deferred, **state: Any) -> Server:
         """The server after a round that ended at ``x_P``, with these entries of its state replaced."""
         return type(self)(x_P, self.round, self.state.updated(state), self.statistics)
 
-    def step(self, optimizer: Optimizer | None, grad_P: Tensor, **state: Tensor) -> Server:
+    def step(self, optimizer: Optimizer | None, grad_P: Tensor, **state: Any) -> Server:
         """One step of a server optimiser along a pseudo-gradient; ``None`` is plain ``x <- x - grad``.
 
         The optimiser's state is kept from round to round. Its step size may be a schedule over rounds.

@@ -28,7 +28,7 @@ import torch
 from safetensors import SafetensorError
 from safetensors.torch import load_file as load_tensors, save_file as save_tensors
 
-from raysim.core import vectors
+from raysim.core import plain_values, vectors
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.row_store import Kept, RowStore
@@ -74,18 +74,19 @@ class Checkpoint:
         """
         try:
             tensors = load_tensors(self.folder / "server.safetensors")
-        except (OSError, SafetensorError) as error:
+            x_P = tensors.pop("x_P", torch.empty(0))
+            state = plain_values.from_tensors(tensors)
+        except (OSError, SafetensorError, ValueError, LookupError, TypeError) as error:
             raise CheckpointError(
                 f"{self.folder} cannot be read ({error}). Delete it to resume from the one before."
             ) from None
-        x_P = tensors.pop("x_P", torch.empty(0))
         fits = x_P.dtype == torch.float32 and x_P.dim() == 1 and len(x_P) == (P or len(x_P)) > 0
         if not fits or not x_P.isfinite().all():
             raise CheckpointError(
                 f"{self.folder} holds no model: x_P is {x_P.dtype} {list(x_P.shape)}, and should be finite numbers "
                 f"[{P or 'parameters'}], float32. Delete it to resume from the one before."
             )
-        return Server(x_P, self.manifest["round"], tensors)
+        return Server(x_P, self.manifest["round"], state)
 
     def rows(self) -> list[Path]:
         """Return the files with the clients' rows."""
@@ -144,7 +145,7 @@ def _write_files(
 ) -> dict[str, Any]:
     """Write a checkpoint into a new folder, flushed to the disk, and return its manifest."""
     folder.mkdir()
-    tensors = {"x_P": server.x_P, **server.state}
+    tensors = {"x_P": server.x_P, **plain_values.as_tensors(server.state)}
     save_tensors({n: vectors.copy(t.detach()) for n, t in tensors.items()}, folder / "server.safetensors")
     facts = {"round": server.round, "row_files": save_rows(folder), **facts}
     written = sorted(folder.iterdir())
@@ -171,7 +172,11 @@ def _rename(partial: Path, final: Path) -> None:
 def _remedy(error: Exception, server: Server) -> str:
     if not any(words in str(error).lower() for words in ("no space", "quota")):
         return "Make sure that the folder can be written"
-    megabytes = 1 + sum(t.numel() * 4 for t in [server.x_P, *server.state.values()]) // 1_000_000
+    megabytes = (
+        1
+        + sum(t.numel() * 4 for t in [server.x_P, *plain_values.as_tensors(server.state).values()])
+        // 1_000_000
+    )
     return f"Free some space (this one needs about {megabytes} MB and the clients' rows)"
 
 

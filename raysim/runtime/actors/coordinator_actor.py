@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from torch import Tensor
+
 from raysim.report.events import Event
 from raysim.runtime.actors.transport import carried
 from raysim.runtime.conduct import conduct
@@ -42,7 +44,8 @@ class CoordinatorActor:
         """Run to the end."""
         outcome = conduct(self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved)
         parameters = outcome.module.parameters() if outcome.module is not None else ()
-        return carried(outcome, [*outcome.server.parts()[2:], *parameters])
+        tensors = [value for value in outcome.server.parts() if isinstance(value, Tensor)]
+        return carried(outcome, [*tensors, *parameters])
 
     def events_since(self, number: int) -> list[Event]:
         """Return the events after the first ``number``."""
