@@ -27,7 +27,6 @@ import yaml
 
 import raysim as rs
 from raysim.core.interfaces import DataError
-from raysim.engine.memory import widest
 from raysim.predict import machines
 from raysim.study.study import Study
 from tests.mutations import override_of, text_mutated, tree_mutated
@@ -94,7 +93,9 @@ def _cheap(simulation: rs.Simulation) -> bool:
     """Whether loading takes little, or is refused before it takes much."""
     made = simulation.data.numbers()
     sizes = made and (made < CHEAP or made > 1e12)
-    return bool(sizes) and not 1000 < widest(simulation.model) < 1e10
+    fields = [v if isinstance(v, tuple) else (v,) for v in vars(simulation.model).values()]
+    widest = max((v for values in fields for v in values if isinstance(v, int)), default=0)
+    return bool(sizes) and not 1000 < widest < 1e10
 
 
 class Slow(BaseException):

@@ -28,6 +28,8 @@ def examine(simulation: Simulation, here: bool) -> list[Finding]:
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UserWarning)
             ready = prepare(simulation)
+            if here:
+                ready.require_step()
     except (ConfigError, DataError) as error:
         return [Finding("problem", "experiment", str(error))] if here else []
     texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))

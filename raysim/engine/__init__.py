@@ -36,6 +36,7 @@ Data and state:
 Memory and machine:
     stacks.py             splits work into stacks that fit into memory; stack_sizes.py measures their size on a GPU
     memory.py             refuses experiments that cannot fit; gpu_memory.py limits and measures GPU memory
+    network_size.py       counts a large network's parameters before it is built
     alignment.py          aligns rows in memory
     allocator.py          makes glibc reuse freed memory
     gpu_choice.py         decides whether a GPU is worthwhile

@@ -6,15 +6,14 @@ import contextlib
 import math
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from raysim.core import job_memory
-from raysim.core.plugin import ConfigError, Plugin
+from raysim.core.plugin import ConfigError
 
 if TYPE_CHECKING:  # queued jobs import this module, and must use little memory
     import numpy as np
-    from torch import nn
 
     from raysim.core.interfaces import Dataset
     from raysim.core.local import Local
@@ -150,24 +149,6 @@ def require_steps(local: Local, sizes_C: np.ndarray) -> None:
     field = "steps" if local.epochs is None else "epochs"
     what = f"Local.{field} is {getattr(local, field):,}: the order of the examples in a round"
     require(what, 8.0 * steps * each, "Take fewer steps in a round, and more rounds.")
-
-
-def widest(plugin: Plugin) -> int:
-    """The largest integer among a plug-in's fields, including those in lists; 0 if there is none."""
-    values = [v for value in vars(plugin).values() for v in (value if isinstance(value, tuple) else (value,))]
-    return max((value for value in values if isinstance(value, int)), default=0)
-
-
-def parameters(build: Callable[[], nn.Module]) -> int:
-    """Number of parameters of a network, built without memory. torch's random generator is restored."""
-    import torch
-
-    before = torch.get_rng_state()
-    try:
-        with torch.device("meta"):
-            return sum(p.numel() for p in build().parameters())
-    finally:
-        torch.set_rng_state(before)
 
 
 def _first_sentence(text: str) -> str:

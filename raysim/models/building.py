@@ -14,11 +14,9 @@ from raysim.core.interfaces import Dataset, Model
 from raysim.core.losses import Standardized
 from raysim.core.plugin import ConfigError
 from raysim.engine import memory
+from raysim.engine.network_size import Size, counted_first
 from raysim.network.copying import copy_network
 
-# At least the server's copy, a client's copy, and its gradient:
-_TRAINED = 12.0  # bytes per trained parameter
-WIDE = 100_000  # width above which parameters are counted before the network is built
 _ENCODING = (
     "_raysim_encoding"  # attribute of a network that was trained on a table: its columns' notes, as JSON
 )
@@ -61,9 +59,11 @@ def build(model: Model, data: Dataset) -> nn.Module:
     """
     what = f"The model {type(model).__name__}, with {data.outputs:,} outputs,"
     advice = "Use a smaller network, or labels numbered from 0 without gaps."
-    with memory.explained(what, advice):
-        if memory.widest(model) > WIDE:
-            memory.require(what, _TRAINED * memory.parameters(lambda: model.build(data)), advice)
+
+    def require(size: Size) -> None:
+        memory.require(f"{what.removesuffix(',')} and {size.parameters:,} parameters,", size.nbytes, advice)
+
+    with memory.explained(what, advice), counted_first(lambda: model.build(data), require):
         module = model.build(data)
     _warn_of_other_encoding(module, data.notes)
     return in_unit(module, data.notes) if isinstance(data.loss, Standardized) else module

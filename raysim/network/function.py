@@ -191,14 +191,13 @@ class NetworkFunction:
         """Return how many numbers the network's layers put out for one example; 0 if no inputs were given."""
         if self.few is None:
             return 0
-        sizes: list[int] = []
-        count = lambda layer, inputs, out: sizes.append(out.numel() if isinstance(out, Tensor) else 0)
-        with contextlib.ExitStack() as hooks:
-            for layer in self.module.modules():
-                if not list(layer.children()):
-                    hooks.enter_context(layer.register_forward_hook(count))
-            self.predicted(self.initial(), self.few.to(self.device, copy=True))
-        return sum(sizes) / len(self.few)
+        few = self.few
+        length = 1
+        if getattr(self.module, "takes_any_length", False):  # a whole window may not fit
+            length = few.shape[1]
+            few = few[:, :1]
+        call = lambda: self.predicted(self.initial(), few.to(self.device, copy=True))
+        return length * layer_outputs(self.module, call) / len(few)
 
     @property
     def keyed(self) -> bool:
@@ -618,3 +617,15 @@ def tensor_named(module: nn.Module, name: str) -> Tensor:
     """Return a parameter or buffer of a network."""
     owner, _, own = name.rpartition(".")
     return getattr(module.get_submodule(owner), own)
+
+
+def layer_outputs(module: nn.Module, call: Callable[[], object]) -> int:
+    """Return how many numbers a network's layers put out during a call."""
+    sizes: list[int] = []
+    count = lambda layer, inputs, out: sizes.append(out.numel() if isinstance(out, Tensor) else 0)
+    with contextlib.ExitStack() as hooks:
+        for layer in module.modules():
+            if not list(layer.children()):
+                hooks.enter_context(layer.register_forward_hook(count))
+        call()
+    return sum(sizes)

@@ -154,6 +154,7 @@ class Calibration:
     flops: int = 0  # of a forward pass, for one example
     tests: int = 0  # examples of the test set
     shortened: str = ""  # what was measured in place of whole rounds
+    step_bytes: float = 0.0  # that a client's whole step takes at least, if that is much
 
     @property
     def together(self) -> float:
@@ -271,7 +272,12 @@ def calibrate(
     if ray:
         tell("calibrating: rounds on client actors")
         found = replace(found, calls=_on_actors(measured, found, actors, rounds, seconds))
-    return replace(_lengthened(found, run.ready, whole), operations=counted[0], flops=counted[1])
+    return replace(
+        _lengthened(found, run.ready, whole),
+        operations=counted[0],
+        flops=counted[1],
+        step_bytes=whole.least_step,
+    )
 
 
 def _shortened(ready: Prepared, flops: int) -> Simulation:
@@ -832,6 +838,7 @@ class _Case:
         actor += OWN_CLIENT_BYTES * trained / self.actors
         if not gpus:
             actor += rows + (0.0 if calls.measured else scratch)  # measured actors had trained
+            actor = max(actor, rows + facts.step_bytes)
         answers = facts.round.sum_bytes * self.actors + facts.round.client_bytes * self.cohort
         if not self.simulation.rule.waits:  # the model that each client at work began from, and its update
             answers += 2 * 4 * facts.parameters * self.cohort
@@ -840,7 +847,7 @@ class _Case:
             calls.process_bytes + kept.server + HEAD_VECTORS * 4 * facts.parameters + answers + RAY_HEAD_BYTES
         )
         beside = self.data_bytes + RAY_NODE_BYTES if self.cluster.head else head
-        gpu = CUDA_BYTES + self.data_bytes + rows + scratch if gpus else 0.0
+        gpu = CUDA_BYTES + self.data_bytes + rows + max(scratch, facts.step_bytes) if gpus else 0.0
         return Memory(actor, gpu, self.per_node * actor + beside, head)
 
     def _busy(self, cost: Cost, memory: Memory) -> dict[str, float]:
@@ -929,7 +936,7 @@ def refuse(prediction: Prediction) -> None:
     for name, share in prediction.full.items():
         raise ConfigError(
             f"{prediction.clients:,} clients do not fit: {name} would be {share:.0%} full. Use fewer --clients, a "
-            "smaller cohort, more nodes where clients keep rows, or machines with more memory."
+            "smaller cohort or batch, more nodes where clients keep rows, or machines with more memory."
         )
 
 

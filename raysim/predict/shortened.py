@@ -14,6 +14,7 @@ from raysim.core.interfaces import Data, Dataset, Partition
 from raysim.core.plugin import ConfigError, Count, NonNegative
 from raysim.data import loading
 from raysim.engine.file_array import FileArray
+from raysim.runtime.least_memory import SHORTENED
 from raysim.selection.fitting import follows_cohort
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 CLIENTS = 4  # of a round stay at least, so that several actors have work
 STEPS = 2  # stay at least: a single step is computed in another way
-BATCH = 32  # examples of a batch stay at least: smaller batches take longer for each example
+BATCH = SHORTENED  # examples of a batch stay at least: smaller batches take longer for each example
 
 
 @dataclass(frozen=True)

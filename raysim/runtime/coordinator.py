@@ -23,6 +23,7 @@ from raysim.channel.groups import top_bits
 from raysim.clock.kinds import NoMoreRounds
 from raysim.clock.round_clock import times_of
 from raysim.core.own_code import NOT_ON_ROWS
+from raysim.core.plain_values import require_storable
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Deferred, Server
 from raysim.core.tokens import tokens_per_example
@@ -134,6 +135,9 @@ class Coordinator:
     def begin(self) -> None:
         """Continue from the last checkpoint, or evaluate the initial model."""
         warn_of_unread(self.simulation)
+        pool = getattr(self.fleet, "pool", None)
+        if pool is None or any(pool.near):
+            self.ready.require_step()
         self._guarantee.warn_of_measurements()
         if self.record.last:
             self.restore()
@@ -302,6 +306,9 @@ class Coordinator:
         self.tally = tally
         if not after.finite or not all(math.isfinite(value) for value in measured.values()):
             return "diverged"
+        if self.record.needs_checkpoint(after):  # now, rather than after the last round
+            for entries in (after.state.rule, *after.state.uplink.values()):
+                require_storable(entries)
         self.server, self.measured = after, measured
         if stops_of(self.simulation):
             self.ending.see(measured | self._totals(), evaluated=False)

@@ -17,7 +17,7 @@ from raysim.engine import memory
 from raysim.engine.file_array import FileArray
 from raysim.engine.measured_sets import examples_in_chunk
 from raysim.engine.round_plan import number_of_blocks
-from raysim.runtime.least_memory import CHECKS, ERROR, LIBRARIES, PROCESS, RAY
+from raysim.runtime.least_memory import CHECKS, ERROR, LIBRARIES, PROCESS, RAY, step_bytes
 from raysim.runtime.prepare import Prepared
 
 
@@ -79,9 +79,9 @@ def _server(ready: Prepared) -> tuple[float, float]:
 
 def _activations(ready: Prepared) -> float:
     """Return the bytes of a step's activations, or of the outputs in an evaluation if these are more."""
-    data, largest = ready.setup.dataset, int(ready.shards.sizes_N.max())
-    batch, outputs = min(largest, ready.simulation.local.batch_size or largest), memory.bytes_of_outputs(data)
-    step = batch * (4 * ready.network.activations() + 3 * outputs)  # with their logarithms and gradients
+    data = ready.setup.dataset
+    outputs = memory.bytes_of_outputs(data)
+    step = step_bytes(ready.network.activations(), data, ready.batch)
     return max(step, 2 * outputs * min(len(data.x_test), examples_in_chunk(data)))
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+import torch
 from torch import Tensor, nn
 
 from raysim.channel.channel import Channel
@@ -17,6 +18,7 @@ from raysim.clock.devices import Devices
 from raysim.core import streams, vectors
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
+from raysim.engine import memory
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
 from raysim.engine.gpu_choice import training_flops
@@ -24,6 +26,7 @@ from raysim.engine.host import Setup, share_initial
 from raysim.engine.kernels import require_portable
 from raysim.engine.layout import Layout
 from raysim.engine.memory import visitors
+from raysim.engine.network_size import counted_first, size_of
 from raysim.engine.personal_layers import layout_of
 from raysim.engine.round_plan import (
     ALIKE,
@@ -43,11 +46,11 @@ from raysim.network.proof import prove_network
 from raysim.privacy import planned
 from raysim.rule import Rule
 from raysim.rules.asynchronous import pace_of
+from raysim.runtime import least_memory
 from raysim.runtime.client_groups import client_groups
 from raysim.runtime.device import choose_device, device_of
 from raysim.runtime.example_privacy import with_example_noise
 from raysim.runtime.idle_rounds import idle_rounds
-from raysim.runtime.least_memory import require_for_checks
 from raysim.runtime.statistics_fit import fit_statistics
 from raysim.runtime.torch_check import agreeing_forms, is_users
 from raysim.selection import fitting
@@ -153,26 +156,50 @@ class Prepared:
         own, pace = sim.rule.own_models, pace_of(sim.rule, self.cohort)
         return plan_round(sim.local, self.shards, ids, round, self.block, own, tasks, self.shares, pace)
 
+    @property
+    def batch(self) -> int:
+        """The most examples that a client passes through the network at once."""
+        return least_memory.largest_batch(self.simulation.local, self.shards.sizes_N)
+
+    @property
+    def least_step(self) -> float:
+        """Bytes that a client's step is sure to take; 0 for small steps, and for compiled loops."""
+        sim = self.simulation
+        if self.form == "fused":
+            return 0.0
+        return least_memory.least_step(
+            sim.model, self.setup.module, self.setup.dataset, sim.local, self.batch
+        )
+
+    def require_step(self) -> None:
+        """For clients on this machine, refuse a step that cannot fit, and warn of one that may not."""
+        if self.device == "cpu" and self.form != "fused":
+            least_memory.require_step(self.least_step, self.setup.dataset, self.batch)
+            if not self.large:  # footprint.py warns of those
+                least_memory.warn_of_step(self.network, self.setup.dataset, self.simulation.local, self.batch)
+
     def running_as(self, form: str) -> Prepared:
         """Return the same experiment in another execution form."""
         return replace(self, form=form, setup=replace(self.setup, form=form))
 
 
-def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> Prepared:
+def prepare(
+    simulation: Simulation, known: Mapping[str, Any] | None = None, read: Dataset | None = None
+) -> Prepared:
     """Load the data, check the network, and choose form and block.
 
     Args:
         simulation: the experiment.
         known: a checkpoint's manifest with the earlier choices, if the run is resumed.
+        read: the data, if they are read already.
 
     Raises:
         ConfigError: the experiment does not fit its data or this machine.
     """
     require_portable()
     sim, known = simulation, known or {}
-    dataset, shards = sim.load()
-    given = sim.given_model(dataset)
-    require_for_checks(given)
+    dataset, shards = sim.load(read)
+    given = _fitting_model(sim, dataset, shards)
     module = copy_network(given)
     use_torch_kernels(module)
     network = prove_network(module, dataset, known.get("network"), sim.model.output, not sim.local.is_own)
@@ -248,7 +275,29 @@ def prepare(simulation: Simulation, known: Mapping[str, Any] | None = None) -> P
     trains_N = who_trains(sim.evaluation, shards, sim.seed)
     names_N = client_names(dataset, shards, invent=True) if devices and devices.named else None
     times = devices and ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, trains_N, names_N)
-    return Prepared(sim, setup, network, channel, device, form, block, cohort, times, unused, tuple(forms))
+    ready = Prepared(sim, setup, network, channel, device, form, block, cohort, times, unused, tuple(forms))
+    if form == "fastest" and not sim.placement.actors:  # forms are timed before the coordinator checks this
+        ready.require_step()
+    return ready
+
+
+def _fitting_model(sim: Simulation, dataset: Dataset, shards: Shards) -> nn.Module:
+    """Build the network, unless it or its checks would pass the memory."""
+    least_memory.require_window(dataset)
+    require = functools.partial(least_memory.require_for_checks, dataset.outputs)
+    with counted_first(lambda: sim.model.build(dataset), require):
+        given = sim.given_model(dataset)
+    require(size_of(given.parameters()))
+    least_memory.require_trials(sim.model, given, dataset)
+    # The checks may take hours on long windows, so a step that is sure to run here is refused before them.
+    batch = least_memory.largest_batch(sim.local, shards.sizes_N)
+    needed = least_memory.least_step(sim.model, given, dataset, sim.local, batch)
+    too_large = (
+        needed * min(1, least_memory.SHORTENED / batch) > memory.physical() and not sim.placement.actors
+    )
+    if too_large and (device_of(sim.placement) == "cpu" or not torch.cuda.is_available()):
+        least_memory.require_step(needed, dataset, batch)
+    return given
 
 
 def _held_to_torch(

@@ -275,6 +275,7 @@ class Population:
     def _prepare(self) -> Prepared:
         sim = self.simulations[0]
         ready = prepare(sim)
+        ready.require_step()
         # The clients of a single run may be too few for a stack, but here those of all trials share it.
         chosen = ready.form == "loop" and sim.execution.form == "auto"
         alone_on_gpu = ready.device != "cpu" and ready.block == 1 and not ready.network.loss.of_batch
