@@ -16,7 +16,7 @@ from raysim.files.installed import PACKAGE
 def new(
     data: Annotated[
         Path | None,
-        typer.Argument(help="A table, a folder of tables or images, a text, or arrays (.npz)."),
+        typer.Argument(help="A table, a folder of tables, images or LEAF, a text, or arrays (.npz)."),
     ] = None,
     out: Annotated[
         Path | None,
@@ -24,7 +24,10 @@ def new(
     ] = None,
     target: Annotated[
         str | None,
-        typer.Option(help="The column to predict, or one class's folder of images; default: a guess."),
+        typer.Option(
+            help="The column to predict, by name or by number from 1 (-1 is the last), or one class's folder of "
+            "images; default: a guess."
+        ),
     ] = None,
     clients: Annotated[
         str | None,

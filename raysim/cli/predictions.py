@@ -15,7 +15,7 @@ def predict(
     folder: Annotated[str, typer.Argument(help="Folder of the run, a path or a URL (s3://...).")],
     rows: Annotated[
         str,
-        typer.Argument(help="Rows as .csv, .xlsx, .jsonl or .parquet, with the columns that the run used."),
+        typer.Argument(help="Rows in any format that Table reads, with the columns that the run used."),
     ],
     out: Annotated[
         Path | None, typer.Option(help="CSV file to write; default: print the predictions.")

@@ -14,16 +14,19 @@ from raysim.data.image_folder import hidden, is_image
 from raysim.data.tables.fields import TABLES
 from raysim.data.tables.rows import open_sources
 from raysim.files.tables.dialect import CsvFormat
+from raysim.files.tables.endings import COMPRESSED
 from raysim.files.tables.sources import Progress
+from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import table_files
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
 from raysim.proposal.images import images
+from raysim.proposal.leaf import leaf, leaf_folder
 from raysim.proposal.tables import table
 
 KINDS = (
-    "a table (.csv, .tsv, .txt, also compressed, .xlsx, .jsonl, .parquet, or a folder of them), a folder of images "
-    "with a folder for each class, a text (.txt), or arrays (.npz)"
+    "a table (separated values, JSON, ARFF or libsvm, also compressed, .xlsx, .parquet, or a folder of them), a folder "
+    "of images with a folder for each class, a folder of LEAF, a text (.txt), or arrays (.npz)"
 )
 
 
@@ -40,7 +43,7 @@ def propose(
     Args:
         path: the data.
         beside: folder of the experiment's file, against which its paths are resolved.
-        target: the column to predict, or one of the classes of images; None to guess.
+        target: the column to predict or its number, or one of the classes of images; None to guess.
         clients: their number, the column that names them, or the folder of one; None to guess.
         texts: the columns of text to predict from, or "none"; () to guess.
         encoder: name or folder of the pretrained network for a text; None to choose one.
@@ -72,19 +75,29 @@ def _by_kind(path: Path, request: Request) -> Draft:
         return _folder(path, request)
     if name.endswith(".npz"):
         return _arrays(path, request)
-    if name.endswith(".txt") and not _has_columns(path):
+    structure = structure_of(path)
+    if structure in NO_TABLES:
+        raise DataError(
+            f"{path} is {structure}, with no columns that raysim can find. Save it as CSV, with one example in each line."
+        )
+    if not structure and name.endswith((".txt", ".txt.gz")) and not _has_columns(path, request):
         return _text(path, request)
-    if name.endswith(TABLES):
+    if structure or name.endswith((*TABLES, *COMPRESSED, ".data", ".dat")):
         return table(table_files.beside(path), request)
     raise DataError(f"{path} is of no kind that raysim reads. Give {KINDS}.")
 
 
-def _has_columns(file: Path) -> bool:
+def _has_columns(file: Path, request: Request) -> bool:
     source = open_sources(str(file), CsvFormat(), Progress())[0]
+    if request.target in source.names:
+        source = open_sources(str(file), CsvFormat(y=request.target), Progress())[0]
     return isinstance(source, TextTable) and source.is_table
 
 
 def _folder(path: Path, request: Request) -> Draft:
+    if found := leaf_folder(path):
+        _without_columns(path, request)
+        return leaf(found, request)
     files = list[Path]()
     for place, folders, names in os.walk(path, followlinks=True):
         folders[:] = sorted(name for name in folders if not hidden(name))
@@ -94,6 +107,8 @@ def _folder(path: Path, request: Request) -> Draft:
     # A few figures may lie beside tables, and a .txt file of annotations beside each image.
     if len(pictures) > 3 * sum(file.suffix.lower() != ".txt" for file in tables):
         return images(path, pictures, request)
+    if all(file.suffix.lower() == ".txt" for file in tables):
+        tables = [file for file in files if table_files.holds_table(file)] or tables
     if not tables:
         raise DataError(f"{path} has no data that raysim reads. Give {KINDS}.")
     return table(table_files.within(path, tables), request)
@@ -132,6 +147,7 @@ def _text(path: Path, request: Request) -> Draft:
         Choice("length", 80, "characters that predict the next one"),
     ]
     chosen = [
+        ("format", "plain text"),
         ("target", "the next character"),
         ("task", f"classification, {loaded.outputs:,} characters"),
         ("clients", who),

@@ -8,6 +8,7 @@ import numpy as np
 
 from raysim.core.interfaces import DataError
 from raysim.data.tables.columns import Numbers, Words
+from raysim.files.tables.first_row import is_numbered
 from raysim.proposal import names
 from raysim.proposal.survey import FEW, MOST_WORDS, Column
 
@@ -65,6 +66,7 @@ def target(columns: Sequence[Column], unlabelled: Collection[str]) -> tuple[Colu
     ranked = [
         *((c, "the test file lacks it") for c in [*by_name, *lacking[::-1]] if c in lacking),
         *((c, "by its name") for c in by_name),
+        *((c, "a guess, as no column has a name; --target takes a number") for c in _unnamed(plain)),
         *((c, "the last column that suits") for c in last),
     ]
     if not ranked:
@@ -77,6 +79,14 @@ def target(columns: Sequence[Column], unlabelled: Collection[str]) -> tuple[Colu
             f"{column.name!r} seems to be the target ({why}). {cause} Or choose another with --target."
         )
     return column, why
+
+
+def _unnamed(columns: Sequence[Column]) -> Sequence[Column]:
+    """Return the likeliest target of a table without a header: the last column, unless only a first one has classes."""
+    if not columns or not all(is_numbered(c.name) for c in columns):
+        return []
+    labels = [c for c in columns if len(c.rows_K) > 1 and has_classes(c)]
+    return labels if len(labels) == 1 and labels[0] in columns[:2] else columns[-1:]
 
 
 def _names_things(column: Column) -> bool:

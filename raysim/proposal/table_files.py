@@ -12,8 +12,11 @@ from typing import NamedTuple
 from raysim.core.interfaces import DataError
 from raysim.data.tables.fields import PARQUET, TABLES
 from raysim.files.file_paths import matching
+from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.proposal import names
 from raysim.proposal.draft import listed
+
+_PARTS = dict.fromkeys(("data", "tra", "trn", "tr"), "train") | dict.fromkeys(("tes", "tst", "t"), "test")
 
 
 class TableFiles(NamedTuple):
@@ -32,21 +35,49 @@ class TableFiles(NamedTuple):
 
 def is_table(file: Path) -> bool:
     """Return whether a file is named like a table, and not like a lock of Excel or a description."""
+    return file.name.lower().endswith(TABLES) and not _is_aside(file)
+
+
+def holds_table(file: Path) -> bool:
+    """Return whether a file of text is a table by its content."""
+    return file.is_file() and not _is_aside(file) and structure_of(file) not in (None, *NO_TABLES)
+
+
+def _is_aside(file: Path) -> bool:
     about = names.words(file.name)[:1] in (["readme"], ["license"], ["licence"])
-    return file.name.lower().endswith(TABLES) and not about and not file.name.startswith((".", "_", "~$"))
+    return about or file.name.startswith((".", "_", "~$")) or file.name == "Index" or file.suffix == ".names"
+
+
+def _spelled_out(name: str) -> str:
+    """Return a file's name with "train" and "test" for the endings of UCI and libsvm."""
+    stem, *endings = name.split(".")
+    if names.part_of(name):
+        return name
+    return ".".join([stem, *(_PARTS.get(ending.lower(), ending) for ending in endings)])
+
+
+def _ending(file: Path) -> str:
+    """Return the ending that the training and test files of a table share."""
+    known = next((ending for ending in TABLES if file.name.lower().endswith(ending)), None)
+    suffix = Path(_spelled_out(file.name)).suffix.lower()
+    return known or ("" if names.part_of(suffix) else suffix)
 
 
 def beside(file: Path) -> TableFiles:
-    """Return a file with those whose names differ from its own as test.csv does from train.csv."""
-    if names.part_of(file.name) != "train":
+    """Return a file with those named like it as test.csv is like train.csv, x.test like x.data, or x.t like x."""
+    own = _spelled_out(file.name)
+    if names.part_of(own) != "train" and (names.part_of(own) or is_table(file)):
         return TableFiles(file)
     alike = [
         f
         for f in sorted(file.parent.iterdir())
-        if names.without_part(f.name) == names.without_part(file.name)
+        if names.without_part(_spelled_out(f.name)) == names.without_part(own)
     ]
     tests = [
-        f for part in ("test", "validation") for f in alike if names.part_of(f.name) == part and is_table(f)
+        f
+        for part in ("test", "validation")
+        for f in alike
+        if names.part_of(_spelled_out(f.name)) == part and (is_table(f) or holds_table(f))
     ]
     return TableFiles(file, tests)
 
@@ -64,15 +95,14 @@ def within(folder: Path, files: Sequence[Path]) -> TableFiles:
     if all("=" in file.relative_to(folder).parts[0] and file.name.endswith(PARQUET) for file in files):
         return TableFiles(folder)  # its folders are columns
     folder = Path(os.path.commonpath([file.parent for file in files]))
-    part = {file: names.part_of(str(file.relative_to(folder))) for file in files}
+    part = {file: names.part_of(_spelled_out(str(file.relative_to(folder)))) for file in files}
     train = [file for file in files if part[file] == "train"]
     if not train:
         plain = [file for file in files if not part[file] and not names.has(file.name, ("submission",))]
         train = [file for file in plain if file.parent == folder] or plain or list(files)
-    ending = next(
-        e for e in sorted(TABLES, key=lambda e: ".txt" in e) if any(f.name.lower().endswith(e) for f in train)
-    )
-    same = [file for file in files if file.name.lower().endswith(ending)]
+    endings = sorted(set(map(_ending, train)))
+    ending = next(e for e in (*sorted(TABLES, key=lambda e: ".txt" in e), *endings) if e in endings)
+    same = [file for file in files if _ending(file) == ending]
     train = sorted(set(same) & set(train))
     tests = [sorted({f for f in same if part[f] == name} - set(train)) for name in ("test", "validation")]
     used = {*train, *tests[0], *tests[1]}

@@ -6,7 +6,7 @@ import difflib
 import warnings
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +17,10 @@ from raysim.core.plugin import ConfigError
 from raysim.data import Table
 from raysim.data.spelling import tidy
 from raysim.data.tables.columns import Numbers
+from raysim.data.tables.fields import is_path
 from raysim.data.tables.rows import Rows, open_sources
 from raysim.files.tables.dialect import CsvFormat
+from raysim.files.tables.libsvm_files import LibsvmFile
 from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress, Source
 from raysim.files.tables.text_tables import TextTable
@@ -88,12 +90,14 @@ def table(files: TableFiles, request: Request) -> Draft:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the finished experiment warns of what concerns its columns
         unused = dict.fromkeys(files.others, "not named like the training or test files")
-        header = _header(_opened(files.train, request))
+        sources = _opened(files.train, request)
+        header = _header(sources)
         unlabelled, found = set[str](), None
         for test in files.tests:
             try:
-                has = {_folded(name) for name in _opened(test, request)[0].names}
-                lacking = [name for name in header if _folded(name) not in has]
+                lacking = _lacking(_opened(test, request)[0], header)
+                if lacking and sources[0].numbered:
+                    lacking = ["a column"]  # nothing says which
                 unlabelled |= set(lacking if len(lacking) < len(header) / 2 + 1 else ())
                 if found:
                     unused[test] = "another file has the test rows"
@@ -101,25 +105,36 @@ def table(files: TableFiles, request: Request) -> Draft:
                     unused[test] = f"it lacks {listed(lacking)}; after the run, `raysim predict` can read it"
                 else:
                     plan = _plan(files.train, test, request, unlabelled)
-                    found = plan, *_loaded(plan, files.train, str(test))
+                    found = plan, *_loaded(plan, files.train, _as_test(str(test)))
             except DataError as error:
                 unused[test] = _first_sentence(error)
         if not found:
             plan = _plan(files.train, None, request, unlabelled)
             found = plan, *_split_or_share(plan, files.train)
-    return _draft(*found, unused, request)
+    return _draft(*found, unused, request, sources[0].recognised)
 
 
 # ---- reading ---------------------------------------------------------------------------------------------------------
 
 
 def _opened(path: Path, request: Request, missing: Sequence[str] | None = None) -> list[Source]:
-    form = CsvFormat(missing_words=None if missing is None else tuple(missing), y=request.target or "")
+    # A number would make a header of the first row that has it as a value.
+    y = "" if request.target is None or is_number(request.target) else request.target
+    form = CsvFormat(missing_words=None if missing is None else tuple(missing), y=y)
     return open_sources(str(path), form, Progress())
 
 
 def _folded(name: str) -> str:
     return tidy(name).casefold()
+
+
+def _as_test(path: str) -> str:
+    return path if is_path(path) else f"./{path}"
+
+
+def _lacking(source: Source, names: Sequence[str]) -> list[str]:
+    has = set(map(_folded, source.names))
+    return [name for name in names if _folded(name) not in has and not source.implies(name)]
 
 
 def _header(sources: Sequence[Source]) -> list[str]:
@@ -128,12 +143,13 @@ def _header(sources: Sequence[Source]) -> list[str]:
     if isinstance(first, TextTable) and not first.is_table:
         raise DataError(f"{first.name} has no columns: its lines do not have the same number of values.")
     for source in sources[1:]:
-        if set(map(_folded, source.names)) != set(map(_folded, first.names)):
+        if _lacking(source, first.names) or _lacking(first, source.names):
             raise DataError(
                 f"{first.name} and {source.name} have different columns. Give one of them, or join them into one table."
             )
     distinct = len(set(map(tidy, first.names))) == len(set(first.names))
-    return [tidy(name) if distinct else name for name in first.names]
+    nested = set(first.only_by_name) & set(first.unusable)  # their parts are columns
+    return [tidy(name) if distinct else name for name in first.names if name not in nested]
 
 
 def _surveyed(train: Path, test: Path | None, request: Request) -> tuple[list[Column], dict[str, Any]]:
@@ -143,8 +159,6 @@ def _surveyed(train: Path, test: Path | None, request: Request) -> tuple[list[Co
     first, header = sources[0], Counter(_header(sources))
     single = [name for name, number in header.items() if number == 1]
     rows = Rows(sources, single)
-    if isinstance(first, TextTable):
-        _require_names(first, rows)
     words = missing_words(rows) if first.is_text else None
     rows = Rows(opened(words), single) if words else rows
     columns = [
@@ -153,28 +167,15 @@ def _surveyed(train: Path, test: Path | None, request: Request) -> tuple[list[Co
         else Column(name, None, "several columns have this name")
         for i, (name, number) in enumerate(header.items())
     ]
+    if isinstance(first, (TextTable, LibsvmFile)):
+        columns = [
+            replace(c, flaw="it numbers rows or queries") if c.name in first.only_by_name else c
+            for c in columns
+        ]
     fields: dict[str, Any] = {} if words is None else {"missing_words": words}
     if isinstance(first, TextTable) and len(first.sheets) > 1:
         fields["sheet"] = first.form.sheet
     return columns, fields
-
-
-def _require_names(source: TextTable, rows: Rows) -> None:
-    """Refuse a file that begins with a row of values: numbers, and words that recur below them."""
-
-    def is_value(name: str) -> bool:
-        values = rows.table[name].slice(0, 1000).to_pylist()
-        return any(isinstance(value, str) and tidy(value) == name for value in values)
-
-    numbers, recur = (sum(map(test, rows.table.column_names)) for test in (is_number, is_value))
-    counted = source.names == [*map(str, range(len(source.names)))]  # as pandas names columns
-    if not (source.has_names or counted) or (
-        numbers and recur and numbers + recur > 0.8 * rows.table.num_columns
-    ):
-        raise DataError(
-            f"{source.name} begins with values ({listed(source.names)}). Add a line above them with the names of the "
-            "columns."
-        )
 
 
 # ---- choosing --------------------------------------------------------------------------------------------------------
@@ -233,6 +234,13 @@ def _named(columns: Sequence[Column], option: str, name: str | None) -> Column |
     if name is None:
         return None
     alike = [c for c in columns if c.name == name] or [c for c in columns if _folded(c.name) == _folded(name)]
+    if not alike and name.removeprefix("-").isdecimal():
+        number = int(name)
+        if not 0 < abs(number) <= len(columns):
+            raise ConfigError(
+                f"{option} is {number}, but the columns count from 1 to {len(columns)}. The last is also {option} -1."
+            )
+        alike = [columns[number - 1 if number > 0 else number]]
     if not alike:
         header = [c.name for c in columns]
         hint = "".join(f"Did you mean {close!r}? " for close in difflib.get_close_matches(name, header, n=1))
@@ -308,7 +316,12 @@ def _loaded(plan: _Plan, train: Path, test: str | None, seed: int = 0) -> tuple[
 
 
 def _draft(
-    plan: _Plan, fields: Mapping[str, Any], data: Dataset, unused: Mapping[Path, str], request: Request
+    plan: _Plan,
+    fields: Mapping[str, Any],
+    data: Dataset,
+    unused: Mapping[Path, str],
+    request: Request,
+    recognised: str,
 ) -> Draft:
     y, notes, test = plan.y, data.notes, fields.get("test")
     read, training, tested = (notes["rows"][name] for name in ("read", "training", "test"))
@@ -324,7 +337,7 @@ def _draft(
     if plan.split:
         where = f"marked by the column {test}"
     elif isinstance(test, str):
-        shown["test"] = request.shown(Path(test))
+        shown["test"] = _as_test(request.shown(Path(test)))
         where = f"in {shown['test']}"
     else:
         where = "drawn at random"
@@ -334,6 +347,7 @@ def _draft(
     ]
     dropped = read - training - tested
     chosen = [
+        ("format", recognised),
         ("target", f"{y.name} ({plan.why})"),
         ("task", _task(plan, notes)),
         ("clients", who),

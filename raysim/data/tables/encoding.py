@@ -128,7 +128,7 @@ def dataset(
         categories=x.categories,
         notes={
             "files": [source.name for source in rows.sources],
-            "format": _format(rows),
+            "format": _format(rows) | _positions(rows, y_note["column"]),
             "rows": {"read": len(rows), "training": len(split.train_m), "test": len(split.test_m)},
             "y": y_note,
             "clients": clients.note | {"names": split.clients} if clients else None,
@@ -146,6 +146,12 @@ def _format(rows: Rows) -> dict[str, str]:
     if not isinstance(source, CsvFile):
         return {}
     return {name: getattr(source.form, name) for name in ("separator", "encoding", "decimal")}
+
+
+def _positions(rows: Rows, y: str) -> dict[str, Any]:
+    """Return what tells the columns of new rows apart, if the table has no header."""
+    source = rows.sources[0]
+    return {"width": len(source.names), "predicted": y} if source.numbered else {}
 
 
 def encode_new(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
@@ -10,7 +11,7 @@ from pydantic import BeforeValidator, Field, InstanceOf
 
 from raysim.core.plugin import Opaque, Plugin
 from raysim.files.file_paths import Located, PathText, as_text
-from raysim.files.tables.endings import PARQUET as PARQUET, TABLES
+from raysim.files.tables.endings import BY_CONTENT, PARQUET as PARQUET, TABLES
 
 Encode = Literal["one-hot", "integers"]
 Missing = Literal["refuse", "drop", "mean", "median"]
@@ -54,10 +55,21 @@ def _source(value: Any) -> Any:
     return DataFrame(value) if pandas and isinstance(value, pandas.DataFrame) else as_text(value)
 
 
+def is_path(test: str) -> bool:
+    """Return whether ``Table.test`` names files. The ending .test does not show it: is.test may be a column."""
+    return (
+        test.lower().endswith((*TABLES, *BY_CONTENT))
+        or test.startswith(("./", "../", "~/"))
+        or os.path.isabs(test)
+    )
+
+
 def _test(value: Any) -> Any:
     """Tell paths from names of columns."""
+    if isinstance(value, os.PathLike):
+        return TestFile(os.fspath(value))
     value = _source(value)
-    return TestFile(value) if isinstance(value, str) and value.lower().endswith(TABLES) else value
+    return TestFile(value) if isinstance(value, str) and is_path(value) else value
 
 
 Source = Annotated[str | InstanceOf[DataFrame], BeforeValidator(_source), Located]

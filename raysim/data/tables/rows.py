@@ -8,6 +8,7 @@ from raysim.core.interfaces import DataError
 from raysim.data.tables.fields import DataFrame, TestFile
 from raysim.files.file_paths import existing_files
 from raysim.files.tables.dialect import CsvFormat
+from raysim.files.tables.libsvm_files import share_features
 from raysim.files.tables.names import position_of, tidy
 from raysim.files.tables.rows import Rows as Rows, open_path
 from raysim.files.tables.sources import FrameSource, Progress, Source
@@ -31,7 +32,9 @@ def open_sources(table: str | TestFile | DataFrame, form: CsvFormat, progress: P
     paths = existing_files(table.path if isinstance(table, TestFile) else table, _ADVICE)
     # Excel keeps a lock file beside a workbook that is open.
     paths = [path for path in paths if not path.name.startswith("~$")] or paths
-    return [source for path in paths for source in open_path(path, form, progress)]
+    sources = [source for path in paths for source in open_path(path, form, progress)]
+    share_features(sources)
+    return sources
 
 
 def default_features(source: Source, others: Collection[str], categories: Collection[str] = ()) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Literal
@@ -24,6 +25,7 @@ from raysim.data.tables.fields import (
 )
 from raysim.data.tokenizers import AnyTokenizer
 from raysim.files.tables.endings import EXCEL
+from raysim.files.tables.names import position_of
 
 if TYPE_CHECKING:
     from raysim.data.tables.columns import Columns
@@ -34,7 +36,9 @@ if TYPE_CHECKING:
 class Table(Data):
     """A table from files or pandas, with one example per row: predict one column from the others.
 
-    Separator, encoding, decimal mark, thousands separators, titles above the header and empty rows are detected.
+    Format, separator, encoding, decimal mark, thousands separators, header, titles and empty rows are detected. Without
+    a header the columns are called "column 1", "column 2" and so on; libsvm has "label", "feature 1" and so on; nested
+    JSON gives names such as "user.age".
 
     Words are categories: each that the training rows have becomes a column of zeros and ones, in alphabetical order;
     any other is all zeros. Numbers are standardised. Dates are refused, as only you know what matters about them. With
@@ -46,15 +50,16 @@ class Table(Data):
     Paper: none. Your own data.
 
     Args:
-        path: a .csv file (also .tsv, .txt, .gz, .bz2, .xz and .zip), an .xlsx, .jsonl or .parquet file, a pattern for
-            several files, such as "sales/*.parquet", or a folder of Parquet files, where folders such as "store=7" are
-            columns; in Python also a pandas DataFrame.
+        path: a file of separated values, JSON, JSON Lines, ARFF or libsvm (also as .gz, .bz2, .xz, .zst, .zip or .tar),
+            an .xlsx or .parquet file, a pattern for several files, such as "sales/*.parquet", or a folder of Parquet
+            files, where folders such as "store=7" are columns; in Python also a pandas DataFrame.
         y: the column to predict. Words, booleans and up to 100 different integers that repeat are class labels,
             numbered in their order; real numbers are targets, with squared error.
         clients: the column that names the client of each row; None for none.
         features: the columns to predict from; None for all others.
         test: rows for the test: a share of them (of each client's, label by label), the name of a column that says
-            train or test, or true for a test, or a path to separate files.
+            train or test, or true for a test, or a path to separate files. Begin it with ./ if its ending is unusual,
+            as in "./adult.test".
         categories: columns that hold names although they look like numbers, such as postcodes.
         encode: categories "one-hot", or as "integers" from 1, with 0 for unknown ones, which the model ``Tabular``
             embeds.
@@ -64,7 +69,7 @@ class Table(Data):
             of each client ("per client"); "none" keeps them.
         target: whether y holds "classes" or "numbers", if it could be either; None decides by the values.
         min_rows: leave out clients with fewer rows; None refuses clients with a single one if rows are held out.
-        separator: character between the values of a CSV file. With the default, ";", tabs and "|" are detected too.
+        separator: character between the values of a CSV file. The default also detects ";", tabs, "|" and spaces.
         encoding: of a CSV file's text, such as "cp1251". With the default, UTF-16, UTF-32 and cp1252 are detected too.
         decimal: the decimal mark of numbers in text. With the default, a comma is detected if some number proves it.
         seed: for choosing test rows.
@@ -199,6 +204,13 @@ class Table(Data):
             self.separator, self.encoding, self.decimal, self.missing_words, empty_rows, self.y, self.sheet
         )
 
+    @staticmethod
+    def _refuse_file_as_column(test: str, source: str) -> None:
+        if "." in test or os.path.isfile(test):
+            raise DataError(
+                f"{source} has no column {test!r}. If that is a file, set Table.test={'./' + test!r}."
+            )
+
     def _columns(self) -> Columns:
         """Read the columns that are needed."""
         from raysim.data.tables.columns import Columns, as_target
@@ -212,6 +224,8 @@ class Table(Data):
         tests = (
             open_sources(self.test, form, progress) if isinstance(self.test, (TestFile, DataFrame)) else []
         )
+        if isinstance(self.test, str) and position_of(self.test, sources[0].names) is None:
+            self._refuse_file_as_column(self.test, sources[0].name)
         shared = {source.name for source in sources} & {source.name for source in tests}
         if shared and isinstance(self.test, TestFile):
             raise DataError(

@@ -1,11 +1,13 @@
 """The one reader of tables: training rows, rows to predict, devices and traces all come through it.
 
-rows.py           opens files by their endings, and joins their rows
+rows.py           opens files, and joins their rows
+formats.py        recognises a format by the content; structure.py tells all of them from prose
 columns.py        a column as numbers or words
-sources.py        Parquet files and DataFrames, which declare their types
-text_tables.py    tables whose types are found from their cells: csv_files.py, workbooks.py, json_lines.py
+sources.py        Parquet files and DataFrames, which declare their types; libsvm_files.py
+text_tables.py    tables whose types are found from their cells: csv_files.py, workbooks.py, json_lines.py,
+                  json_documents.py, arff_files.py
 decoding.py       compression and encoding of text
-dialect.py        separator and header
+dialect.py        separator and header; first_row.py: whether there is a header
 numerals.py       decimal marks, thousands separators, and identifiers that became floats
 names.py          spellings of a name; endings.py: the kinds of files
 

@@ -127,6 +127,8 @@ def as_column(rows: Rows, name: str) -> Numbers | Words:
     Raises:
         DataError: it holds dates, lists, no values, or a mix of numbers and words; with the first such row.
     """
+    if rows.is_category(name):
+        return as_words(rows, name)
     rows.require_usable(name)
     values = rows.table[name]
     if pa.types.is_temporal(values.type) and values.null_count < len(values):

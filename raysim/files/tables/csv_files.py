@@ -1,10 +1,11 @@
-"""CSV files."""
+"""CSV files, and tables whose values are separated by spaces."""
 
 from __future__ import annotations
 
 import csv
 import itertools
 import re
+import warnings
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -13,17 +14,21 @@ import pyarrow as pa
 
 from raysim.core.plugin import DataError
 from raysim.files.tables.decoding import BLOCK, UNDECODED, UNREADABLE, encoding_of, is_utf8, lines, opened
-from raysim.files.tables.dialect import ABOVE, CsvFormat, Record, filled, names, regularity
+from raysim.files.tables.dialect import ABOVE, CsvFormat, Record, filled, names, regularity, share_of_numbers
+from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.text_tables import TextTable
 
 _SEPARATORS = {",": "','", ";": "';'", "\t": "'\\t' (a tab)", "|": "'|'"}
+_SPACES = "spaces"  # in place of a separator: any run of spaces and tabs
+_CALLED = {",": "commas", ";": "semicolons", "\t": "tabs", _SPACES: "spaces"}
+_EVEN = 0.9  # share of rows that must agree for a text to count as a table
 _EXCEL = re.compile(r'"?sep=(.)"?[,;\s]*')  # Excel's first line, which declares the separator
 _UNREADABLE = (csv.Error, *UNREADABLE)
 
 
 class CsvFile(TextTable):
-    """A CSV file with a header, possibly compressed: .csv.gz, .csv.bz2, .csv.xz or .csv.zip.
+    """A file of separated values, possibly compressed.
 
     Args:
         file: its path.
@@ -33,12 +38,13 @@ class CsvFile(TextTable):
 
     def __init__(self, file: Path, form: CsvFormat, progress: Progress) -> None:
         self.file, self.form, self.name, self._progress = file, form, str(file), progress
-        self._declared = self._spaced = False
+        self._declared = self._spaced = self._stops = False
         csv.field_size_limit(max(csv.field_size_limit(), BLOCK))  # pyarrow's limit
         try:
             self.form = replace(form, encoding=encoding_of(file, form.encoding, form.strict, progress))
             self._find_separator()
             self._find_header()
+            self._find_stops()
             if any(map(UNDECODED.search, self._columns)):
                 raise self._undecoded(self._header, "the header")
             self._fit_header()
@@ -48,8 +54,22 @@ class CsvFile(TextTable):
     @property
     def is_table(self) -> bool:
         """Whether there are several columns, and most rows have as many cells."""
-        sentences = self.name.lower().endswith(".txt") and len(set(self.names)) < len(self.names)
+        guessed = self.numbered or self._between == _SPACES or len(set(self.names)) < len(self.names)
+        sentences = ".txt" in self.file.name.lower() and guessed and not self.form.y and not self.has_values
         return super().is_table and not sentences
+
+    @property
+    def has_values(self) -> bool:
+        """Whether the rows are even and hold numbers or labels, unlike sentences that happen to split evenly."""
+        share, width = regularity(self._first[1:])
+        rows = [cells for _, cells in self._first[1:] if len(cells) == width]
+        if share < _EVEN or len(rows) < 3 or len(self.names) < 2:
+            return False
+        columns = [[cell.strip() for cell in column] for column in zip(*rows, strict=True)]
+        if self._between == _SPACES:
+            return share_of_numbers(self._first[1:]) >= 0.3
+        single = lambda column: sum(len(cell.split()) == 1 for cell in column) >= _EVEN * len(rows)
+        return any(len(set(column)) > 1 and single(column) for column in columns) or self._between == "\t"
 
     def _find_separator(self) -> None:
         """Take the separator that the file declares, or that splits off column ``y``, or that gives even rows."""
@@ -63,10 +83,34 @@ class CsvFile(TextTable):
         if form.strict and form.separator != "," and not excel:
             self._refuse_other_separator(best, first[form.separator])
             best = form.separator
+        elif not (naming or excel) and self._has_spaces(first[best]):
+            best = _SPACES
+        self._between = best
+        self.kind = f"values separated by {_CALLED.get(best, repr(best))}"
+        if best == _SPACES:
+            self.form = replace(form, separator=",")  # for the rows as they are passed on
+            return
         # Another separator shows that the file is not written like the one whose decimal mark is known.
         decimal = form.decimal if form.strict or best == form.separator else "."
         self.form = replace(form, separator=best, decimal=decimal)
         self._spaced = any(re.match(' +"', cell) for _, cells in first[best] for cell in cells)
+
+    def _has_spaces(self, other: Sequence[Record]) -> bool:
+        """Return whether spaces split the rows better than the separator that gave these records."""
+        spaced = self._top(_SPACES)
+        # The lower half is free of titles.
+        spaced = spaced[len(spaced) // 2 :]
+        other = other[len(other) // 2 :]
+        even = regularity(spaced)[0]
+        if even < _EVEN:
+            return False
+        gains = (even - regularity(other)[0], share_of_numbers(spaced) - share_of_numbers(other))
+        return regularity(other)[1] == 1 or (min(gains) >= 0 and max(gains) > 0)
+
+    def _find_stops(self) -> None:
+        """Drop the full stop with which the rows of C4.5's files may end, as those of UCI's adult.test do."""
+        if self.numbered and self._between == "," and re.search(r"\.(data|test)", self.file.name.lower()):
+            self._stops = all(cells[-1].rstrip().endswith(".") for _, cells in self._first)
 
     def _top(self, separator: str) -> list[Record]:
         try:
@@ -87,7 +131,9 @@ class CsvFile(TextTable):
                 )
 
     def _fit_header(self) -> None:
-        """Allow for a separator at the end of all rows but the header, or of the header alone."""
+        """Allow for a separator at the end of all rows but the header, or of the header alone; and for row names."""
+        if self._skip_row_names():
+            return
         widths, named = {len(cells) for _, cells in self._first[1:]}, len(self._columns)
         if len(widths) != 1 or (width := widths.pop()) == named:
             return
@@ -96,10 +142,39 @@ class CsvFile(TextTable):
         elif width > named and not any(filled(cells[named:]) for _, cells in self._rows()):
             self._columns = [*self._columns, *[""] * (width - named)]
 
+    def _skip_row_names(self) -> bool:
+        """Leave out the first cells of rows that are all longer than the header, as R and pandas do."""
+        rows = [cells for _, cells in self._first[1:]]
+        named = len(self._columns)
+        extra = len(rows[0]) - named if rows and named > 1 and not self.numbered else 0
+        if extra < 1 or not any(filled(cells[named:]) for cells in rows):
+            return False
+        widths = [len(cells) for cells in rows]
+        if 2 * widths.count(named + extra) <= len(rows):
+            return False
+        text = lines(self.file, self.form.encoding, self._progress)
+        quoted = next(itertools.islice(text, self._first[1][0] - 1, None)).startswith('"')
+        labels = [cells[0].strip() for cells in rows]
+        counting = any(labels == [str(start + i) for i in range(len(rows))] for start in (0, 1))
+        likely = extra == 1 and len(set(labels)) == len(rows) > 1 and (quoted or counting)
+        if not (likely or self.form.short_rows):
+            return False
+        if not (likely and quoted and counting):
+            warnings.warn(
+                f"{self.name} has {named} names for {named + extra} columns, so {rows[0][0][:40]!r} is read as the "
+                f"name of a row, and {rows[0][extra][:40]!r} as its {self._columns[0]!r}. If that is wrong, name all "
+                "columns, and put numbers with decimal commas in quotes.",
+                stacklevel=2,
+            )
+        self._columns = [""] * extra + self._columns
+        self._places = [i + extra for i in self._places]
+        self.kind += ", with row names"
+        return True
+
     def read(self, columns: Sequence[str], as_text: Collection[str]) -> pa.Table:
         """Read some columns, those in ``as_text`` without parsing numbers."""
         try:
-            if not self._spaced:
+            if not (self._spaced or self._stops or self._between == _SPACES):
                 try:
                     return self._table(self._as_it_is(), columns, as_text)
                 except (pa.ArrowException, UnicodeError):
@@ -119,22 +194,29 @@ class CsvFile(TextTable):
             content = content.decode(self.form.encoding).encode()
         separator = re.escape(self.form.separator.encode())
         blank = rb"(?!%s)[ \t\0]" % separator if self.form.empty_rows else rb'[ \t\0]|""|%s' % separator
-        start = next(itertools.islice(re.finditer(rb"\r\n|\n|\r", content), line - 2, None)).end()
-        content = content[start:]
+        if line > 1:
+            start = next(itertools.islice(re.finditer(rb"\r\n|\n|\r", content), line - 2, None)).end()
+            content = content[start:]
         for end in (b"\n", b"\r") if b"\r" in content else (b"\n",):
             content = re.sub(rb"%s(?:%s)+(?=[\r\n]|\Z)" % (end, blank), b"", content)
         return pa.py_buffer(content)
 
     def _all(self) -> Iterator[Record]:
-        return self._split(self.form.separator)
+        return self._split(self._between)
 
     def _split(self, separator: str) -> Iterator[Record]:
         # Before Python 3.11, the module csv refuses NUL.
         text = (line.replace("\0", " ") for line in lines(self.file, self.form.encoding, self._progress))
-        reader, line = csv.reader(text, delimiter=separator, skipinitialspace=self._spaced), 1
+        if separator == _SPACES:
+            reader = csv.reader(_aligned(text), delimiter=" ", skipinitialspace=True)
+        else:
+            reader = csv.reader(text, delimiter=separator, skipinitialspace=self._spaced)
+        line = 1
         for cells in reader:
             counts = any(map(str.strip, cells)) or (self.form.empty_rows and len(cells) > 1)
             if counts and not (self._declared and line == 1):
+                if self._stops:
+                    cells[-1] = cells[-1].rstrip().removesuffix(".")
                 yield line, cells
             line = reader.line_num + 1
 
@@ -178,3 +260,21 @@ class CsvFile(TextTable):
             f"{self.name}, line {line}, {where}: not valid {self.form.encoding} text. Save the file with the encoding "
             f"UTF-8. Or set Table.encoding to the file's encoding{perhaps}."
         )
+
+
+def _aligned(text: Iterator[str]) -> Iterator[str]:
+    """Yield lines without tabs and outer spaces. Comments at the top become empty, but for NumPy's "# a b c"."""
+    plain = (line.replace("\t", " ").strip() + "\n" for line in text)
+    above: list[str] = []
+    for line in plain:
+        if line.startswith(("#", "%", "\n")):
+            above.append(line.lstrip("#% "))
+            continue
+        cells = line.split()
+        header = [
+            last for last in above[-1:] if len(last.split()) == len(cells) and any(map(is_number, cells))
+        ]
+        yield from ["\n"] * (len(above) - len(header))
+        yield from header
+        yield line
+        yield from plain

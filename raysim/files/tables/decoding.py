@@ -8,6 +8,7 @@ import gzip
 import io
 import lzma
 import re
+import tarfile
 import zipfile
 import zlib
 from collections.abc import Iterator
@@ -15,21 +16,32 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any
 
+import pyarrow as pa
+
 from raysim.core.plugin import DataError
-from raysim.files.tables.endings import COMPRESSED
 from raysim.files.tables.sources import Progress, WatchedFile
 
 BLOCK = 1 << 23
 """Bytes read at once, and the longest row."""
 UNDECODED = re.compile("[\udc80-\udcff]")
 """What ``lines`` gives for bytes that are not valid in the encoding."""
-UNREADABLE = (UnicodeError, OSError, EOFError, zlib.error, lzma.LZMAError, zipfile.BadZipFile)
+UNREADABLE = (
+    UnicodeError,
+    OSError,
+    EOFError,
+    zlib.error,
+    lzma.LZMAError,
+    zipfile.BadZipFile,
+    tarfile.TarError,
+)
 """Raised by decompression and decoding."""
 
 _BINARY = {  # other formats by their first bytes
     b"PK\3\4": "a ZIP archive or an Excel workbook. Rename it to end in .csv.zip or .xlsx",
     b"\x1f\x8b": "a gzip file. Rename it to end in .csv.gz",
     b"BZh": "a bzip2 file. Rename it to end in .csv.bz2",
+    b"\xfd7zXZ": "an xz file. Rename it to end in .csv.xz",
+    b"\x28\xb5\x2f\xfd": "a Zstandard file. Rename it to end in .csv.zst",
     b"PAR1": "a Parquet file. Rename it to end in .parquet",
     b"\xd0\xcf\x11\xe0": "an old Excel workbook. Save it as .xlsx or CSV",
 }
@@ -48,7 +60,8 @@ _WESTERN = 0.8  # share of runs of non-ASCII bytes that must look like accents o
 def opened(file: Path, progress: Progress) -> Iterator[Any]:
     """Open a file for reading decompressed bytes."""
     with WatchedFile(file, progress) as raw:
-        decompress = _DECOMPRESS.get(file.suffix.lower())
+        name = file.name.lower()
+        decompress = next((way for endings, way in _DECOMPRESS.items() if name.endswith(endings)), None)
         yield decompress(raw) if decompress else raw
 
 
@@ -141,4 +154,20 @@ def _unzipped(raw: WatchedFile) -> IO[bytes]:
     return archive.open(files[0])
 
 
-_DECOMPRESS: dict[str, Any] = dict(zip(COMPRESSED, (gzip.open, bz2.open, lzma.open, _unzipped), strict=True))
+def _untarred(raw: WatchedFile) -> IO[bytes] | None:
+    """Open the only file in a tar archive, beside which macOS may have put a hidden twin."""
+    archive = tarfile.open(fileobj=raw)  # noqa: SIM115  # it holds nothing but the caller's file
+    files = [entry for entry in archive if entry.isfile() and not Path(entry.name).name.startswith("._")]
+    if len(files) != 1:
+        raise tarfile.ReadError(f"it holds {len(files)} files instead of one")
+    return archive.extractfile(files[0])
+
+
+_DECOMPRESS: dict[str | tuple[str, ...], Any] = {
+    (".tar", ".tar.gz", ".tar.bz2", ".tar.xz", ".tgz"): _untarred,
+    ".gz": gzip.open,
+    ".bz2": bz2.open,
+    ".xz": lzma.open,
+    ".zip": _unzipped,
+    ".zst": lambda raw: pa.CompressedInputStream(raw, "zstd"),
+}

@@ -14,6 +14,8 @@ Record = tuple[int, list[str]]
 
 ABOVE = 30
 """Most rows above the header, such as a title or the date of an export."""
+COMMENTS = ("#", "%", "|")
+"""Begin a comment above a table without a header."""
 
 
 @dataclass(frozen=True)
@@ -31,6 +33,8 @@ class CsvFormat:
         sheet: of a workbook; None for the one that has the column ``y``, or else the largest.
         strict: whether separator, encoding and decimal mark hold; otherwise they only decide what a file leaves open.
         short_rows: whether a row may end early; its other values are then missing.
+        width: number of columns of the training rows, if they had no header; else 0.
+        predicted: the column of those that new rows may lack.
     """
 
     separator: str = ","
@@ -42,6 +46,8 @@ class CsvFormat:
     sheet: str | None = None
     strict: bool = True
     short_rows: bool = False
+    width: int = 0
+    predicted: str = ""
 
 
 def filled(cells: Sequence[str]) -> set[int]:
@@ -79,6 +85,12 @@ def header_at(records: Sequence[Record], y: str) -> int:
 
 def _has_values(cells: Sequence[str]) -> bool:
     return 2 * sum(map(is_number, cells)) >= len(filled(cells))
+
+
+def share_of_numbers(records: Sequence[Record]) -> float:
+    """Return the share of numbers among the cells that are not blank."""
+    cells = [cell for _, row in records for cell in row if cell.strip()]
+    return sum(map(is_number, cells)) / max(1, len(cells))
 
 
 def regularity(records: Sequence[Record]) -> tuple[float, int]:

@@ -14,15 +14,22 @@ from raysim.files.tables.dialect import CsvFormat, Record
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.text_tables import TextTable
 
+_DEEPEST = 10  # levels of nesting that become columns
+_SPARSEST = 20  # columns for each value of an object; with more, its keys are data
+
 
 class JsonLines(TextTable):
     """A .jsonl file, possibly compressed. A key that a line lacks is a missing value.
+
+    Nested objects, and lists of equally many numbers, give columns such as "user.age" and "pixels.0".
 
     Args:
         file: its path.
         form: its encoding, and how numbers are written that it holds as text.
         progress: receives lines of progress.
     """
+
+    kind = "JSON Lines"
 
     def __init__(self, file: Path, form: CsvFormat, progress: Progress) -> None:
         self.file, self.name, self._progress = file, str(file), progress
@@ -34,13 +41,14 @@ class JsonLines(TextTable):
         self.form = replace(form, separator=",", decimal=form.decimal if form.strict else ".")
         try:
             self.form = replace(self.form, encoding=encoding_of(file, form.encoding, form.strict, progress))
-            for line, text in enumerate(lines(file, self.form.encoding, progress), 1):
-                if text.strip():
-                    self._add(line, self._object(line, text))
+            rows = dict(self._objects(lines(file, self.form.encoding, progress)))
         except UNREADABLE as error:
             raise DataError(
                 f"{self.name} cannot be read: {str(error).rstrip('.')}. Write it again."
             ) from None
+        self._flatten(list(rows.values()))
+        for line in list(rows):
+            self._add(line, rows.pop(line))
         if not self._keys:
             raise DataError(f"{self.name} is empty. Write it again, with one JSON object in each line.")
         self.unusable = self._nested
@@ -54,6 +62,31 @@ class JsonLines(TextTable):
     def _all(self) -> Iterator[Record]:
         yield 0, [*self._keys]
         yield from self._records
+
+    def _objects(self, lines: Iterator[str]) -> Iterator[tuple[int, dict[str, Any]]]:
+        """Yield the rows with their numbers."""
+        return ((line, self._object(line, text)) for line, text in enumerate(lines, 1) if text.strip())
+
+    def _flatten(self, rows: list[dict[str, Any]]) -> None:
+        """Add the parts of nested values to their rows. The whole values stay, to be copied beside predictions."""
+        taken = {key for row in rows for key in row}
+        keys = dict.fromkeys(
+            key for row in rows for key, value in row.items() if isinstance(value, (list, dict))
+        )
+        for _ in range(_DEEPEST):
+            deeper: dict[str, Any] = {}
+            for key in keys:
+                having = [row for row in rows if row.get(key) is not None]
+                parts = _parts(key, [row[key] for row in having])
+                new = dict.fromkeys(name for part in parts for name in part)
+                if not new or taken & set(new) or len(new) * len(parts) > _SPARSEST * sum(map(len, parts)):
+                    continue
+                for row, part in zip(having, parts, strict=True):
+                    row.update(part)
+                self.only_by_name = (*self.only_by_name, key)
+                taken.update(new)
+                deeper |= new
+            keys = deeper
 
     def _object(self, line: int, text: str) -> dict[str, Any]:
         where = f"{self.name}, line {line},"
@@ -82,10 +115,22 @@ class JsonLines(TextTable):
         for key, value in row.items():
             if isinstance(value, (list, dict)):
                 why = "a list or object is neither a number nor a word. Split it into several keys, or leave it out"
-                self._nested.setdefault(key, (f"line {line}", why))
+                self._nested.setdefault(key, (f"{self._unit} {line}", why))
                 value = json.dumps(value, ensure_ascii=False)
             elif isinstance(value, float):
                 self.has_reals, value = True, repr(value).replace(".", self.form.decimal)
             cells[self._keys[key]] = "" if value is None else str(value)
         if any(cells):
             self._records.append((line, cells))
+
+
+def _parts(key: str, values: list[Any]) -> list[dict[str, Any]]:
+    """Return the parts of each value by name, if all are objects or all are lists of as many numbers; else []."""
+    if all(isinstance(value, dict) for value in values):
+        return [{f"{key}.{name}": part for name, part in value.items()} for value in values]
+    if not all(isinstance(value, list) and len(value) == len(values[0]) for value in values):
+        return []
+    if any(isinstance(part, (str, list, dict)) for value in values for part in value):
+        return []
+    names = [f"{key}.{i}" for i in range(len(values[0]))]
+    return [dict(zip(names, value, strict=True)) for value in values]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import itertools
+import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
@@ -13,10 +14,14 @@ import numpy as np
 import pyarrow as pa
 
 from raysim.core.plugin import DataError
+from raysim.files.tables.arff_files import ArffFile
 from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.endings import EXCEL, JSON_LINES, PARQUET, TABLES
+from raysim.files.tables.formats import beginning, format_in
+from raysim.files.tables.json_documents import JsonDocument
 from raysim.files.tables.json_lines import JsonLines
+from raysim.files.tables.libsvm_files import LibsvmFile
 from raysim.files.tables.names import folded, position_of, tidy
 from raysim.files.tables.numerals import integer, is_number
 from raysim.files.tables.sources import ParquetFile, Progress, Source, with_column
@@ -32,21 +37,34 @@ def open_path(path: Path, form: CsvFormat, progress: Progress) -> list[Source]:
     if path.is_dir():
         return [ParquetFile(file, progress, path) for file in _parquet_files(path)]
     if not path.name.lower().endswith(TABLES):
-        raise DataError(
-            f"{path} has an unknown format. Tables end in .csv, .tsv, .txt or .jsonl (also with .gz, .bz2, .xz or "
-            ".zip), .xlsx or .parquet. Save it as one of these, for instance with pandas."
-        )
+        text = beginning(path, progress)
+        if format_in(text) == "XML" or re.search("[\0-\x08]", text[:1000]):
+            raise DataError(
+                f"{path} has an unknown format. A table is separated values, JSON, ARFF or libsvm, or ends in .xlsx or "
+                ".parquet. Save it as one of these, for instance with pandas."
+            )
     return [open_file(path, form, progress)]
 
 
 def open_file(file: Path, form: CsvFormat, progress: Progress) -> Source:
-    """Open a file by its ending, as CSV if that says nothing else."""
+    """Open Parquet files and workbooks by their endings, and text by its content."""
     name = file.name.lower()
     if name.endswith(PARQUET):
         return ParquetFile(file, progress)
     if name.endswith(EXCEL):
         return Workbook(file, form)
-    return (JsonLines if name.endswith(JSON_LINES) else CsvFile)(file, form, progress)
+    text = beginning(file, progress)
+    found = format_in(text)
+    if found == "libsvm":
+        return LibsvmFile(file, progress)
+    if found == "ARFF":
+        return ArffFile(file, form, progress)
+    # A single line of JSON Lines is also a document.
+    if found == "JSON" and not (name.endswith(JSON_LINES) and text.lstrip().startswith("{")):
+        return JsonDocument(file, form, progress)
+    return (JsonLines if found == "JSON Lines" or name.endswith(JSON_LINES) else CsvFile)(
+        file, form, progress
+    )
 
 
 @contextmanager
@@ -93,6 +111,8 @@ class Rows:
         optional: Collection[str] = (),
     ) -> None:
         self.sources = sources
+        _require_one_width(sources)
+        as_text = [*as_text, *filter(self.is_category, columns)]
         tables = []
         for source in sources:
             written = names_in(source, columns, () if source is sources[0] else optional)
@@ -118,6 +138,12 @@ class Rows:
         source = self.sources[i]
         return f"{source.name}, {source.place(row - int(self.start[i]))}, column {column!r}"
 
+    def is_category(self, column: str) -> bool:
+        """Return whether the first source declares that a column holds names."""
+        first = self.sources[0]
+        at = position_of(column, first.names) if first.categories else None
+        return at is not None and first.names[at] in first.categories
+
     def null_words(self, column: str) -> list[str]:
         """Return the column's words that were read as missing values but may be names."""
         words = [
@@ -135,6 +161,17 @@ class Rows:
             if at is not None and source.names[at] in source.unusable:
                 place, why = source.unusable[source.names[at]]
                 raise DataError(f"{source.name}, {place}, column {column!r}: {why}.")
+
+
+def _require_one_width(sources: Sequence[Source]) -> None:
+    """Refuse files without a header in which the same number may mean different columns."""
+    bare = [source for source in sources if source.numbered]
+    for source in bare[1:]:
+        if len(source.names) != len(bare[0].names):
+            raise DataError(
+                f"{source.name} has {len(source.names)} columns and {bare[0].name} has {len(bare[0].names)}, and no "
+                "header says which belong together. Give both the same columns."
+            )
 
 
 def names_in(source: Source, wanted: Sequence[str], optional: Collection[str] = ()) -> dict[str, str]:
@@ -156,6 +193,8 @@ def names_in(source: Source, wanted: Sequence[str], optional: Collection[str] = 
             )
         if at is not None:
             written[name] = names[at]
+        elif source.implies(name):
+            written[name] = name
         elif name not in optional:
             raise _lacking(source, name)
     return written
@@ -169,7 +208,9 @@ def _lacking(source: Source, name: str) -> DataError:
     shown = ", ".join(other[:80] for other in names[:20]) + (
         f" and {len(names) - 20} more" if len(names) > 20 else ""
     )
-    if source.is_text and any(map(is_number, names)):
+    if source.numbered:
+        hint = "Its first line holds values: add a line with the names of the columns above it, or use these names. "
+    elif source.is_text and any(map(is_number, names)):
         hint = "Its first line holds values: add a line with the names of the columns above it. "
     return DataError(f"{source.name} has no column {name!r}. {hint}It has {shown}.")
 

@@ -37,6 +37,9 @@ class Source:
         only_by_name: columns that are read only if ``Table`` names them; by default they are not features.
         null_words: for each column, words that were read as missing values but may be names, such as NA.
         unusable: for columns that can be copied but not computed with, the place of the first such value, and why.
+        kind: the format, for people to read.
+        categories: columns that the format declares to hold names.
+        numbered: whether there is no header, so that the columns are called "column 1" and so on.
     """
 
     name: str
@@ -45,6 +48,18 @@ class Source:
     only_by_name: Collection[str] = ()
     null_words: Mapping[str, Sequence[str]] = MappingProxyType({})
     unusable: Mapping[str, tuple[str, str]] = MappingProxyType({})
+    kind: str = ""
+    categories: Collection[str] = ()
+    numbered = False
+
+    @property
+    def recognised(self) -> str:
+        """How the source was understood, for people to read."""
+        return self.kind
+
+    def implies(self, name: str) -> bool:
+        """Return whether a column can be read although ``names`` may lack it, as in sparse formats."""
+        return False
 
     def verbatim(self) -> Source:
         """Return this source without words that mean a missing value."""
@@ -100,6 +115,8 @@ class ParquetFile(Source):
         progress: receives lines of progress.
         folder: the folder that ``Table.path`` names, if any: folders above it add no columns.
     """
+
+    kind = "Parquet"
 
     def __init__(self, file: Path, progress: Progress, folder: Path | None = None) -> None:
         self.file, self.name, self._progress = file, str(file), progress

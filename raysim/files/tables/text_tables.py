@@ -19,7 +19,17 @@ from pyarrow import csv as arrow_csv
 
 from raysim.core.plugin import DataError
 from raysim.files.tables.decoding import BLOCK
-from raysim.files.tables.dialect import ABOVE, CsvFormat, Record, filled, header_at, regularity
+from raysim.files.tables.dialect import (
+    ABOVE,
+    COMMENTS,
+    CsvFormat,
+    Record,
+    filled,
+    header_at,
+    names,
+    regularity,
+)
+from raysim.files.tables.first_row import holds_values, is_numbered, numbered
 from raysim.files.tables.names import folded
 from raysim.files.tables.numerals import decimal_mark, fits, is_number, number
 from raysim.files.tables.sources import Source, with_column
@@ -35,7 +45,7 @@ _FIRST = 50  # values that show whether a column may hold numbers
 
 
 class TextTable(Source):
-    """A header and rows of cells, perhaps below a title. Subclasses yield the rows, and call ``_find_header``.
+    """Rows of cells, perhaps below a header and a title. Subclasses yield the rows, and call ``_find_header``.
 
     Args:
         form: how it is written, as far as that has been detected.
@@ -60,10 +70,62 @@ class TextTable(Source):
             raise DataError(
                 f"{self.name} is empty. Write it again, with the names of the columns in the first line."
             )
+        if at is None and self._number_columns(records):
+            return
         self._above = header_at(records, self.form.y) if at is None else at
         self._header, self._columns = records[self._above]
         self._first = records[self._above :]
         self._name_columns()
+
+    def _number_columns(self, records: list[Record]) -> bool:
+        """Number the columns if the table has no header, and return whether that is so."""
+        if any(names(cells, self.form.y) for _, cells in records[:ABOVE]):
+            return False
+        width = regularity(records)[1]
+        start = next((i for i, (_, cells) in enumerate(records) if not _is_remark(cells, width)), 0)
+        line, first = records[start]
+        if len(first) != width:
+            return False
+        below = [cells for _, cells in itertools.islice(self._all(), start + 1, SAMPLE)]
+        if not self._lacks_header(first, holds_values(first, below)):
+            return False
+        later = header_at(records, "") - start
+        if later > 0 and holds_values(below[later - 1], below[later:]) is False:
+            return False  # it is a title with a number, above the header
+        self.numbered = True
+        self._above = start - 1
+        self._header = line - 1
+        self._first = records[start:]
+        used = width
+        if width != self.form.width and not any(filled(cells[width - 1 :]) for _, cells in self._rows()):
+            used -= 1  # a separator ends each line
+        self._columns = self._numbered_names(used) + [""] * (width - used)
+        self._name_columns()
+        return True
+
+    def _lacks_header(self, first: Sequence[str], values: bool | None) -> bool:
+        """Return whether the first row holds values. If the table leaves it open, the column asked for decides."""
+        return not names(first, self.form.y) and (is_numbered(self.form.y) if values is None else values)
+
+    def _numbered_names(self, width: int) -> list[str]:
+        """Return the names of columns without a header: those of the training rows, if these are known."""
+        form = self.form
+        known = [*map(numbered, range(form.width or width))]
+        if width == len(known) - 1:
+            known = [name for name in known if name != folded(form.predicted)]
+        if width != len(known):
+            raise DataError(
+                f"{self.name} has {width} columns and no header, but the training rows had {form.width}. Give the "
+                f"same columns in the same order, with or without {form.predicted}."
+            )
+        return known
+
+    @property
+    def recognised(self) -> str:
+        """The format, and where the table begins."""
+        start = self._first[0][0]
+        header = ", without a header (columns count from 1)" if self.numbered else ""
+        return self.kind + header + (f", from {self._unit} {start} on" if start > 1 else "")
 
     def _name_columns(self) -> None:
         """Leave out columns without name and values, which a separator at the end of each line creates."""
@@ -79,11 +141,6 @@ class TextTable(Source):
     def is_table(self) -> bool:
         """Whether there are several columns, and most rows have as many cells."""
         return len(self.names) > 1 and regularity(self._first)[0] >= 0.5
-
-    @property
-    def has_names(self) -> bool:
-        """Whether the header holds anything but numbers."""
-        return not all(is_number(name) or not name.strip() for name in self.names)
 
     def verbatim(self) -> Source:
         """Return this source without words that mean a missing value."""
@@ -252,6 +309,11 @@ class TextTable(Source):
                 "separates thousands, remove it from the file.",
                 stacklevel=2,
             )
+
+
+def _is_remark(cells: Sequence[str], width: int) -> bool:
+    """Return whether a row above a table of this width is a title or a comment."""
+    return len(cells) != width and (len(cells) == 1 or cells[0].startswith(COMMENTS))
 
 
 def _numerals(table: pa.Table, names: Iterable[str]) -> dict[str, list[str]]:

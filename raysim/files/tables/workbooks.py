@@ -40,6 +40,7 @@ class Workbook(TextTable):
         form: names the sheet, or a column by which it is recognised.
     """
 
+    kind = "Excel workbook"
     _unit = "row"
 
     def __init__(self, file: Path, form: CsvFormat) -> None:

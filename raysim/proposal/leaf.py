@@ -1,0 +1,86 @@
+"""Propose an experiment for a data set of LEAF."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from raysim.data.image_folder import is_image
+from raysim.data.images import levels
+from raysim.data.leaf import Leaf
+from raysim.files.tables.formats import beginning
+from raysim.files.tables.sources import Progress
+from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
+
+_RECURRENT = [Choice("name", "CharGRU"), Choice("hidden", 64), Choice("layers", 1)]
+_MODELS = {
+    "femnist": [Choice("name", "CNN")],
+    "celeba": [Choice("name", "CNN")],
+    "shakespeare": _RECURRENT,
+    "reddit": _RECURRENT,
+    "sent140": _RECURRENT,
+    "synthetic": [Choice("name", "MLP"), Choice("hidden", [64], "[] is a linear model")],
+}
+
+
+def leaf_folder(path: Path) -> Path | None:
+    """Return the folder with LEAF's train and test, which is this one or its folder data; None if there is none."""
+    for folder in (path, path / "data"):
+        for file in _files(folder)[:1]:
+            text = beginning(file, Progress())
+            if text.lstrip().startswith("{") and any(
+                f'"{key}"' in text for key in ("users", "user_data", "num_samples")
+            ):
+                return folder
+    return None
+
+
+def leaf(folder: Path, request: Request) -> Draft:
+    """Propose an experiment for the folder that holds train and test."""
+    dataset = _dataset(_files(folder)[0])
+    loaded = Leaf(dataset, str(folder)).load()
+    labelled = loaded.y_train.ndim == 1
+    clients = request.number or len(np.unique(np.asarray(loaded.groups)))
+    if request.number:
+        partition, who = at_random(clients, classes=labelled)
+    else:
+        partition = [Choice("name", "ByGroup", "each user is a client")]
+        who = f"{clients:,}, one for each user"
+    data = [
+        Choice("name", "Leaf"),
+        Choice("dataset", dataset, "says how the examples are read"),
+        Choice("folder", request.shown(folder)),
+    ]
+    chosen = [
+        ("format", f"LEAF, with examples like those of {dataset}"),
+        ("target", "y" if labelled else "the next token"),
+        ("task", f"classification, {loaded.outputs:,} classes"),
+        ("clients", who),
+        ("test", f"the {len(loaded.x_test):,} examples in the folder test"),
+    ]
+    summary = f"Learns from {len(loaded.x_train):,} examples of shape {list(loaded.x_train.shape[1:])}."
+    return Draft(
+        data, partition, _MODELS[dataset], averaging(0.05 if labelled else 1.0, clients), summary, chosen
+    )
+
+
+def _files(folder: Path) -> list[Path]:
+    return sorted((folder / "train").glob("[!.]*.json"))
+
+
+def _dataset(file: Path) -> Any:
+    """Return the name of the data set whose inputs are like the first user's."""
+    try:
+        x = next(iter(json.loads(file.read_bytes())["user_data"].values()))["x"]
+        if isinstance(x[0], str):
+            return "celeba" if is_image(x[0]) else "shakespeare"
+        if isinstance(x[0][-1], str):
+            return "sent140"
+        if isinstance(x[0][0], list) and isinstance(x[0][0][0], str):
+            return "reddit"
+        return "femnist" if len(x[0]) == 784 and levels(np.asarray(x, float)) is not None else "synthetic"
+    except (ValueError, LookupError, TypeError, AttributeError, StopIteration):
+        return "synthetic"  # Leaf says what is wrong with the file
