@@ -161,7 +161,7 @@ def column_of(source: Source, name: str) -> pd.Series:
     rows = _rows(source, header, as_text=False)
     if source.is_text and pa.types.is_temporal(rows.table[header].type):
         rows = _rows(source, header, as_text=True)
-    return _series(rows, header, MISSING)
+    return _series(rows, header, (*MISSING, "None", "<NA>"))  # the last two as pandas writes and reads them
 
 
 def numbers_of(source: Source, column: pd.Series, empty: bool = False) -> np.ndarray:

@@ -11,9 +11,12 @@ import numpy as np
 from raysim.data.image_folder import is_image
 from raysim.data.images import levels
 from raysim.data.leaf import Leaf
+from raysim.files.tables.columns import Words
 from raysim.files.tables.formats import beginning
 from raysim.files.tables.sources import Progress
+from raysim.proposal import texts
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
+from raysim.proposal.survey import Column
 
 _RECURRENT = [Choice("name", "CharGRU"), Choice("hidden", 64), Choice("layers", 1)]
 _MODELS = {
@@ -21,7 +24,7 @@ _MODELS = {
     "celeba": [Choice("name", "CNN")],
     "shakespeare": _RECURRENT,
     "reddit": _RECURRENT,
-    "sent140": _RECURRENT,
+    "sent140": texts.MODEL,
     "synthetic": [Choice("name", "MLP"), Choice("hidden", [64], "[] is a linear model")],
 }
 
@@ -40,8 +43,13 @@ def leaf_folder(path: Path) -> Path | None:
 
 def leaf(folder: Path, request: Request) -> Draft:
     """Propose an experiment for the folder that holds train and test."""
-    dataset = _dataset(_files(folder)[0])
-    loaded = Leaf(dataset, str(folder)).load()
+    tweets, dataset = _tweets_and_name(_files(folder)[0])
+    fields: dict[str, Any] = {}
+    if tweets:
+        words = Words("text", np.arange(len(tweets)), tweets)
+        fields = texts.fields([Column("text", words)], request)
+    tokenizer = fields.get("tokenizer")
+    loaded = Leaf(dataset, str(folder), tokenizer=tokenizer, length=fields.get("length")).load()
     labelled = loaded.y_train.ndim == 1
     clients = request.number or len(np.unique(np.asarray(loaded.groups)))
     if request.number:
@@ -62,25 +70,33 @@ def leaf(folder: Path, request: Request) -> Draft:
         ("test", f"the {len(loaded.x_test):,} examples in the folder test"),
     ]
     summary = f"Learns from {len(loaded.x_train):,} examples of shape {list(loaded.x_train.shape[1:])}."
-    return Draft(
-        data, partition, _MODELS[dataset], averaging(0.05 if labelled else 1.0, clients), summary, chosen
-    )
+    training = averaging(0.05 if labelled else 1.0, clients)
+    if tokenizer:
+        data.append(Choice("tokenizer", texts.as_yaml(tokenizer, request), "names the encoder too"))
+        data.append(Choice("length", fields["length"], "tokens; longer texts lose their end"))
+        training = texts.training(clients)
+    return Draft(data, partition, _MODELS[dataset], training, summary, chosen)
 
 
 def _files(folder: Path) -> list[Path]:
     return sorted((folder / "train").glob("[!.]*.json"))
 
 
-def _dataset(file: Path) -> Any:
-    """Return the name of the data set whose inputs are like the first user's."""
+def _tweets_and_name(file: Path) -> tuple[list[str], Any]:
+    """Return the tweets in a file, if it has any, and the name of the data set whose inputs are like its own."""
     try:
-        x = next(iter(json.loads(file.read_bytes())["user_data"].values()))["x"]
-        if isinstance(x[0], str):
-            return "celeba" if is_image(x[0]) else "shakespeare"
-        if isinstance(x[0][-1], str):
-            return "sent140"
-        if isinstance(x[0][0], list) and isinstance(x[0][0][0], str):
-            return "reddit"
-        return "femnist" if len(x[0]) == 784 and levels(np.asarray(x, float)) is not None else "synthetic"
-    except (ValueError, LookupError, TypeError, AttributeError, StopIteration):
-        return "synthetic"  # Leaf says what is wrong with the file
+        users = list(json.loads(file.read_bytes())["user_data"].values())
+        name = _name(users[0]["x"])
+        return [str(row[4]) for user in users for row in user["x"] if name == "sent140"], name
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return [], "synthetic"  # Leaf says what is wrong with the file
+
+
+def _name(x: list[Any]) -> str:
+    if isinstance(x[0], str):
+        return "celeba" if is_image(x[0]) else "shakespeare"
+    if isinstance(x[0][-1], str):
+        return "sent140"
+    if isinstance(x[0][0], list) and isinstance(x[0][0][0], str):
+        return "reddit"
+    return "femnist" if len(x[0]) == 784 and levels(np.asarray(x, float)) is not None else "synthetic"

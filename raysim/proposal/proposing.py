@@ -12,12 +12,12 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.image_folder import hidden, is_image
 from raysim.data.tables.fields import TABLES
-from raysim.data.tables.rows import open_sources
+from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.endings import COMPRESSED
+from raysim.files.tables.rows import without_fields
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.structure import NO_TABLES, structure_of
-from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import table_files
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
 from raysim.proposal.images import images
@@ -60,8 +60,10 @@ def propose(
     if number is not None and number < 1:
         raise ConfigError(f"--clients is {number}. Give at least 1, or the column that names the clients.")
     named = () if list(texts) == ["none"] else tuple(texts) or None
-    draft = _by_kind(path, Request(beside, target, None if number else clients, number, named, encoder))
-    if (named or encoder) and not any(choice.name == "text" for choice in draft.data):
+    with without_fields():  # there is no file yet in which to set them
+        draft = _by_kind(path, Request(beside, target, None if number else clients, number, named, encoder))
+    fields = {choice.name for choice in draft.data}
+    if (named and "text" not in fields) or (encoder and "tokenizer" not in fields):
         raise ConfigError(
             f"--text and --encoder are for a table's column of free text, but none of {path} is used. Name one with "
             "--text, or leave these options out."
@@ -78,20 +80,24 @@ def _by_kind(path: Path, request: Request) -> Draft:
     structure = structure_of(path)
     if structure in NO_TABLES:
         raise DataError(
-            f"{path} is {structure}, with no columns that raysim can find. Save it as CSV, with one example in each line."
+            f"{path} is {structure}, in which raysim finds no columns. Save it as CSV, with a line for each example."
         )
-    if not structure and name.endswith((".txt", ".txt.gz")) and not _has_columns(path, request):
-        return _text(path, request)
+    if not structure and name.endswith((".txt", ".txt.gz")):
+        return _text_or_table(path, request)
     if structure or name.endswith((*TABLES, *COMPRESSED, ".data", ".dat")):
         return table(table_files.beside(path), request)
     raise DataError(f"{path} is of no kind that raysim reads. Give {KINDS}.")
 
 
-def _has_columns(file: Path, request: Request) -> bool:
-    source = open_sources(str(file), CsvFormat(), Progress())[0]
-    if request.target in source.names:
-        source = open_sources(str(file), CsvFormat(y=request.target), Progress())[0]
-    return isinstance(source, TextTable) and source.is_table
+def _text_or_table(file: Path, request: Request) -> Draft:
+    source = CsvFile(file, CsvFormat(), Progress())
+    if source.is_table and (request.target or not source.may_be_prose):
+        return table(table_files.beside(file), request)
+    draft = _text(file, request)
+    if source.is_table:
+        doubt = f"lines have {len(source.names)} {source.kind}; if it is a table, give --target -1 or another column"
+        draft.chosen = [*draft.chosen, ("check", doubt)]
+    return draft
 
 
 def _folder(path: Path, request: Request) -> Draft:

@@ -66,7 +66,7 @@ def target(columns: Sequence[Column], unlabelled: Collection[str]) -> tuple[Colu
     ranked = [
         *((c, "the test file lacks it") for c in [*by_name, *lacking[::-1]] if c in lacking),
         *((c, "by its name") for c in by_name),
-        *((c, "a guess, as no column has a name; --target takes a number") for c in _unnamed(plain)),
+        *((c, "a guess, as no column has a name") for c in _unnamed(plain)),
         *((c, "the last column that suits") for c in last),
     ]
     if not ranked:

@@ -53,14 +53,15 @@ class ArffFile(TextTable):
 
 
 def _plain(line: str) -> str:
-    """Respell declarations for the reader, which refuses tabs, dates and ranges, and cuts "integers" such as 1.5."""
+    """Respell declarations for the reader, which refuses tabs, dates, ranges and comments, and rounds integers."""
     if line.lstrip().lower().startswith("@relation"):
         return "@relation table"
     attribute = _ATTRIBUTE.fullmatch(line)
     if not attribute:
         return line.strip()
     kind = re.sub(r"(?i)^(integer|real|numeric)\b.*", "numeric", attribute[2])
-    kind = re.sub(r"(?i)^date\b.*", "string", kind)
+    kind = re.sub(r"\}\s*%.*", "}", kind)
+    kind = re.sub(r"(?i)^(date|string)\b.*", "string", kind)
     return f"@attribute {attribute[1]} {kind}"
 
 

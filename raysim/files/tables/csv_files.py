@@ -48,15 +48,20 @@ class CsvFile(TextTable):
             if any(map(UNDECODED.search, self._columns)):
                 raise self._undecoded(self._header, "the header")
             self._fit_header()
+            self._skip_copies()
         except _UNREADABLE as error:
             raise self._unreadable(str(error)) from None
 
     @property
     def is_table(self) -> bool:
         """Whether there are several columns, and most rows have as many cells."""
-        guessed = self.numbered or self._between == _SPACES or len(set(self.names)) < len(self.names)
-        sentences = ".txt" in self.file.name.lower() and guessed and not self.form.y and not self.has_values
+        sentences = self.name.lower().endswith(".txt") and len(set(self.names)) < len(self.names)
         return super().is_table and not sentences
+
+    @property
+    def may_be_prose(self) -> bool:
+        """Whether nothing shows it to be a table but lines with equally many words or commas."""
+        return (self.numbered or self._between == _SPACES) and not self.has_values
 
     @property
     def has_values(self) -> bool:
@@ -78,8 +83,20 @@ class CsvFile(TextTable):
         self._declared = bool(excel)
         tried = [excel[1]] if excel else dict.fromkeys([form.separator, *_SEPARATORS])
         first = {separator: self._top(separator) for separator in tried}
-        naming = [s for s in tried if any(names(cells, form.y) for _, cells in first[s][:ABOVE])]
-        best = max(naming or tried, key=lambda separator: regularity(first[separator]))
+        naming = [
+            s
+            for s in tried
+            if any(
+                names([cell.strip(' "') for cell in cells] + cells, form.y) for _, cells in first[s][:ABOVE]
+            )
+        ]
+
+        def merit(separator: str) -> tuple[float, float, int]:
+            even, width = regularity(first[separator])
+            # Without a header, decimal commas split rows as evenly as the separator does.
+            return even, 0 if naming or width == 1 else share_of_numbers(first[separator][-3:]), width
+
+        best = max(naming or tried, key=merit)
         if form.strict and form.separator != "," and not excel:
             self._refuse_other_separator(best, first[form.separator])
             best = form.separator
@@ -98,6 +115,10 @@ class CsvFile(TextTable):
     def _has_spaces(self, other: Sequence[Record]) -> bool:
         """Return whether spaces split the rows better than the separator that gave these records."""
         spaced = self._top(_SPACES)
+        if not spaced or (len(spaced[0][1]) == 1 and ".csv" in self.file.name.lower()):
+            return False  # one column, whose values contain spaces
+        if all(cell.endswith((",", ";", "|")) for cell in spaced[-1][1][:-1] or [""]):
+            return False  # the spaces follow separators
         # The lower half is free of titles.
         spaced = spaced[len(spaced) // 2 :]
         other = other[len(other) // 2 :]
@@ -147,10 +168,10 @@ class CsvFile(TextTable):
         rows = [cells for _, cells in self._first[1:]]
         named = len(self._columns)
         extra = len(rows[0]) - named if rows and named > 1 and not self.numbered else 0
-        if extra < 1 or not any(filled(cells[named:]) for cells in rows):
+        if extra < 1 or not any(filled(cells[named:]) for _, cells in self._rows()):
             return False
         widths = [len(cells) for cells in rows]
-        if 2 * widths.count(named + extra) <= len(rows):
+        if widths.count(named + extra) <= widths.count(named):
             return False
         text = lines(self.file, self.form.encoding, self._progress)
         quoted = next(itertools.islice(text, self._first[1][0] - 1, None)).startswith('"')
@@ -170,6 +191,21 @@ class CsvFile(TextTable):
         self._places = [i + extra for i in self._places]
         self.kind += ", with row names"
         return True
+
+    def _skip_copies(self) -> None:
+        """Leave out columns with the name and all values of an earlier one, which joining tables creates."""
+        first: dict[str, int] = {}
+        copies = {
+            i: first[name]
+            for i, name in zip(self._places, self.names, strict=True)
+            if first.setdefault(name, i) != i
+        }
+        for _, cells in self._rows() if copies else ():
+            copies = {i: j for i, j in copies.items() if cells[i : i + 1] == cells[j : j + 1]}
+            if not copies:
+                return
+        self._places = [i for i in self._places if i not in copies]
+        self.names = [self._columns[i] for i in self._places]
 
     def read(self, columns: Sequence[str], as_text: Collection[str]) -> pa.Table:
         """Read some columns, those in ``as_text`` without parsing numbers."""

@@ -47,10 +47,14 @@ def holds_values(first: Sequence[str], below: Sequence[Sequence[str]]) -> bool |
         return True
     # Names may be numbers too: pandas' 0, 1, 2, or years and wavelengths beside the name of a label.
     steps = {b - a for a, b in itertools.pairwise(numbers)}
-    if steps == {1} and (numbers[0] == 0 or numbers[0] > 1000 or len(numbers) > 4):
-        return None
     ordered = all(step > 0 for step in steps) or all(step < 0 for step in steps)
-    return None if recurs and ordered else True
+    counting = steps == {1} and numbers[0] == 0
+    regular = len(steps) == 1 and len(numbers) > 4
+    years = len(numbers) > 1 and all(value in range(1800, 2101) for value in numbers)
+    codes = len({value for value in numbers if isinstance(value, int)}) == len(numbers)
+    if (recurs and (ordered or codes)) or (ordered and (counting or regular or years)):
+        return None
+    return True
 
 
 def _is_name(word: str, column: Sequence[str]) -> bool:

@@ -79,7 +79,8 @@ class TextTable(Source):
 
     def _number_columns(self, records: list[Record]) -> bool:
         """Number the columns if the table has no header, and return whether that is so."""
-        if any(names(cells, self.form.y) for _, cells in records[:ABOVE]):
+        y = self.form.y
+        if not is_number(y) and any(names(cells, y) for _, cells in records[:ABOVE]):
             return False
         width = regularity(records)[1]
         start = next((i for i, (_, cells) in enumerate(records) if not _is_remark(cells, width)), 0)
@@ -87,7 +88,14 @@ class TextTable(Source):
         if len(first) != width:
             return False
         below = [cells for _, cells in itertools.islice(self._all(), start + 1, SAMPLE)]
-        if not self._lacks_header(first, holds_values(first, below)):
+        values = holds_values(first, below)
+        if values and names(first, y):
+            warnings.warn(
+                f"{self.name}, {self._unit} {line}, is read as the header because it holds {y!r}. If the file has no "
+                f"header, write 'column {y}' for the column with that number.",
+                stacklevel=2,
+            )
+        if not self._lacks_header(first, values):
             return False
         later = header_at(records, "") - start
         if later > 0 and holds_values(below[later - 1], below[later:]) is False:

@@ -9,9 +9,11 @@ import gzip
 import io
 import json
 import lzma
+import tarfile
 import unicodedata
 
 import openpyxl
+import pyarrow as pa
 
 NOTES = [["Notes"], ["Exported by", "Ann"], ["Do not edit"]]
 
@@ -74,6 +76,48 @@ def json_lines(change=str, encoding="utf-8", **options):
         header, *rows = cells(frame)
         lines = (json.dumps(dict(zip(header, row, strict=True)), **options) + "\n" for row in rows)
         return ".jsonl", change("".join(lines)).encode(encoding)
+
+    return form
+
+
+def json_document(orient, change=str):
+    return lambda frame: (".json", change(frame.to_json(orient=orient, indent=1)).encode())
+
+
+def arff(change=str):
+    def form(frame):
+        words = "{" + ", ".join(frame.iloc[:, 0].unique()) + "} % a comment"
+        kinds = [words, *["INTEGER"] * (frame.shape[1] - 1)]
+        header = "".join(f"@ATTRIBUTE\t'{name}' {kind}\n" for name, kind in zip(frame, kinds, strict=True))
+        return ".arff", change(f"% About\n@RELATION a b\n{header}@DATA\n{text(frame, header=False)}").encode()
+
+    return form
+
+
+def zstandard(frame):
+    return ".csv.zst", pa.compress(text(frame).encode(), "zstd", asbytes=True)
+
+
+def tar(ending, *names):
+    def form(frame):
+        file = io.BytesIO()
+        content = text(frame).encode()
+        with tarfile.open(fileobj=file, mode="w:" + ending.partition(".tar.")[2]) as archive:
+            for name in names:
+                entry = tarfile.TarInfo(name)
+                entry.size = len(content)
+                archive.addfile(entry, io.BytesIO(content))
+        return ending, file.getvalue()
+
+    return form
+
+
+def of_r(separator):
+    """As R's write.table writes it: rows have names, for which the header has none."""
+
+    def form(frame):
+        named = frame.rename(index=lambda i: str(i + 1))
+        return ".txt", named.to_csv(sep=separator, index_label=False, quoting=csv.QUOTE_NONNUMERIC).encode()
 
     return form
 
@@ -148,6 +192,27 @@ SAME = {
     "jsonl from Windows": json_lines(lambda t: t.replace("\n", "\r\n\r\n"), "utf-16", ensure_ascii=False),
     "jsonl with numbers as text": after(numbers(str), json_lines(sort_keys=True)),
     "jsonl with a nested key": after(lambda f: f.assign(tags=[["a"]] * len(f)), json_lines()),
+    "jsonl named .json": lambda f: (".json", json_lines()(f)[1]),
+    "JSON named .jsonl": json_lines(lambda t: "[" + ",".join(t.splitlines()) + "]"),
+    **{
+        f"JSON {orient}": json_document(orient)
+        for orient in ("records", "columns", "index", "split", "table")
+    },
+    "JSON under a key": json_document("records", lambda t: f'{{"version": 2, "rows": {t}}}'),
+    "JSON lists of columns": lambda f: (".txt", json.dumps(f.to_dict("list")).encode()),
+    "JSON lists of rows": lambda f: (".json", json.dumps(cells(f)).encode("utf-16")),
+    "ARFF": arff(),
+    "no ending": saved(ending=""),
+    "spaces": saved(sep=" ", ending=".dat"),
+    "aligned": saved(
+        lambda t: "# Made by a script of mine\n" + t.replace(",", "  \t ").replace("\n", " \n  "),
+        quoting=csv.QUOTE_NONNUMERIC,
+    ),
+    "row names": of_r(","),
+    "row names and spaces": of_r(" "),
+    "zst": zstandard,
+    "tar from macOS": tar(".tar", "._a.csv", "a.csv"),
+    **{f"tar.{kind}": tar(f".csv.tar.{kind}", "a.csv") for kind in ("gz", "bz2", "xz")},
 }
 """Forms that give the result of the plain file."""
 
@@ -175,7 +240,10 @@ REFUSED = {
     "workbook named CSV": (workbook(ending=".csv"), r"Excel.*\.xlsx"),
     "CSV named workbook": (saved(ending=".xlsx"), r"rename it to end in \.csv"),
     "two sheets": (workbook(lambda rows: {"2025": rows, "2026": rows}), "sheets '2025', '2026'"),
-    "JSON array": (json_lines(lambda t: "[" + ",".join(t.splitlines()) + "]"), "line 1.*list"),
+    "JSON cut off": (lambda f: (".json", f.to_json(orient="records").encode()[:-9]), "not valid JSON"),
+    "ARFF with a value too many": (arff(lambda t: t + "1,2,3,4,5%\n"), "as ARFF.*line"),
+    "zst cut off": (lambda f: (".csv.zst", zstandard(f)[1][:-9]), "cannot be read"),
+    "tar of two files": (tar(".tar", "a.csv", "b.csv"), "2 files"),
     "jsonl cut off": (json_lines(lambda t: t[:-9]), "not a JSON object"),
     "jsonl with a list": (after(cell([1.5]), json_lines()), "line 3.*list"),
 }
