@@ -1,0 +1,58 @@
+"""Record how much of its input a reader used, and warn if it left out more than a little."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import warnings
+from typing import NamedTuple
+
+from raysim.core.interfaces import Dataset
+
+LITTLE = 0.1
+"""Share of the input that may be left out without a warning."""
+HELD_OUT = ({"val", "valid", "validation", "dev", "eval"}, {"test"})
+"""Words in the names of parts that are not for training: those for validation, and those for the test."""
+
+
+class LeftOut(NamedTuple):
+    """A part of the input that is neither trained nor tested on.
+
+    Args:
+        cause: completes "500 rows ...", such as "with missing values".
+        amount: its size.
+        advice: how to use it; "" if it needs no warning, because it holds no training data or the user chose its size.
+    """
+
+    cause: str
+    amount: int
+    advice: str = ""
+
+
+def counted(dataset: Dataset, source: str, unit: str, used: int, *left_out: LeftOut) -> Dataset:
+    """Return a data set with the entry ``notes["usage"][unit]``. Warn if the parts with advice are more than a little.
+
+    Args:
+        dataset: what the reader made.
+        source: the input, for the warning.
+        unit: what is counted, such as "rows".
+        used: the amount in the training and test set.
+        left_out: the rest of the input.
+    """
+    parts = sorted((part for part in left_out if part.amount), key=lambda part: -part.amount)
+    lost = [part for part in parts if part.advice]
+    amount = sum(part.amount for part in lost)
+    if amount > LITTLE * (used + amount):
+        causes = ", ".join(f"{part.amount:,} {part.cause}" for part in lost)
+        advice = " ".join(dict.fromkeys(part.advice for part in lost))
+        warnings.warn(
+            f"{source}: {amount:,} of {used + amount:,} {unit} are left out: {causes}. {advice}", stacklevel=3
+        )
+    note = {"used": int(used), "left out": {part.cause: int(part.amount) for part in parts}}
+    usage = {**dataset.notes.get("usage", {}), unit: note}
+    return dataclasses.replace(dataset, notes={**dataset.notes, "usage": usage})
+
+
+def is_held_out(name: str) -> bool:
+    """Return whether a part of a data set is named for validation or the test."""
+    return any(words.intersection(re.findall("[a-z]+", name.lower())) for words in HELD_OUT)
