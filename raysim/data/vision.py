@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import tarfile
+import tempfile
+import warnings
+import zlib
 from dataclasses import dataclass
 from pathlib import Path
 from pickle import UnpicklingError
@@ -12,14 +16,26 @@ import numpy as np
 from raysim import vision
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
+from raysim.data import vision_files
 from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
 from raysim.data.images import channels_first, from_bytes
+from raysim.data.usage import counted
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 
-_UNREADABLE = (RuntimeError, OSError, ValueError, AssertionError, EOFError, UnpicklingError)
+_UNREADABLE = (
+    RuntimeError,
+    OSError,
+    ValueError,
+    AssertionError,
+    EOFError,
+    UnpicklingError,
+    TypeError,
+    tarfile.TarError,
+    zlib.error,
+)
 
 
 @dataclass(frozen=True)
@@ -30,7 +46,8 @@ class MNIST(Data):
     from the files (about 0.1307 and 0.3081). Inputs are [n, 1, 28, 28].
 
     Args:
-        root: folder that contains ``MNIST/raw/train-images-idx3-ubyte`` and the three other files.
+        root: folder with ``train-images-idx3-ubyte.gz`` and the three other files, unpacked or not. They may be in
+            its subfolder ``MNIST/raw``.
         download: fetch missing files from the internet into ``root``.
         augment: random image augmentations for training, such as [RandomCrop, RandomFlip].
         normalize: standardise the pixels; false only divides them by 255.
@@ -57,7 +74,8 @@ class FashionMNIST(Data):
     from the files. Inputs are [n, 1, 28, 28].
 
     Args:
-        root: folder that contains ``FashionMNIST/raw/train-images-idx3-ubyte`` and the three other files.
+        root: folder with ``train-images-idx3-ubyte.gz`` and the three other files, unpacked or not. They may be in
+            its subfolder ``FashionMNIST/raw``.
         download: fetch missing files from the internet into ``root``.
         augment: random image augmentations for training, such as [RandomCrop, RandomFlip].
         normalize: standardise the pixels; false only divides them by 255.
@@ -84,7 +102,7 @@ class CIFAR10(Data):
     deviation, computed from the files. Inputs are [n, 3, 32, 32].
 
     Args:
-        root: folder that contains ``cifar-10-batches-py``.
+        root: folder that contains ``cifar-10-python.tar.gz`` or, unpacked, ``cifar-10-batches-py``.
         download: fetch missing files from the internet into ``root``.
         augment: random image augmentations for training, such as [RandomCrop, RandomFlip]; true for these two.
         normalize: standardise the pixels; false only divides them by 255.
@@ -111,7 +129,7 @@ class CIFAR100(Data):
     deviation, computed from the files. Inputs are [n, 3, 32, 32].
 
     Args:
-        root: folder that contains ``cifar-100-python``.
+        root: folder that contains ``cifar-100-python.tar.gz`` or, unpacked, ``cifar-100-python``.
         download: fetch missing files from the internet into ``root``.
         augment: random image augmentations for training, such as [RandomCrop, RandomFlip]; true for these two.
         normalize: standardise the pixels; false only divides them by 255.
@@ -131,7 +149,13 @@ class CIFAR100(Data):
 
 
 def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
-    train, test = (_read(data, train=train) for train in (True, False))
+    train, test = _read(data)
+    name = type(data).__name__
+    if (published := vision_files.published_as(train.targets)) not in (None, name):
+        warnings.warn(
+            f"The files in {data.root} are those of {published}. Use {published} in place of {name}.",
+            stacklevel=3,
+        )
     raw = [channels_first(np.asarray(part.data)) for part in (train, test)]
     x_train, x_test, notes = from_bytes(raw[0], raw[1], normalize=data.normalize)
     changes = data.augment
@@ -145,31 +169,42 @@ def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
         augment=crop_and_flip if changes is True else None,
         notes=notes | {"labels": list(train.classes)},
     )
+    made = counted(made, data.root, "images", len(x_train) + len(x_test))
     return augmented(made, changes if isinstance(changes, tuple) else ())
 
 
-def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100, *, train: bool) -> Any:
-    name = type(data).__name__
-    kind = getattr(vision.datasets(), name)
+def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
+    """Return torchvision's training and test set."""
+    kind = getattr(vision.datasets(), type(data).__name__)
     root = expanded(data.root)
+    needed = vision_files.needed(kind, root)
+    found = vision_files.found(kind, root)
     try:
-        return kind(root, train=train, download=data.download)
+        if data.download or len(found) < len(needed) or list(found.values()) == needed:
+            return _parts(kind, root, data.download)
+        # The user's folder may be read-only, or in use by other runs.
+        with tempfile.TemporaryDirectory() as scratch:
+            vision_files.unpack(found, vision_files.needed(kind, Path(scratch))[0].parent)
+            return _parts(kind, Path(scratch), download=False)
     except _UNREADABLE as error:
-        raise DataError(_message(name, root, _files(kind, root), data.download, error)) from error
+        raise DataError(_message(kind, root, found, data.download, error)) from error
 
 
-def _files(kind: Any, root: Path) -> list[Path]:
-    """Return the files that torchvision needs under ``root``."""
-    if hasattr(kind, "base_folder"):
-        parts = [name for name, _ in kind.train_list + kind.test_list] + [kind.meta["filename"]]
-        return [root / kind.base_folder / name for name in parts]
-    return [root / kind.__name__ / "raw" / name.removesuffix(".gz") for name, _ in kind.resources]
+def _parts(kind: Any, root: Path, download: bool) -> list[Any]:
+    parts = [kind(root, train=train, download=download) for train in (True, False)]
+    for part in parts:
+        if len(part.data) != len(part.targets):
+            raise ValueError(f"{len(part.data):,} images have {len(part.targets):,} labels")
+    return parts
 
 
-def _message(name: str, root: Path, files: list[Path], download: bool, error: Exception) -> str:
+def _message(kind: Any, root: Path, found: dict[str, Path], download: bool, error: Exception) -> str:
     """Return a message about the required files, what is wrong with them, and how to get them."""
-    missing = [file.name for file in files if not file.is_file()]
-    looked = f"{name} needs {', '.join(file.name for file in files)} in {files[0].parent.absolute()}"
+    files = vision_files.needed(kind, root)
+    missing = [file.name for file in files if file.name not in found]
+    folder = [*found.values(), *files][0].parent.absolute()
+    packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"
+    looked = f"{kind.__name__} needs {', '.join(file.name for file in files)} in {folder}, or {packed}"
     if download:
         return f"{looked}; downloading failed: {error}"
     if missing:
@@ -178,6 +213,6 @@ def _message(name: str, root: Path, files: list[Path], download: bool, error: Ex
             "download: true."
         )
     return (
-        f"{looked}; the files exist but cannot be read ({error}). Delete that folder and set download: true "
+        f"{looked}; the files exist but cannot be read ({error}). Delete them and set download: true "
         "to download them again."
     )
