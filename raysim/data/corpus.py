@@ -6,7 +6,7 @@ import functools
 import hashlib
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -17,18 +17,18 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.token_files import TokenFile
+from raysim.data.token_indices import is_index, is_prefix
+from raysim.data.usage import HELD_OUT, LeftOut, counted
 from raysim.engine import memory
 from raysim.engine.computed_order import ComputedOrder
 from raysim.engine.file_array import CorpusArray
 from raysim.files.file_paths import PathText, existing_files
+from raysim.files.folder_names import expanded
 
 SUFFIXES = (".bin", ".npy")
+DATATROVE = ".ds"
 SAMPLED = 512  # pieces of all files together that are read at the start
 MOST_HELD = 10  # the end of the corpus gives at most one in so many windows to the test
-HELD_OUT = (
-    {"val", "valid", "validation", "dev", "eval"},
-    {"test"},
-)  # words in names, the preferred ones first
 
 
 @dataclass(frozen=True)
@@ -42,16 +42,16 @@ class Corpus(Data):
     machine needs the files at the same path.
 
     Args:
-        path: a file, a folder of .bin and .npy files, a pattern such as ``fineweb/*.bin``, or a list of these. Files
-            with "val", "valid", "validation", "dev", "eval" or "test" as a word in their name, or in that of their
-            subfolder, are not trained on, unless all have one.
+        path: a file, a folder of .bin and .npy files or of datatrove's .ds files, Megatron's prefix, a pattern such as
+            ``fineweb/*.bin``, or a list of these. Files with "val", "valid", "validation", "dev", "eval" or "test" as
+            a word in their name, or in that of their subfolder, are not trained on, unless all have one.
         vocabulary: number of different tokens, such as 50257 for GPT-2's; it may be rounded up.
         length: tokens in a window.
         test: the files to evaluate on, given as ``path`` is. None for those that ``path`` leaves out; without any, the
             end of the corpus is held out, at most a tenth of it.
         test_tokens: tokens that each evaluation uses at most: the first ones of the test files, in whole windows.
-        dtype: type of the tokens in files without a header; None for uint16, or for uint32 if the vocabulary is larger
-            than 65,536.
+        dtype: type of the tokens in files without a header or an index; None for uint16, or for uint32 if the
+            vocabulary is larger than 65,536.
 
     Paper: none. Your own data.
     """
@@ -97,7 +97,41 @@ class Corpus(Data):
             for shift in (0, 1)
         )
         note = {"tokens": y.size, "test_tokens": y_test.size, "test_files": [path.name for path in for_tests]}
-        return Dataset(x, y, x_test, y_test, CrossEntropy(), self.vocabulary, notes={"corpus": note})  # type: ignore[arg-type]
+        made = Dataset(x, y, x_test, y_test, CrossEntropy(), self.vocabulary, notes={"corpus": note})  # type: ignore[arg-type]
+        used = train.spanned(len(train))
+        ends = train.size - used
+        evaluated = test.spanned(len(tested)) if for_tests else 0
+        files = [*train.files, *(test.files if for_tests else ())]
+        return counted(
+            made,
+            "Corpus",
+            "bytes",
+            used + evaluated,
+            LeftOut("in headers", sum(file.offset for file in files)),
+            LeftOut("after the last whole window of a file", ends, "Lower Corpus.length."),
+            *self._unread([*for_training, *for_tests], test.size - evaluated if for_tests else 0, used),
+        )
+
+    def _unread(self, read: list[Path], untested: int, trained: int) -> list[LeftOut]:
+        """Return the bytes of files that are not read, and the ``untested`` ones of test files."""
+        paths = [*_listed(self.path), *_listed(self.test or ())]
+        unread = {file.resolve(): file for path in paths for place in _places(path) for file in _near(place)}
+        for file in read:
+            unread.pop(file.resolve(), None)
+        held = untested + _size(
+            unread.pop(file.resolve()) for file in _files(self.path) if file.resolve() in unread
+        )
+        missed = [file for file in unread.values() if _is_like_shard(file)]
+        # Names alone hold files out, and dev_tools.bin may be meant for training.
+        rename = 'To train on them, take "val", "dev", "test" and the like out of their names; else set Corpus.test.'
+        name = f"List files such as {missed[0]} in Corpus.path, unpacked." if missed else ""
+        return [
+            LeftOut(
+                "held out but not evaluated", held, rename if self.test is None and 2 * held > trained else ""
+            ),
+            LeftOut("in subfolders or with other endings", _size(missed), name),
+            LeftOut("in indices and other files", _size(unread.values()) - _size(missed)),
+        ]
 
     def _paths(self) -> tuple[list[Path], list[Path]]:
         """Return the files to train on, and those to evaluate on."""
@@ -151,6 +185,16 @@ class _Windows:
     def __len__(self) -> int:
         return int(self.first_F[-1])
 
+    @property
+    def size(self) -> int:
+        """Bytes of all tokens in the files."""
+        return sum(file.count * file.dtype.itemsize for file in self.files)
+
+    def spanned(self, windows: int) -> int:
+        """Return the bytes of the tokens in the first windows, targets included."""
+        each = zip(self.files, np.diff(self.first_F.clip(max=windows)).tolist(), strict=True)
+        return sum((number * self.length + 1) * file.dtype.itemsize for file, number in each if number)
+
     def read(self, shift: int, at_n: np.ndarray) -> np.ndarray:
         """Return windows, [n, length] int64: inputs with a shift of 0, targets with one of 1."""
         rows = np.empty((len(at_n), self.length), np.int64)
@@ -169,19 +213,19 @@ class _Windows:
 def _files(given: str | Sequence[str]) -> list[Path]:
     """Return the files at some paths, in their order; those of a folder or a pattern are sorted by name."""
     files: dict[Path, Path] = {}
-    for path in (given,) if isinstance(given, str) else given:
+    for path in _listed(given):
         if "://" in path:
             raise DataError(
                 f"Corpus reads local files, but {path} is a URL. Download or mount the files first."
             )
-        found = existing_files(path, "Name files of tokens, their folder, or a pattern such as shards/*.bin.")
+        found = _places(path)
         shards = [file for place in found for file in _in(place)]
         if len(shards) > 1:  # a pattern may also match indices and notes
-            shards = [file for file in shards if file.suffix in SUFFIXES] or shards
+            shards = _shards(shards) or shards
         if not shards:
             raise DataError(
-                f"{found[0].absolute()} has no .bin or .npy files. Name the folder that holds them, or a pattern such "
-                "as shards/**/*.bin."
+                f"{found[0].absolute()} has no .bin or .npy files, nor .ds files. Name the folder that holds them, or "
+                "a pattern such as shards/**/*.bin."
             )
         for file in shards:
             if files.setdefault(file.resolve(), file) is not file:
@@ -193,6 +237,35 @@ def _in(place: Path) -> list[Path]:
     """Return the shards in a folder, or the file itself."""
     if not place.is_dir():
         return [place]
-    return sorted(
-        file for file in place.iterdir() if file.suffix in SUFFIXES and not file.name.startswith(".")
-    )
+    return _shards(sorted(file for file in place.iterdir() if not file.name.startswith(".")))
+
+
+def _shards(files: list[Path]) -> list[Path]:
+    usual = [file for file in files if file.suffix in SUFFIXES and not is_index(file)]
+    return usual or [file for file in files if file.suffix == DATATROVE]
+
+
+def _listed(given: str | Sequence[str]) -> Sequence[str]:
+    return (given,) if isinstance(given, str) else given
+
+
+def _places(path: str) -> list[Path]:
+    """Return the files and folders that a path names."""
+    place = expanded(path)
+    # Megatron keeps its cache in a folder with the name of the prefix.
+    if is_prefix(place) and not (place.exists() and _in(place)):
+        return [Path(f"{place}.bin")]
+    return existing_files(path, "Name files of tokens, their folder, or a pattern such as shards/*.bin.")
+
+
+def _near(place: Path) -> list[Path]:
+    """Return the files in a folder and one level below it, or the file itself."""
+    return sorted(filter(os.path.isfile, [place, *place.glob("[!.]*"), *place.glob("[!.]*/[!.]*")]))
+
+
+def _is_like_shard(file: Path) -> bool:
+    return any(suffix.lower() in (*SUFFIXES, DATATROVE) for suffix in file.suffixes) and not is_index(file)
+
+
+def _size(files: Iterable[Path]) -> int:
+    return sum(file.stat().st_size for file in files)

@@ -15,6 +15,7 @@ from pathlib import Path
 import numpy as np
 
 from raysim.core.interfaces import DataError
+from raysim.data.token_indices import recorded_type
 
 HEADER = (
     1024  # bytes before the tokens in files of llm.c: 256 int32, which begin with format, version and count
@@ -28,7 +29,6 @@ NOT_TOKENS = {
     b"\x1f\x8b\x08": "compressed with gzip",
     b"\x28\xb5\x2f\xfd": "compressed with Zstandard",
     b"PAR1": "a Parquet file",
-    b"MMIDIDX": "an index of Megatron's",
 }
 _WIDER = {1: "uint16", 2: "uint32", 4: "int64"}  # by the bytes of a narrower type
 _WRITE = "Write tokens with np.save, or with np.array(tokens, np.uint16).tofile."
@@ -73,14 +73,15 @@ class TokenFile:
             DataError: it cannot be read, or does not hold such tokens.
         """
         try:
-            file = cls(str(path), *_layout(path, vocabulary, dtype), vocabulary, blocks)
+            recorded = recorded_type(path)
+            file = cls(str(path), *_layout(path, vocabulary, dtype, recorded), vocabulary, blocks)
             with path.open("rb", buffering=0) as opened:
                 start_n, sample = file._sample(opened.fileno())
                 file.digest = _digest(opened.fileno(), sample)
         except OSError as error:
             raise DataError(f"{path} cannot be read: {error.strerror}.") from None
         file._require_written(start_n, sample)
-        if not file.offset:
+        if not file.offset and recorded is None:
             file._require_type(sample)
         file._require_vocabulary(start_n, sample)
         return file
@@ -185,14 +186,24 @@ def _is_text(content: bytes) -> bool:
 # ---- formats ---------------------------------------------------------------------------------------------------------
 
 
-def _layout(path: Path, vocabulary: int, given: str | None) -> tuple[int, np.dtype, int]:
+def _layout(
+    path: Path, vocabulary: int, given: str | None, recorded: np.dtype | None
+) -> tuple[int, np.dtype, int]:
     """Return the bytes before the first token, the tokens' type and their number.
 
     The content decides and not the name, since files that ``np.memmap`` wrote are often called .npy.
     """
     size = path.stat().st_size
+    if recorded is not None and size:
+        if given and np.dtype(given).itemsize != recorded.itemsize:
+            raise DataError(
+                f"Corpus.dtype is {given}, but the index of {path} says {recorded}. Leave dtype out."
+            )
+        return 0, recorded, size // recorded.itemsize
     with path.open("rb") as opened:
         first = opened.read(HEADER)
+    if first.startswith(b"MMIDIDX"):
+        raise DataError(f"{path} is an index of Megatron's. Set Corpus.path={path.with_suffix('.bin')}.")
     if what := next((what for magic, what in NOT_TOKENS.items() if first.startswith(magic)), None):
         raise DataError(f"{path} is {what}, not a flat file of tokens. {_WRITE}")
     stated = _of_numpy(path) if first.startswith(b"\x93NUMPY") else _of_header(path, first, size)
