@@ -159,7 +159,8 @@ def _vocabulary(data: Data, dataset: Dataset) -> object:
     tokenizer = getattr(data, "tokenizer", None)
     if isinstance(tokenizer, (Bytes, Pretrained)):
         return tokenizer
-    return (data.path, tokenizer) if isinstance(data, Text) else dataset.notes.get("tokens")
+    tokens = dataset.notes.get("tokens")
+    return (data.path, tokenizer, tokens) if isinstance(data, Text) else tokens
 
 
 def _bytes(dataset: Dataset) -> Mapping[str, list[float]] | None:

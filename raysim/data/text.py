@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import gzip
-import re
 import zlib
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Any
 
 import numpy as np
 from pydantic import Field
@@ -14,14 +13,14 @@ from pydantic import Field
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import Count
-from raysim.data.spelling import unify_spelling
+from raysim.data.speeches import speeches_in
 from raysim.data.token_rows import windows
 from raysim.data.tokenizers import AnyTokenizer
+from raysim.data.usage import LeftOut, counted
 from raysim.files.file_paths import PathText, existing
 from raysim.files.text_files import decoded
 
-# A line such as "First Citizen:", with the white space of the empty line before it
-_SPEAKER = re.compile(r"^(?:\A|[^\S\n]*\n)([^\n:]{1,40}):[^\S\n]*\n", re.MULTILINE)
+_WHOLE = "Set Text.speakers=false to read the whole text as one stream, and split that with IID."
 
 
 @dataclass(frozen=True)
@@ -42,6 +41,9 @@ class Text(Data):
         test_fraction: share of each speaker's windows for the test, between 0 and 1; rounded, at least one.
         tokenizer: tokenizer for tokens other than characters: Words, Pretrained, or an object of transformers or
             tokenizers. Pretrained networks need their own.
+        speakers: whether lines ``NAME:`` name speakers; false reads the whole text as one stream. None takes them for
+            headings if most are words such as "Notes" or "Chapter 2", or if over half of the text precedes the first
+            (over a tenth, if no name recurs).
 
     Paper: McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learning of Deep Networks
     from Decentralized Data, 2017, https://arxiv.org/abs/1602.05629 (their Shakespeare task; this splits one
@@ -52,6 +54,7 @@ class Text(Data):
     length: Count = 80
     test_fraction: Annotated[float, Field(gt=0, lt=1)] = 0.2
     tokenizer: AnyTokenizer = None
+    speakers: bool | None = None
 
     def load(self) -> Dataset:
         """Load the windows, speaker by speaker."""
@@ -63,12 +66,19 @@ class Text(Data):
             raise DataError(f"{file.absolute()} cannot be read: {error}") from None
         # Files that were joined have their byte order marks at the beginning of lines.
         text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")
-        speeches, tokens = self._tokens(text)
-        kept = [stream for stream in speeches if len(stream) > 2 * self.length]
+        speeches, preface = speeches_in(text, self.speakers)
+        if self.speakers and len(speeches) < 2:
+            raise DataError(
+                f"{file.absolute()} has fewer than two speakers. Begin each speech with an empty line and a line "
+                "NAME:, or leave Text.speakers out."
+            )
+        streams, tokens, notes = self._tokens(text, speeches)
+        kept = [stream for stream in streams if len(stream) > 2 * self.length]
         if not kept:
             raise DataError(
                 f"{file.absolute()} has {len(text)} characters, too few for any speaker to have two windows "
                 f"of {self.length} tokens and one more. Choose a smaller length or a longer text."
+                + (f" {_WHOLE}" if len(speeches) > 1 else "")
             )
         train, test = zip(*(self._windows(stream) for stream in kept), strict=True)
         x_train, x_test = (
@@ -77,21 +87,38 @@ class Text(Data):
         )
         y_train, y_test = np.concatenate([w[:, 1:] for w in train]), np.concatenate([w[:, 1:] for w in test])
         owner = np.repeat(np.arange(len(kept)), [len(w) for w in train])
-        return Dataset(
+        made = Dataset(
             *(np.ascontiguousarray(part) for part in (x_train, y_train, x_test, y_test)),
             loss=CrossEntropy(),
             outputs=tokens,
             groups=owner if len(speeches) > 1 else None,
+            notes=notes,
         )
+        spoken = sum(map(len, speeches))
+        unspoken = (
+            LeftOut("before the first speaker", preface, _WHOLE),
+            LeftOut("in names of speakers and empty lines", len(text) - preface - spoken),
+        )
+        used = x_train.size + x_test.size + len(kept)  # a speaker's last token is only a target
+        enough = sum(map(len, kept))
+        advice = _WHOLE if len(speeches) > 1 else "Lower Text.length."
+        uncut = (
+            LeftOut("of speakers with fewer than two windows", sum(map(len, streams)) - enough, advice),
+            LeftOut("after the last whole window", enough - used, "Lower Text.length."),
+        )
+        if self.tokenizer is None:
+            return counted(made, str(file), "characters", used, *unspoken, *uncut)
+        made = counted(made, str(file), "characters", spoken, *unspoken)
+        return counted(made, str(file), "tokens", used, *uncut)
 
-    def _tokens(self, text: str) -> tuple[list[np.ndarray], int]:
-        """Return each speaker's text in tokens, and the size of the vocabulary."""
-        speeches = _speeches(text)
+    def _tokens(self, text: str, speeches: list[str]) -> tuple[list[np.ndarray], int, dict[str, Any]]:
+        """Return each speaker's text in tokens, the size of the vocabulary, and its entry for the notes."""
         if self.tokenizer is not None:
             vocabulary = self.tokenizer.fit(speeches)
-            return vocabulary.joined(speeches), vocabulary.size
+            return vocabulary.joined(speeches), vocabulary.size, vocabulary.notes()
         characters = np.unique(_code_points(text))
-        return [np.searchsorted(characters, _code_points(part)) for part in speeches], len(characters)
+        streams = [np.searchsorted(characters, _code_points(part)) for part in speeches]
+        return streams, len(characters), {"tokens": [chr(point) for point in characters]}
 
     def _windows(self, stream: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Return training and test windows, each with the token that follows it, [number, length + 1] int64."""
@@ -103,13 +130,3 @@ class Text(Data):
 
 def _code_points(text: str) -> np.ndarray:
     return np.frombuffer(text.encode("utf-32-le"), np.uint32)
-
-
-def _speeches(text: str) -> list[str]:
-    """Return each speaker's text in alphabetical order of the names; the whole text for fewer than two speakers."""
-    pieces = _SPEAKER.split(text)
-    speeches: dict[str, list[str]] = {}
-    names = unify_spelling(np.array(pieces[1::2], str)).tolist()
-    for name, speech in zip(names, pieces[2::2], strict=True):
-        speeches.setdefault(name, []).append(speech.strip("\n") + "\n")
-    return ["".join(speeches[name]) for name in sorted(speeches)] if len(speeches) > 1 else [text]
