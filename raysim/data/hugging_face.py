@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -18,11 +19,14 @@ from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
 from raysim.data.examples import NO_LABELS, Examples, TestPart, hold_out, make_dataset
 from raysim.data.extras import import_optional, require_one
+from raysim.data.image_folder import files_below, is_image
+from raysim.data.own_items import OwnItems
 from raysim.data.owners import value_of_owners
 from raysim.data.spelling import unify_spelling
 from raysim.data.token_rows import text_dataset
 from raysim.data.tokenizers import AnyTokenizer
 from raysim.data.torch_dataset import TorchDataset
+from raysim.data.usage import LeftOut, counted, is_held_out
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 from raysim.network.packed_inputs import pack
@@ -57,7 +61,8 @@ class HuggingFace(Data):
         channels: 1 reads all images as greyscale, 3 as colour; null if all are of one kind.
         classes: number of classes, if the test set may have classes that the training set lacks; or of tokens.
         normalize: standardise pixels.
-        augment: random image augmentations for training, such as [RandomCrop, RandomFlip].
+        augment: random image augmentations for training, such as [RandomCrop, RandomFlip]. They follow the data
+            set's own transform.
 
     Paper: Lhoest et al., Datasets: A Community Library for Natural Language Processing, 2021,
     https://arxiv.org/abs/2109.02846
@@ -89,12 +94,41 @@ class HuggingFace(Data):
 
     def load(self) -> Dataset:
         """Load training and test rows, transformed if the data set has a transform."""
-        if self.dataset is not None and _has_transform(splits := _as_splits(self.dataset)):
-            return self._load_transformed(splits)
-        rows = self._rows(*self._columns, self.y, self.clients)
+        splits = self._splits()
+        made = self._load_transformed(splits) if _has_transform(splits) else self._load_plain(splits)
+        if self.folder is not None and not _is_saved(expanded(self.folder)):
+            made = _with_files_counted(made, expanded(self.folder), self.subset)
+        return self._with_rows_counted(made, splits)
+
+    def _with_rows_counted(self, made: Dataset, splits: Mapping[str, Any]) -> Dataset:
+        used = {name: np.zeros(len(rows), bool) for name, rows in splits.items()}
+        for part in (self.train, self.test):
+            for piece in _pieces(self._source, splits, part) if isinstance(part, str) else ():
+                used[piece.splitname][piece.from_ : piece.to] = True
+        # Whoever names the training rows has looked at the splits.
+        missed = [
+            name for name in used if self.train == "train" and not (used[name].any() or is_held_out(name))
+        ]
+        advice = f"Set HuggingFace.train={'+'.join(['train', *missed])} to train on them, or train[:] not to."
+        left_out = [
+            LeftOut(f"of the split {name}", int((~used_n).sum()), advice if name in missed else "")
+            for name, used_n in used.items()
+        ]
+        return counted(
+            made, self._source, "rows", sum(int(used_n.sum()) for used_n in used.values()), *left_out
+        )
+
+    def _warn_of_unused(self, cause: str, *fields: str) -> None:
+        for name in fields:
+            if getattr(self, name):
+                warnings.warn(f"HuggingFace.{name} has no effect {cause}. Leave it out.", stacklevel=3)
+
+    def _load_plain(self, splits: Mapping[str, Any]) -> Dataset:
+        rows = self._rows(splits, *self._columns, self.y, self.clients)
         feature = rows.table.features[self._columns[0]]
         inputs: tuple[Input, ...] = ()
         if getattr(feature, "dtype", None) in ("string", "large_string") and len(self._columns) == 1:
+            self._warn_of_unused("on texts", "augment", "size", "channels")
             return self._text_dataset(rows)
         if self.tokenizer is not None:
             raise ConfigError(
@@ -103,6 +137,7 @@ class HuggingFace(Data):
         if isinstance(feature, import_optional("datasets", "hf").Image):
             x = self._pixels(rows)
         else:
+            self._warn_of_unused("on columns of numbers", "size", "channels")
             x, inputs = self._numbers(rows)
         train, test, names = self._examples(rows, x)
         made = make_dataset(
@@ -130,7 +165,7 @@ class HuggingFace(Data):
             raise ConfigError(
                 "the rows have no clients. Set HuggingFace.clients to the column that names them."
             )
-        rows = self._rows(column, self.clients)
+        rows = self._rows(self._splits(), column, self.clients)
         words = (
             unify_spelling(rows.array(name)[: rows.train].astype(str)) for name in (self.clients, column)
         )
@@ -141,13 +176,14 @@ class HuggingFace(Data):
             )
         return value_of_owners(owner_n, owners.tolist(), value_n, values.tolist(), rows.place)
 
-    def _rows(self, *columns: str | None) -> _Rows:
+    def _splits(self) -> Mapping[str, Any]:
         if self.hub is not None:
-            splits = _load_from_hub(self.hub, self.subset, self.revision)
-        elif self.folder is not None:
-            splits = _load_from_folder(expanded(self.folder), self.subset)
-        else:
-            splits = _as_splits(self.dataset)
+            return _load_from_hub(self.hub, self.subset, self.revision)
+        if self.folder is not None:
+            return _load_from_folder(expanded(self.folder), self.subset)
+        return _as_splits(self.dataset)
+
+    def _rows(self, splits: Mapping[str, Any], *columns: str | None) -> _Rows:
         needed = [column for column in columns if column is not None]
         return _select(self._source, splits, self.train, self.test, list(dict.fromkeys(needed)), self.clients)
 
@@ -163,13 +199,21 @@ class HuggingFace(Data):
             _refuse_overlap(self._source, self.train, self.test, [train.pieces, test.pieces])
         names = getattr(train.parts[0].features.get(self.y), "names", None)
         clients = None if self.clients is None else train.column(self.clients)
-        return TorchDataset(
+        made = TorchDataset(
             train,
             test,
             clients,
             classes=self.classes or (len(names) if names else None),
             normalize=self.normalize,
         ).load()
+        self._warn_of_unused("after the data set's own transform", "size", "channels", "tokenizer")
+        if isinstance(made.items, OwnItems) and made.items.random:
+            self._warn_of_unused("after a transform that is random itself", "augment")
+        elif made.x_train.ndim != 4 or made.x_train.dtype.kind != "f":
+            self._warn_of_unused("after a transform that does not return one image", "augment")
+        else:
+            made = augmented(made, self.augment)
+        return made
 
     def _text_dataset(self, rows: _Rows) -> Dataset:
         if self.tokenizer is None:
@@ -282,13 +326,41 @@ def _load_from_folder(folder: Path, subset: str | None) -> Mapping[str, Any]:
     datasets = import_optional("datasets", "hf")
     if not folder.is_dir():
         raise DataError(f"No folder at {folder.absolute()}. Write one with dataset.save_to_disk(folder).")
-    saved = any((folder / name).is_file() for name in ("dataset_dict.json", "state.json"))
+    saved = _is_saved(folder)
     try:
         loaded = datasets.load_from_disk(str(folder)) if saved else datasets.load_dataset(str(folder), subset)
     except Exception as error:  # from Arrow, pandas or another reader
         cause = error.__cause__ or error
         raise DataError(f"{folder.absolute()} cannot be read as a data set: {_first_line(cause)}") from error
     return _as_splits(loaded)
+
+
+def _is_saved(folder: Path) -> bool:
+    return any((folder / name).is_file() for name in ("dataset_dict.json", "state.json"))
+
+
+def _with_files_counted(made: Dataset, folder: Path, subset: str | None) -> Dataset:
+    """Count a folder's files. If some are named after splits, the library skips all others."""
+    builder = import_optional("datasets", "hf").load_dataset_builder(str(folder), subset)
+    read = {Path(file).resolve() for files in (builder.config.data_files or {}).values() for file in files}
+    others = [file for file in files_below(folder) if file.resolve() not in read]
+    endings = {".csv", ".tsv", ".jsonl", ".parquet", ".arrow", *(file.suffix for file in read)}
+    pictures = any(is_image(file.name) for file in read)
+    missed = [file for file in others if endings & set(file.suffixes) or (pictures and is_image(file.name))]
+    chosen = bool(builder.builder_configs)  # the folder's README.md lists the files
+    advice = ""
+    if missed and not chosen:
+        advice = (
+            f"To train on files such as {missed[0].name}, name and format them as the training files are."
+        )
+    return counted(
+        made,
+        str(folder),
+        "files",
+        len(read),
+        LeftOut("in no split", len(missed), advice),
+        LeftOut("of other kinds", len(others) - len(missed)),
+    )
 
 
 def _as_splits(found: Any) -> Mapping[str, Any]:

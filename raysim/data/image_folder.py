@@ -16,12 +16,14 @@ from raysim.data import image_files
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
 from raysim.data.examples import Examples, TestPart, hold_out, make_dataset
+from raysim.data.usage import LeftOut, counted
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 
 SUFFIXES = (".jpg", ".jpeg", ".png", ".gif", ".bmp", ".webp", ".tif", ".tiff", ".ppm", ".pgm")
 # Images that are not read, which is worth a warning:
 _UNREAD = (".jfif", ".jpe", ".heic", ".heif", ".avif", ".jp2", ".jxl", ".pbm", ".svg", ".dcm", ".dng")
+_NOTES = (".txt", ".md", ".csv", ".json", ".jsonl", ".xml", ".xmp", ".yaml", ".db", ".ini")
 _SHOWN = 10  # maximum names in a message
 
 
@@ -98,6 +100,19 @@ class ImageFolder(Data):
             normalize=self.normalize,
             notes={"pixels": list(x.shape[1:]), **notes},
         )
+        visible = [file.suffix.lower() for file in left_out if not hidden(file.name)]
+        unread = sum(suffix in _UNREAD for suffix in visible)
+        described = sum(suffix in _NOTES for suffix in visible)
+        advice = "If they are images, save them as .png or .jpg."
+        made = counted(
+            made,
+            str(folder),
+            "files",
+            len(images),
+            LeftOut("in formats that are not read", unread),  # even one has had its warning
+            LeftOut("with notes or annotations", described),
+            LeftOut("with unknown endings", len(visible) - unread - described, advice),
+        )
         return augmented(made, self.augment)
 
     def _examples(self, images: list[_Image], x: np.ndarray) -> Examples:
@@ -147,6 +162,15 @@ class ImageFolder(Data):
 def hidden(name: str) -> bool:
     """Return whether a system or program made a file or folder for itself."""
     return name.startswith(".") or name in ("__MACOSX", "__pycache__", "@eaDir")
+
+
+def files_below(folder: Path) -> list[Path]:
+    """Return the files in a folder and its subfolders, without hidden ones."""
+    files: list[Path] = []
+    for place, folders, names in os.walk(folder):
+        folders[:] = sorted(name for name in folders if not hidden(name))
+        files += [Path(place, name) for name in sorted(names) if not hidden(name)]
+    return files
 
 
 def is_image(name: str) -> bool:

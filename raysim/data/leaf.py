@@ -17,9 +17,11 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
 from raysim.data import image_files
 from raysim.data.examples import NO_LABELS, Client, Examples, join_clients, make_dataset
+from raysim.data.image_folder import files_below
 from raysim.data.images import levels
 from raysim.data.token_rows import text_dataset
 from raysim.data.tokenizers import AnyTokenizer, Tokenizer, Words
+from raysim.data.usage import LeftOut, counted
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 from raysim.files.text_files import decoded, encoding_of
@@ -93,9 +95,30 @@ class Leaf(Data):
     def load(self) -> Dataset:
         """Load the users' examples, in the order of the files."""
         folder = expanded(self.folder).absolute()
-        clients = self._clients(folder / "train", set())
+        opened: dict[Path, int] = {}
+        clients = self._clients(folder / "train", set(), opened)
         train = join_clients(clients)
-        test = join_clients(self._clients(folder / "test", {client.name for client in clients}))
+        test = join_clients(self._clients(folder / "test", {client.name for client in clients}, opened))
+        used = len(train.named()) + len(test.named())
+        made = self._dataset(folder, train, test)
+        beyond = "beyond Leaf.clients"
+        made = counted(made, str(folder), "clients", used, LeftOut(beyond, sum(opened.values()) - used))
+        parts = (folder / "train", folder / "test")
+        readable = {file for part in parts for file in _json_files(part)}
+        others = [file for part in parts for file in files_below(part) if file not in readable]
+        missed = sum(".json" in file.name.lower() for file in others)
+        advice = "Unpack them into train and test themselves, with the ending .json."
+        return counted(
+            made,
+            str(folder),
+            "files",
+            len(opened),
+            LeftOut(beyond, len(readable) - len(opened)),
+            LeftOut("of JSON in subfolders or with other endings", missed, advice),
+            LeftOut("of other kinds", len(others) - missed),
+        )
+
+    def _dataset(self, folder: Path, train: Examples, test: Examples) -> Dataset:
         names = _NAMES.get(self.dataset, ())
         if self.dataset == "shakespeare":
             return _next_characters(str(folder), train, test)
@@ -116,13 +139,13 @@ class Leaf(Data):
             str(folder), train, test, classes=self.classes, names=names, normalize=self.normalize
         )
 
-    def _clients(self, folder: Path, known: set[str]) -> list[Client]:
+    def _clients(self, folder: Path, known: set[str], opened: dict[Path, int]) -> list[Client]:
         """Read the users, up to ``self.clients``; from the test set those in ``known``, if it has any."""
         read = _READERS[self.dataset]
         if self.clients is None or not known:
-            return [read(user) for user in itertools.islice(_users(folder), self.clients)]
+            return [read(user) for user in itertools.islice(_users(folder, opened), self.clients)]
         mine, others = [], []
-        for user in _users(folder):
+        for user in _users(folder, opened):
             if user.name in known:
                 mine.append(read(user))
             elif not mine and len(others) < self.clients:
@@ -167,8 +190,8 @@ class _User(NamedTuple):
     y: list[Any]
 
 
-def _users(folder: Path) -> Iterator[_User]:
-    """Yield the users in the files of a folder, in the order of the files' names.
+def _users(folder: Path, opened: dict[Path, int]) -> Iterator[_User]:
+    """Yield the users in the files of a folder, in the order of the files' names; ``opened`` gets their numbers.
 
     ``num_samples`` is ignored: LEAF writes values that are too large for the test set of Shakespeare.
 
@@ -178,6 +201,7 @@ def _users(folder: Path) -> Iterator[_User]:
     seen: dict[str, Path] = {}
     for file in _json_files(folder):
         content = _json(file)
+        opened[file] = len(content["users"])
         for name in map(str, content["users"]):  # the keys of user_data are always text
             if name in seen:
                 raise DataError(

@@ -14,6 +14,7 @@ from raysim.core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
+from raysim.data.usage import LeftOut, counted, is_held_out
 from raysim.files.file_paths import PathText, existing
 
 _NEEDED = ("x_train", "y_train", "x_test", "y_test")
@@ -55,7 +56,16 @@ class Npz(Data):
             )
         except ConfigError as error:
             raise DataError(f"{file.absolute()}: {error}") from None
-        return augmented(arrays.load(), self.augment)
+        with zipfile.ZipFile(file) as archive:
+            sizes = {entry.filename.removesuffix(".npy"): entry.file_size for entry in archive.infolist()}
+        advice = f"Npz reads only {', '.join(_NEEDED)} and groups: join other examples to these."
+        others = [
+            LeftOut(f"in {name}", size, "" if is_held_out(name) else advice)
+            for name, size in sizes.items()
+            if name not in content
+        ]
+        made = counted(arrays.load(), str(file), "bytes", sum(sizes[name] for name in content), *others)
+        return augmented(made, self.augment)
 
 
 def arrays_in(file: Path, needed: tuple[str, ...], optional: tuple[str, ...]) -> dict[str, np.ndarray]:

@@ -12,6 +12,7 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.plain_copies import Name, PlainCopy
+from raysim.data.usage import counted
 from raysim.engine.file_array import FileArray, in_file
 from raysim.engine.row_file import SamePath
 from raysim.files.file_paths import PathText, existing
@@ -65,7 +66,7 @@ class OnDisk(Data):
             )
         except ConfigError as error:
             raise DataError(str(error).replace("Arrays.", "OnDisk.")) from None
-        return arrays.load()
+        return counted(arrays.load(), self.x_train, "rows", len(x_train) + len(x_test))
 
 
 def _local_file(path: str, name: Name) -> SamePath | PlainCopy:

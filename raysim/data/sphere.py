@@ -72,8 +72,8 @@ class UnitSphere(Data):
         data, name = self.data.load(), type(self.data).__name__
         if data.augment is not None:
             raise ConfigError(
-                f"UnitSphere flattens its inputs, which does not work with the random crops of {name}. Set "
-                f"{name}(augment=False)."
+                f"UnitSphere flattens its inputs, which does not work with the random crops of {name}. Leave "
+                f"{name}.augment out."
             )
         loss = data.loss
         if self.targets == "one-hot":

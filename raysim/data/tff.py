@@ -17,6 +17,7 @@ from raysim.data.extras import import_optional
 from raysim.data.images import levels
 from raysim.data.token_rows import text_dataset
 from raysim.data.tokenizers import AnyTokenizer, Characters, Tokenizer, Words
+from raysim.data.usage import LeftOut, counted
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 
@@ -74,14 +75,17 @@ class TFF(Data):
                 join_clients([self._client(file, group, name, column) for name in chosen])
                 for file, group, chosen in ((files[0], train, names), (files[1], test, tested))
             ]
-        if column not in _TEXTS:
-            return make_dataset(
-                str(files[0]), parts[0], parts[1], classes=self.classes, normalize=self.normalize
+            present = len(train) + len(test)
+        source = str(files[0])
+        if column in _TEXTS:
+            tokenizer, length = _TEXTS[column]
+            made = text_dataset(
+                source, parts[0], parts[1], self.tokenizer or tokenizer, self.length or length
             )
-        tokenizer, length = _TEXTS[column]
-        return text_dataset(
-            str(files[0]), parts[0], parts[1], self.tokenizer or tokenizer, self.length or length
-        )
+        else:
+            made = make_dataset(source, parts[0], parts[1], classes=self.classes, normalize=self.normalize)
+        used = len(names) + len(tested)
+        return counted(made, source, "clients", used, LeftOut("beyond TFF.clients", present - used))
 
     def _client(self, file: Path, groups: Any, name: str, column: str) -> Client:
         x = _array(file, groups, name, column)

@@ -12,6 +12,7 @@ import numpy as np
 from raysim.core.interfaces import DataError, Dataset, Input
 from raysim.data.examples import Examples, make_dataset
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
+from raysim.data.usage import LeftOut, counted
 from raysim.network.packed_inputs import pack
 
 _UNREAD = 0.1  # share of unknown tokens from which a pretrained tokenizer does not suit the texts
@@ -52,11 +53,20 @@ def text_dataset(
     """
     vocabulary = tokenizer.fit(train.x.tolist())
     if not len(train.y):
-        parts = [
-            next_tokens(f"{source} ({p})", e, vocabulary, length)
-            for p, e in (("train", train), ("test", test))
-        ]
-        return make_dataset(source, parts[0], parts[1], classes=vocabulary.size, notes=vocabulary.notes())
+        train, train_N = next_tokens(f"{source} (train)", train, vocabulary, length)
+        test, test_N = next_tokens(f"{source} (test)", test, vocabulary, length)
+        made = make_dataset(source, train, test, classes=vocabulary.size, notes=vocabulary.notes())
+        size_N = np.concatenate([train_N, test_N])
+        long_N = size_N > length
+        advice = f"Choose a length below {length}."
+        return counted(
+            made,
+            source,
+            "tokens",
+            train.x.size + test.x.size + long_N.sum(),  # a client's last token is only a target
+            LeftOut("of clients without a whole window", size_N[~long_N].sum(), advice),
+            LeftOut("after the last whole window", ((size_N[long_N] - 1) % length).sum(), advice),
+        )
     n = len(train.x)
     place = lambda i: train.place(i) if i < n else test.place(i - n)
     tokens, notes = to_classify([*train.x, *test.x], place, vocabulary, length)
@@ -72,7 +82,9 @@ def text_dataset(
     )
 
 
-def next_tokens(source: str, texts: Examples, vocabulary: Vocabulary, length: int) -> Examples:
+def next_tokens(
+    source: str, texts: Examples, vocabulary: Vocabulary, length: int
+) -> tuple[Examples, np.ndarray]:
     """Join each client's texts and cut them into windows: x is a window, y the window shifted by one token.
 
     Args:
@@ -82,7 +94,7 @@ def next_tokens(source: str, texts: Examples, vocabulary: Vocabulary, length: in
         length: tokens in a window.
 
     Returns:
-        The windows, client by client; clients with too little text for a window are left out.
+        The windows, client by client, and each client's number of tokens. Some may have too few for a window.
 
     Raises:
         DataError: no client has enough text.
@@ -103,7 +115,8 @@ def next_tokens(source: str, texts: Examples, vocabulary: Vocabulary, length: in
             f"Choose a length below {longest}."
         )
     owners = None if texts.clients is None else np.repeat(names, [len(row) for row in rows])
-    return Examples(cut[:, :-1], cut[:, 1:], lambda i: f"window {i}", owners, texts.client_names)
+    made = Examples(cut[:, :-1], cut[:, 1:], lambda i: f"window {i}", owners, texts.client_names)
+    return made, np.array([len(stream) for stream in streams])
 
 
 def to_classify(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -95,6 +96,12 @@ def augmented(dataset: Dataset, parts: Sequence[Augmentation]) -> Dataset:
         raise ConfigError(
             f"augment changes images of shape [channels, height, width], but these inputs have the shape "
             f"{list(x.shape[1:])} and the type {x.dtype}. Leave augment out."
+        )
+    if x.shape[3] in (1, 3) and x.shape[1] > 4:
+        warnings.warn(
+            f"augment changes images of shape [channels, height, width], but these have {list(x.shape[1:])}, so it "
+            "would flip and shift their colours. Put the channels first, as np.moveaxis(x, -1, -3) does.",
+            stacklevel=2,
         )
     noted = dataset.notes.get("bytes")
     levels = Levels(tuple(noted["mean"]), tuple(noted["std"])) if noted else Levels(spanning=_spanning(x))
