@@ -177,6 +177,7 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
     """Return torchvision's training and test set."""
     kind = getattr(vision.datasets(), type(data).__name__)
     root = expanded(data.root)
+    root = root.parent if root.is_file() else root  # the download itself was named
     needed = vision_files.needed(kind, root)
     found = vision_files.found(kind, root)
     try:

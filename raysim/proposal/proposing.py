@@ -13,12 +13,14 @@ from raysim.core.plugin import ConfigError
 from raysim.data.image_folder import hidden, is_image
 from raysim.data.tables.fields import TABLES
 from raysim.data.tables.rows import open_sources
+from raysim.data.token_indices import is_prefix
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.endings import COMPRESSED
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import table_files
+from raysim.proposal.downloads import recognised
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
 from raysim.proposal.images import images
 from raysim.proposal.leaf import leaf, leaf_folder
@@ -52,7 +54,7 @@ def propose(
         DataError: the file does not exist, or is not a kind of data that raysim can read.
         ConfigError: target or clients do not fit the data.
     """
-    if not path.exists():
+    if not (path.exists() or is_prefix(path)):
         raise DataError(f"{path} does not exist. Give {KINDS}.")
     if path.is_file() and not path.stat().st_size:
         raise DataError(f"{path} is empty: it has no columns and no text. Write it again.")
@@ -73,6 +75,8 @@ def _by_kind(path: Path, request: Request) -> Draft:
     name = path.name.lower()
     if path.is_dir():
         return _folder(path, request)
+    if draft := recognised(path, request):
+        return draft
     if name.endswith(".npz"):
         return _arrays(path, request)
     structure = structure_of(path)
@@ -107,6 +111,11 @@ def _folder(path: Path, request: Request) -> Draft:
     # A few figures may lie beside tables, and a .txt file of annotations beside each image.
     if len(pictures) > 3 * sum(file.suffix.lower() != ".txt" for file in tables):
         return images(path, pictures, request)
+    is_note = lambda file: (
+        file.suffix == ".json" or (file.suffix == ".txt" and not table_files.holds_table(file))
+    )
+    if all(map(is_note, tables)) and (draft := recognised(path, request)):
+        return draft
     if all(file.suffix.lower() == ".txt" for file in tables):
         tables = [file for file in files if table_files.holds_table(file)] or tables
     if not tables:

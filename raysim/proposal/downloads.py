@@ -1,0 +1,73 @@
+"""Recognise data that have a reader of their own: MNIST and CIFAR as they were downloaded, and files of tokens."""
+
+from __future__ import annotations
+
+import json
+import re
+import warnings
+from pathlib import Path
+
+from raysim.core.interfaces import DataError
+from raysim.core.plugin import ConfigError
+from raysim.data import CIFAR10, CIFAR100, MNIST, FashionMNIST
+from raysim.data.token_indices import is_prefix
+from raysim.data.vision_files import published_as
+from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
+
+_Kind = type[MNIST | FashionMNIST | CIFAR10 | CIFAR100]
+_NAMES: dict[_Kind, str] = {
+    MNIST: r"(train|t10k)-(images|labels)[-.]idx[13]-ubyte(\.gz)?",
+    CIFAR10: r"cifar-10-(python\.tar\.gz|batches-py)",
+    CIFAR100: r"cifar-100-python(\.tar\.gz)?",
+}
+_BELOW = ("*", "raw/*", "*MNIST/*", "*MNIST/raw/*")
+
+
+def recognised(path: Path, request: Request) -> Draft | None:
+    """Propose an experiment for a standard set of images; None for other data.
+
+    Raises:
+        DataError: the set is incomplete, or the path has tokens, whose vocabulary only the user knows.
+        ConfigError: the request names columns.
+    """
+    places = [path, *(place for pattern in _BELOW for place in sorted(path.glob(pattern)))]
+    for place in filter(Path.exists, places):
+        for kind, name in _NAMES.items():
+            if re.fullmatch(name, place.name):
+                # As a path, "." could mean the experiment's folder or the current one.
+                beside = place.parent.resolve() == request.beside.resolve()
+                return _images(kind, place if beside else place.parent, request)
+    near = [place for place in places if path in (place, place.parent) and place.is_file()]
+    if is_prefix(path) or any(file.suffix in (".bin", ".ds") for file in near):
+        raise DataError(
+            f"{path} seems to hold tokens, and only you know their vocabulary. Start from the example in "
+            f"docs/data.md, under Corpora of tokens, with data: {{name: Corpus, path: "
+            f"{json.dumps(request.shown(path), ensure_ascii=False)}, vocabulary: 50257}}; that size is GPT-2's."
+        )
+    return None
+
+
+def _images(kind: _Kind, root: Path, request: Request) -> Draft:
+    if request.target is not None or request.owner is not None:
+        raise ConfigError(
+            f"{root} has no columns. Leave out --target, and give --clients a number or leave it out."
+        )
+    if kind is MNIST and _is_fashion(root):
+        kind = FashionMNIST
+    loaded = kind(str(root)).load()
+    clients = request.number or max(2, min(10, len(loaded.y_train) // 2))
+    partition, who = at_random(clients, classes=True)
+    data = [Choice("name", kind.__name__), Choice("root", request.shown(root.absolute()))]
+    chosen = [
+        ("task", f"classification, {loaded.outputs} classes ({listed(loaded.notes['labels'])})"),
+        ("clients", who),
+        ("test", f"the set's own {len(loaded.y_test):,} test images"),
+    ]
+    summary = f"Classifies images in the format of {kind.__name__}."
+    return Draft(data, partition, [Choice("name", "CNN")], averaging(0.1, clients), summary, chosen)
+
+
+def _is_fashion(root: Path) -> bool:
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # MNIST warns of just this
+        return published_as(MNIST(str(root), normalize=False).load().y_train) == "FashionMNIST"
