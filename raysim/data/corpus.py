@@ -264,6 +264,8 @@ def _near(place: Path) -> list[Path]:
 
 
 def _is_like_shard(file: Path) -> bool:
+    if file.with_suffix("").is_file():  # it is the packed copy or the checksum of that file
+        return False
     return any(suffix.lower() in (*SUFFIXES, DATATROVE) for suffix in file.suffixes) and not is_index(file)
 
 

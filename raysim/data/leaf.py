@@ -106,7 +106,7 @@ class Leaf(Data):
         parts = (folder / "train", folder / "test")
         readable = {file for part in parts for file in _json_files(part)}
         others = [file for part in parts for file in files_below(part) if file not in readable]
-        missed = sum(".json" in file.name.lower() for file in others)
+        missed = sum(".json" in file.name.lower() and file.with_suffix("") not in readable for file in others)
         advice = "Unpack them into train and test themselves, with the ending .json."
         return counted(
             made,
@@ -115,7 +115,7 @@ class Leaf(Data):
             len(opened),
             LeftOut(beyond, len(readable) - len(opened)),
             LeftOut("of JSON in subfolders or with other endings", missed, advice),
-            LeftOut("of other kinds", len(others) - missed),
+            LeftOut("of other kinds, or packed copies", len(others) - missed),
         )
 
     def _dataset(self, folder: Path, train: Examples, test: Examples) -> Dataset:

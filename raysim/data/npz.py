@@ -58,7 +58,9 @@ class Npz(Data):
             raise DataError(f"{file.absolute()}: {error}") from None
         with zipfile.ZipFile(file) as archive:
             sizes = {entry.filename.removesuffix(".npy"): entry.file_size for entry in archive.infolist()}
-        advice = f"Npz reads only {', '.join(_NEEDED)} and groups: join other examples to these."
+        advice = (
+            f"Npz reads only {', '.join(_NEEDED)} and groups. Join other arrays to these, or remove them."
+        )
         others = [
             LeftOut(f"in {name}", size, "" if is_held_out(name) else advice)
             for name, size in sizes.items()

@@ -14,6 +14,7 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import Count
 from raysim.data.speeches import speeches_in
+from raysim.data.structured import warn_unless_prose
 from raysim.data.token_rows import windows
 from raysim.data.tokenizers import AnyTokenizer
 from raysim.data.usage import LeftOut, counted
@@ -66,6 +67,7 @@ class Text(Data):
             raise DataError(f"{file.absolute()} cannot be read: {error}") from None
         # Files that were joined have their byte order marks at the beginning of lines.
         text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")
+        warn_unless_prose(file, text)
         speeches, preface = speeches_in(text, self.speakers)
         if self.speakers and len(speeches) < 2:
             raise DataError(

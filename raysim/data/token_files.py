@@ -15,6 +15,7 @@ from pathlib import Path
 import numpy as np
 
 from raysim.core.interfaces import DataError
+from raysim.data import structured
 from raysim.data.token_indices import recorded_type
 
 HEADER = (
@@ -84,6 +85,8 @@ class TokenFile:
         if not file.offset and recorded is None:
             file._require_type(sample)
         file._require_vocabulary(start_n, sample)
+        if not file.offset:
+            structured.warn_unless_tokens(path)
         return file
 
     def read(self, start_n: np.ndarray, length: int) -> np.ndarray:
@@ -139,6 +142,8 @@ class TokenFile:
         if sample.shape[1] < ENOUGH:
             return
         if self.dtype.itemsize > 1 and _is_text(sample.tobytes()[:BLOCK]):
+            if found := structured.of_text(Path(self.path)):
+                raise DataError(f"{self.path} holds text, not tokens. {found}")
             raise DataError(
                 f"{self.path} holds text, not tokens. Use Text for it, or tokenise it first; to train on its bytes, "
                 "set dtype: uint8 and vocabulary: 256."

@@ -107,6 +107,7 @@ def test_formats_and_the_held_out_end(name, tmp_path):
     has(corpus(tmp_path, test_tokens=3 * L + 1, **fields).load(), (x[:-3], y[:-3]), (x[-3:], y[-3:]))
 
 
+@pytest.mark.filterwarnings("ignore:.*held out but not evaluated")  # test.bin is the largest file
 def test_folders_patterns_and_lists(tmp_path):
     val, first, short, last = (tokens(count, count) for count in (100, 65, 3, 200))
     paths = [
@@ -133,7 +134,7 @@ def test_a_subfolder_for_validation_is_not_trained_on(tmp_path):
         raw(tmp_path / name / "0.bin", tokens(100, seed))
     dataset = corpus(tmp_path / "**" / "*.bin").load()
     has(dataset, windows(tokens(100, 0)), windows(tokens(100, 1)))
-    assert dataset.notes == {"corpus": {"tokens": 96, "test_tokens": 96, "test_files": ["0.bin"]}}
+    assert dataset.notes["corpus"] == {"tokens": 96, "test_tokens": 96, "test_files": ["0.bin"]}
 
 
 def cut(path, by):

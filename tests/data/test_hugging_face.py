@@ -66,7 +66,7 @@ def test_saved_folders_and_parquet_files(pets, tmp_path):
         data = HuggingFace(folder=tmp_path / folder, **fields).load()
         np.testing.assert_array_equal(data.x_train, expected.x_train)
         np.testing.assert_array_equal(data.y_test, expected.y_test)
-        assert data.notes == expected.notes
+        assert {**data.notes, "usage": None} == {**expected.notes, "usage": None}  # folders also count files
 
 
 def test_hub_names_are_passed_to_the_library(pets, monkeypatch):

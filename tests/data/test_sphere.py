@@ -101,7 +101,7 @@ def test_unsupported_data():
         (rs.data.Arrays(hole, y, x, y), r"example 2"),
         (rs.data.Arrays(tokens, y, tokens, y), "tokens"),
         (rs.data.Quadratic(), "targets='labels'"),
-        (Augmented(), "augment=False"),
+        (Augmented(), "augment out"),
     ):
         with pytest.raises(rs.ConfigError, match=message):
             rs.data.UnitSphere(data).load()

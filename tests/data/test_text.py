@@ -26,6 +26,7 @@ Ay.
 """
 BRUTUS = "Good night, sweet prince; and then some more words here.\nAnother speech.\n"
 ANN = "To be or not to be: that is the question, is it not?\nIt is indeed the question that we ask today.\n"
+with_preface = pytest.mark.filterwarnings("ignore:.* are left out")  # much of so short a play is
 
 
 def write_play(tmp_path, text):
@@ -38,6 +39,7 @@ def decoded(rows):
     return ["".join(vocabulary[i] for i in row) for row in rows]
 
 
+@with_preface
 def test_windows_are_the_speakers_words(tmp_path):
     data = Text(write_play(tmp_path, PLAY), length=10).load()
     assert data.x_train.dtype == data.y_train.dtype == np.int64
@@ -57,6 +59,7 @@ def test_windows_are_the_speakers_words(tmp_path):
     assert decoded(data.x_test) == expected
 
 
+@with_preface
 def test_words_as_tokens(tmp_path):
     data = Text(write_play(tmp_path, PLAY), length=4, tokenizer=Words()).load()
     words = Words().fit([ANN, BRUTUS, "Ay.\n"]).words
@@ -66,6 +69,7 @@ def test_words_as_tokens(tmp_path):
     assert data.outputs == len(words)
 
 
+@with_preface
 def test_speakers_with_a_single_window_are_left_out(tmp_path):
     data = Text(write_play(tmp_path, PLAY), length=(len(BRUTUS) + 1) // 2).load()
     assert set(data.groups) == {0}
@@ -85,6 +89,7 @@ def test_plain_prose_has_no_groups(tmp_path):
     assert data.outputs == len(set("It was a dark and stormy night. "))
 
 
+@with_preface
 def test_partitions_of_a_text(tmp_path):
     data = Text(write_play(tmp_path, PLAY), length=10).load()
     assert len(ByGroup().split(data, 0)) == 2

@@ -76,6 +76,7 @@ def test_stack_overflow(tmp_path):
         TFF(tmp_path, length=12).load()
 
 
+@pytest.mark.filterwarnings("ignore:.*tokens are left out")  # the texts are hardly longer than a window
 def test_shakespeare(tmp_path):
     for part in ("train", "test"):
         write(tmp_path / f"shakespeare_{part}.h5", {"HAMLET": {"snippets": ["Hark!", "When?"]}})

@@ -34,7 +34,7 @@ def content(data):
     return (
         [None if array is None else np.asarray(array).tolist() for array in arrays],
         data.outputs,
-        data.notes,
+        {**data.notes, "usage": None},  # it counts the bytes and white space of each form
     )
 
 
@@ -144,6 +144,7 @@ def npz(folder, arrays):
     return content(rs.data.Npz(folder / "data.npz").load())
 
 
+@pytest.mark.filterwarnings("ignore:.* bytes are left out. \\d+ in notes")  # they are large beside 8 rows
 @pytest.mark.parametrize("change", CHANGED)
 def test_any_form_of_an_archive_gives_the_clean_ones_result(change, tmp_path):
     assert npz(tmp_path, ARRAYS | CHANGED[change]) == npz(tmp_path, ARRAYS)

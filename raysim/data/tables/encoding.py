@@ -24,6 +24,7 @@ from raysim.data.tables.prediction_rows import category_numbers, label_type
 from raysim.data.tables.splits import Split
 from raysim.data.token_rows import padded, to_classify
 from raysim.data.tokenizers import Tokenizer, Vocabulary
+from raysim.data.usage import counted
 from raysim.engine import memory
 from raysim.files.tables.columns import Numbers, Words
 from raysim.files.tables.csv_files import CsvFile
@@ -115,7 +116,7 @@ def dataset(
     rows, clients = columns.rows, columns.clients
     y_train, y_test, y_note = _target(rows, columns.y, split, standardize_y)
     x = encoded()
-    return Dataset(
+    made = Dataset(
         x.x_train,
         y_train,
         x.x_test,
@@ -138,6 +139,7 @@ def dataset(
             "standardize": standardize,
         },
     )
+    return counted(made, rows.sources[0].name, "rows", len(y_train) + len(y_test), *split.left_out)
 
 
 def _format(rows: Rows) -> dict[str, str]:

@@ -13,6 +13,7 @@ from raysim.core.interfaces import DataError
 from raysim.data.examples import draw_test_examples
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Missing
+from raysim.data.usage import LeftOut
 from raysim.files.tables.columns import Numbers, Words, as_column
 from raysim.files.tables.names import TOTAL
 from raysim.files.tables.rows import Rows
@@ -31,6 +32,7 @@ class Split:
             rows have no clients.
         clients: names of the clients with training rows.
         missing: number of missing values by column.
+        left_out: the other rows.
     """
 
     train_m: np.ndarray
@@ -38,6 +40,7 @@ class Split:
     client_n: np.ndarray | None
     clients: list[str]
     missing: dict[str, int]
+    left_out: tuple[LeftOut, ...] = ()
 
 
 def split(
@@ -69,6 +72,7 @@ def split(
     used_n, counts = _complete(columns, missing)
     if missing == "drop":
         _refuse_totals(rows, needed, used_n)
+    complete = int(used_n.sum())
     share = test if isinstance(test, float) else None
     if clients and (min_rows or per_client or share):
         used_n = _large_enough(rows, clients, used_n & ~tested_n, min_rows) | (used_n & tested_n)
@@ -85,12 +89,28 @@ def split(
         raise DataError(
             f"{rows.sources[0].name} leaves no {what} rows, out of {np.count_nonzero(used_n):,}. Change Table.test."
         )
+    left_out = (
+        LeftOut("with missing values", len(rows) - complete, _to_keep(columns, counts)),
+        LeftOut("of clients with too few", complete - int(used_n.sum()), "Lower Table.min_rows."),
+    )
     if clients is None:
-        return Split(train_m, test_m, None, [], counts)
+        return Split(train_m, test_m, None, [], counts, left_out)
     known = np.unique(clients.code_n[train_m])
     number_K = np.full(len(clients.words) + 1, len(known))
     number_K[known] = np.arange(len(known))
-    return Split(train_m, test_m, number_K[clients.code_n], [clients.words[k] for k in known], counts)
+    return Split(
+        train_m, test_m, number_K[clients.code_n], [clients.words[k] for k in known], counts, left_out
+    )
+
+
+def _to_keep(columns: Columns, counts: dict[str, int]) -> str:
+    """Return how to keep the rows with missing values."""
+    features = {column.name for column in columns.features}
+    worst = max(counts, key=lambda name: counts[name], default="")
+    if worst not in features:
+        return f"Fill in {worst!r}, which lacks the most."
+    fill = ", or set Table.missing='mean'" if features.issuperset(counts) else ""
+    return f"{worst!r} lacks the most: name the other columns in Table.features{fill}."
 
 
 def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str, int]]:

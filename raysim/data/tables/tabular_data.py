@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
+from raysim.data.image_folder import files_below
 from raysim.data.owners import value_of_owners
 from raysim.data.spelling import warn_of_letter_case
 from raysim.data.tables.fields import (
@@ -24,6 +26,9 @@ from raysim.data.tables.fields import (
     TestFile,
 )
 from raysim.data.tokenizers import AnyTokenizer
+from raysim.data.usage import LeftOut, counted
+from raysim.files.file_paths import matching
+from raysim.files.folder_names import expanded
 from raysim.files.tables.endings import EXCEL
 from raysim.files.tables.names import position_of
 
@@ -177,7 +182,22 @@ class Table(Data):
             inputs = partial(encoding.encode, columns, rows, self.encode, self.missing, self.standardize)
         else:
             inputs = partial(encoding.encode_texts, columns, rows, self._texts, self.tokenizer, self.length)
-        return encoding.dataset(columns, rows, inputs, self.missing, self.standardize, self.standardize_y)
+        made = encoding.dataset(columns, rows, inputs, self.missing, self.standardize, self.standardize_y)
+        return self._with_files_counted(made)
+
+    def _with_files_counted(self, made: Dataset) -> Dataset:
+        """Count the files of folders, of which only Parquet files are read."""
+        paths = (self.path, self.test.path if isinstance(self.test, TestFile) else None)
+        places = [place for path in paths if isinstance(path, str) for place in matching(expanded(path))]
+        below = {file: file.relative_to(place) for place in places for file in files_below(place)}
+        if not below:
+            return made
+        read = set(map(Path, made.notes["files"]))
+        others = [inner for file, inner in below.items() if file not in read]
+        notes = sum(f.suffix == ".md" or any(part.startswith("_") for part in f.parts) for f in others)
+        advice = "If they hold rows, save them as Parquet with that ending."
+        missed = LeftOut("that do not end in .parquet", len(others) - notes, advice)
+        return counted(made, str(places[0]), "files", len(read), missed, LeftOut("with notes or logs", notes))
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""

@@ -1,0 +1,55 @@
+"""Notice structured files among those that are read as prose or as tokens."""
+
+from __future__ import annotations
+
+import re
+import warnings
+from pathlib import Path
+
+_BINARY = {  # by their first bytes
+    rb"\x89HDF\r\n": "HDF5",
+    rb"ARROW1|\xff{4}...\0\x10\0\0\0": "Arrow",
+    rb"SQLite format": "SQLite",
+    rb"%PDF-": "PDF",
+    rb"\x89PNG\r\n": "PNG",
+    rb"BZh\d1AY&SY": "a bzip2 archive",
+    rb"\xfd7zXZ": "an xz archive",
+    rb".{257}ustar": "a tar archive",
+    rb"\x80[\4\5]\x95....\0{4}": "a pickle",
+    rb'....\0{4}\{"': "safetensors",
+}
+
+
+def of_text(file: Path) -> str:
+    """Return what a file of text holds and how to read that; "" for prose."""
+    from raysim.files.tables.structure import NO_TABLES, structure_of  # imports pyarrow, which takes a while
+
+    structure = structure_of(file)
+    if structure is None:
+        return ""
+    table = "" if structure in NO_TABLES else " To predict a column, use Table."
+    return (
+        f"It looks like {structure}.{table} For a language model, write its texts alone to a file for Text."
+    )
+
+
+def warn_unless_prose(file: Path, text: str) -> None:
+    """Warn if a file with this text is structured, or binary."""
+    binary = (
+        "It has control characters, as archives and tokens do. Unpack an archive; for tokens, use Corpus."
+    )
+    if found := binary if re.search("[\0-\6]", text[:1024]) else of_text(file):
+        warnings.warn(f"Text reads {file} as prose. {found}", stacklevel=3)
+
+
+def warn_unless_tokens(file: Path) -> None:
+    """Warn if a file without a header is structured. Its bytes may well be valid tokens."""
+    with file.open("rb") as opened:
+        first = opened.read(4096)
+    found = ""
+    if kinds := [kind for start, kind in _BINARY.items() if re.match(start, first, re.DOTALL)]:
+        found = f"It looks like {kinds[0]}. Write the tokens alone to a file, with np.save."
+    elif first.startswith((b"\xff\xfe", b"\xfe\xff")) or min(first) >= ord("\t"):  # text in some encoding
+        found = of_text(file)
+    if found:
+        warnings.warn(f"Corpus reads all bytes of {file} as tokens. {found}", stacklevel=3)
