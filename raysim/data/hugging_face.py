@@ -347,7 +347,8 @@ def _with_files_counted(made: Dataset, folder: Path, subset: str | None) -> Data
     endings = {".csv", ".tsv", ".jsonl", ".parquet", ".arrow", *(file.suffix for file in read)}
     pictures = any(is_image(file.name) for file in read)
     missed = [file for file in others if endings & set(file.suffixes) or (pictures and is_image(file.name))]
-    chosen = bool(builder.builder_configs)  # the folder's README.md lists the files
+    card = folder / "README.md"
+    chosen = card.is_file() and b"\nconfigs:" in card.read_bytes()  # its authors have listed the files
     advice = ""
     if missed and not chosen:
         advice = (

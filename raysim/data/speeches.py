@@ -29,7 +29,9 @@ def speeches_in(text: str, speakers: bool | None) -> tuple[list[str], int]:
     pieces = _SPEAKER.split(text)
     names = unify_spelling(np.array(pieces[1::2], str)).tolist()
     preface = len(pieces[0])
-    if len(set(names)) < 2 or not (_is_play(names, preface / len(text)) if speakers is None else speakers):
+    if len(set(names)) < 2 or not (
+        _is_play(names, pieces[0], pieces[2::2]) if speakers is None else speakers
+    ):
         return [text], 0
     speeches: dict[str, list[str]] = {}
     for name, speech in zip(names, pieces[2::2], strict=True):
@@ -37,9 +39,16 @@ def speeches_in(text: str, speakers: bool | None) -> tuple[list[str], int]:
     return ["".join(speeches[name]) for name in sorted(speeches)], preface
 
 
-def _is_play(names: Sequence[str], preface: float) -> bool:
-    """Return whether names are those of speakers, given the share of the text before the first."""
+def _is_play(names: Sequence[str], preface: str, speeches: Sequence[str]) -> bool:
+    """Return whether names are those of speakers, given the text before the first and that after each."""
     if 2 * sum(bool(_HEADING.fullmatch(name)) for name in names) > len(names):
         return False
-    take_turns = len(set(names)) < len(names)
-    return preface <= (0.5 if take_turns else LITTLE)
+    if not preface.strip():
+        return True
+    share = len(preface) / (len(preface) + sum(map(len, speeches)))
+    if len(set(names)) <= 0.75 * len(names):  # they take turns
+        return share <= 0.5
+    # Prose announces a list or a quotation with a phrase, and sets it off with white space.
+    pairs = zip(names, speeches, strict=True)
+    announced = sum(len(name.split()) > 3 or speech[:1].isspace() for name, speech in pairs)
+    return share <= LITTLE and 2 * announced < len(names)

@@ -43,8 +43,8 @@ class Text(Data):
         tokenizer: tokenizer for tokens other than characters: Words, Pretrained, or an object of transformers or
             tokenizers. Pretrained networks need their own.
         speakers: whether lines ``NAME:`` name speakers; false reads the whole text as one stream. None takes them for
-            headings if most are words such as "Notes" or "Chapter 2", or if over half of the text precedes the first
-            (over a tenth, if no name recurs).
+            headings if most are words such as "Notes" or "Chapter 2", if much of the text precedes the first, or if
+            they hardly recur and announce lists or quotations.
 
     Paper: McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learning of Deep Networks
     from Decentralized Data, 2017, https://arxiv.org/abs/1602.05629 (their Shakespeare task; this splits one

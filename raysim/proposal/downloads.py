@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import warnings
@@ -9,7 +10,7 @@ from pathlib import Path
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.data import CIFAR10, CIFAR100, MNIST, FashionMNIST
+from raysim.data import CIFAR10, CIFAR100, MNIST, Corpus, FashionMNIST
 from raysim.data.token_indices import is_prefix
 from raysim.data.vision_files import published_as
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
@@ -38,12 +39,22 @@ def recognised(path: Path, request: Request) -> Draft | None:
                 beside = place.parent.resolve() == request.beside.resolve()
                 return _images(kind, place if beside else place.parent, request)
     near = [place for place in places if path in (place, place.parent) and place.is_file()]
-    if is_prefix(path) or any(file.suffix in (".bin", ".ds") for file in near):
+    named = is_prefix(path) or any(file.suffix in (".bin", ".ds") for file in near)
+    if named and (vocabulary := _vocabulary(path)):
         raise DataError(
             f"{path} seems to hold tokens, and only you know their vocabulary. Start from the example in "
             f"docs/data.md, under Corpora of tokens, with data: {{name: Corpus, path: "
-            f"{json.dumps(request.shown(path), ensure_ascii=False)}, vocabulary: 50257}}; that size is GPT-2's."
+            f"{json.dumps(request.shown(path), ensure_ascii=False)}, vocabulary: {vocabulary}}}. Put in the size of "
+            "your tokenizer."
         )
+    return None
+
+
+def _vocabulary(path: Path) -> int | None:
+    """Return a usual size of vocabulary with which ``Corpus`` reads a path; None if it holds no tokens."""
+    for size in (50_257, 1 << 16, 1 << 18):
+        with contextlib.suppress(DataError):
+            return Corpus(str(path), size, length=8, test_tokens=1 << 16).load().outputs
     return None
 
 

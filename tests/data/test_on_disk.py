@@ -82,7 +82,8 @@ def test_all_formats_equal_arrays_in_memory(tmp_path, write, url):
     assert isinstance(found.x_train, FileArray)
     for name in ("x_train", "y_train", "x_test", "y_test", "groups"):
         np.testing.assert_array_equal(getattr(found, name)[:], getattr(expected, name))
-    assert (found.outputs, found.loss, found.notes) == (expected.outputs, expected.loss, expected.notes)
+    notes = {**expected.notes, "usage": found.notes["usage"]}  # only readers of files count
+    assert (found.outputs, found.loss, found.notes) == (expected.outputs, expected.loss, notes)
 
 
 @pytest.mark.parametrize(

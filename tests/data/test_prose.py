@@ -17,6 +17,7 @@ BOOKS = {
     "headings at the end": f"{PAGE * 9}Notes:\n{PAGE}References:\n{PAGE}",
     "in another language": f"{PAGE}Anmerkungen:\n{PAGE}Quellen:\n{PAGE}",
     "chapters": "".join(f"Chapter {n}:\n{PAGE}Notes:\n{PAGE}" for n in ("I", "II", "3")),
+    "a manual": f"A manual\n\nTo install it, type:\nmake\n{PAGE}Options:\n\n{PAGE}",
     "an interview at the end": PAGE * 9 + f"Q:\n{PAGE}A:\n{PAGE}" * 2,
 }
 

@@ -16,7 +16,7 @@ RIGHTLY_NOTHING = {
     "Execution.* Placement.* Simulation.execution Simulation.placement": "how and where to compute, not what",
     "Simulation.name": "names the folder",
     "*.mask": "marks padding, and joined text has none",
-    "ImageFolder.channels Stop.mode Table.target": "one value states what is detected without it",
+    "ImageFolder.channels Stop.mode Table.target Text.speakers": "one value states what is detected without it",
     "MajorityVote.zeros": "one value states the vote's own default",
     "SGD.lr-under-MajorityVote": "the optimiser must have one; the rule's own lr is the step, and a schedule warns",
 }

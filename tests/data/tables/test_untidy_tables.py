@@ -103,6 +103,7 @@ def test_empty_cells_are_missing_also_in_quotes(column, quoting):
             load(blank)
 
 
+@pytest.mark.filterwarnings("ignore:.*47 of 400 rows are left out")
 def test_clients_called_na():
     frame = sales()
     frame["store"] = frame["store"].replace("s03", "NA")
