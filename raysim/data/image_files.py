@@ -93,7 +93,7 @@ def _read(
             if not deep and file.mode in ("I", "F"):
                 raise DataError(
                     f"{place(i)} holds signed or real numbers, or 32 bits (Pillow's mode {file.mode}), so it has no "
-                    "value for white. Save it with 8 or 16 bits, or use data.Arrays."
+                    "value for white. Save it with 8 or 16 bits, or use data.Arrays with its values as floats."
                 )
             wanted = channels or (1 if file.mode in GREY else 3)
             if isinstance(file, ImageFile.ImageFile) and file.format == "TIFF":
@@ -144,7 +144,7 @@ def _refuse_faint(images: np.ndarray, deep_m: np.ndarray, place: Callable[[int],
     if levels < _FAINT:
         raise DataError(
             f"{place(int(deep_m[0]))} and all other images of 16 bits use so little of that range that only {levels} "
-            "of 256 shades would be left. Stretch their values to 0..65535, or read them into data.Arrays."
+            "of 256 shades would be left. Stretch their values to 0..65535, or read them into data.Arrays as floats."
         )
 
 

@@ -123,7 +123,7 @@ def _folder(path: Path, request: Request) -> Draft:
     if all(map(is_note, tables)) and (draft := recognised(path, request)):
         return draft
     if all(file.suffix.lower() == ".txt" for file in tables):
-        tables = [file for file in files if table_files.holds_table(file)] or tables
+        tables = table_files.by_content(files) or tables
     if not tables:
         raise DataError(f"{path} has no data that raysim reads. Give {KINDS}.")
     return table(table_files.within(path, tables), request)

@@ -50,6 +50,7 @@ def target(columns: Sequence[Column], unlabelled: Collection[str]) -> tuple[Colu
     called = lambda known: [c for word in known for c in columns if words[c.name] == [word]]
     coordinates = called(["x"]) and called(["z"]) and columns[-1] not in called(["y"])
     plain = [c for c in columns if c.error or not (c.flaw or (c.coded and _names_things(c)))]
+    plain = [c for c in plain if len(c.rows_K) != 1]
     usual = [
         c for c in plain if names.owner_rank(c.name) is None and not names.ends(c.name, names.CIRCUMSTANCES)
     ]

@@ -156,7 +156,8 @@ def _useless(column: Column, *, first: bool) -> str:
     rows, present = len(column.value_n), int(column.rows_K.sum())
     if _INDEX.fullmatch(name):
         return "the index of a DataFrame"
-    if different == 1:
+    ticks = isinstance(values, Words) and present < 0.9 * rows  # an empty cell says no
+    if different == 1 and not ticks:
         return "a single value"
     if isinstance(values, Words) and _is_text(name, values.words):
         return TEXT

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import glob
 import os
+from collections import defaultdict
 from collections.abc import Sequence
 from itertools import takewhile
 from pathlib import Path
@@ -38,7 +39,17 @@ def is_table(file: Path) -> bool:
     return file.name.lower().endswith(TABLES) and not _is_aside(file)
 
 
-def holds_table(file: Path) -> bool:
+def by_content(files: Sequence[Path]) -> list[Path]:
+    """Return the tables among some files. The first few with an ending stand for all that have it."""
+    alike = defaultdict[str, list[Path]](list)
+    for file in files:
+        if not _is_aside(file):
+            alike[file.suffix.lower()].append(file)
+    tables = [*filter(_holds_table, alike.pop("", []))]
+    return tables + [file for group in alike.values() if any(map(_holds_table, group[:5])) for file in group]
+
+
+def _holds_table(file: Path) -> bool:
     """Return whether a file of text is a table by its content."""
     return file.is_file() and not _is_aside(file) and structure_of(file) not in (None, *NO_TABLES)
 
@@ -51,7 +62,7 @@ def _is_aside(file: Path) -> bool:
 def _spelled_out(name: str) -> str:
     """Return a file's name with "train" and "test" for the endings of UCI and libsvm."""
     stem, *endings = name.split(".")
-    if names.part_of(name):
+    if names.part_of(name) or name.lower().endswith(TABLES):
         return name
     return ".".join([stem, *(_PARTS.get(ending.lower(), ending) for ending in endings)])
 
@@ -77,7 +88,7 @@ def beside(file: Path) -> TableFiles:
         f
         for part in ("test", "validation")
         for f in alike
-        if names.part_of(_spelled_out(f.name)) == part and (is_table(f) or holds_table(f))
+        if names.part_of(_spelled_out(f.name)) == part and (is_table(f) or _holds_table(f))
     ]
     return TableFiles(file, tests)
 

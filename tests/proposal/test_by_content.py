@@ -164,6 +164,11 @@ def test_too_many_features_are_refused():
         rs.data.Table("wide", "label").load()
 
 
+def test_columns_of_ticks_are_inputs():
+    ROWS[["label"]].assign(milk=["t", None, None, "t"] * 10).to_csv("a.csv", index=False)
+    assert len(np.unique(new("a.csv").data.load().x_train, axis=0)) == 2
+
+
 def test_nominal_numbers_are_categories():
     sparse_arff(ROWS, "a.arff")
     assert_same(rs.data.Table("a.arff", "a").load(), rs.data.Table(ROWS, "a", categories=["label"]).load())
@@ -190,8 +195,9 @@ def test_names_are_told_from_values(first, below, values):
     "start", ["", "[Enter Ann]\n", "{Preface}\n", "1 12:30\n", '"Open quote\n', "# Title\n"]
 )
 def test_prose_is_not_structured(start):
-    Path("a.txt").write_text(start + PROSE)
-    assert structure_of(Path("a.txt")) is None
+    for end in ("\n", "\n\t"):
+        Path("a.txt").write_text(start + PROSE.replace("\n", end))
+        assert structure_of(Path("a.txt")) is None
 
 
 @pytest.mark.parametrize(
@@ -210,7 +216,7 @@ LEAF = {
     "femnist": ([1.0, 0.0] * 392, [0, 1]),
     "celeba": ("1.jpg", [0, 1]),
     "shakespeare": ("to be or", [" ", "e"]),
-    "reddit": ([["<BOS>", *"abcdefghijklm"]], [{}, {}]),
+    "reddit": ([["<BOS>", *"abcdefghijklmnopqrs"]], [{}, {}]),
 }
 
 
@@ -221,6 +227,7 @@ def write_leaf(folder, x, y):
         Path(folder, part, "a.json").write_text(json.dumps({"users": [*users], "user_data": users}))
 
 
+@pytest.mark.filterwarnings("ignore:.*after the last whole window")
 @pytest.mark.parametrize("dataset", LEAF)
 def test_folders_of_leaf(dataset):
     write_leaf("leaf/data", *LEAF[dataset])

@@ -71,6 +71,8 @@ class CsvFile(TextTable):
         if share < _EVEN or len(rows) < 3 or len(self.names) < 2:
             return False
         columns = [[cell.strip() for cell in column] for column in zip(*rows, strict=True)]
+        if sum(2 * len(filled(column)) > len(rows) for column in columns) < 2:
+            return False  # lines that are indented by a tab, or end in a comma
         if self._between == _SPACES:
             return share_of_numbers(self._first[1:]) >= 0.3
         single = lambda column: sum(len(cell.split()) == 1 for cell in column) >= _EVEN * len(rows)

@@ -14,7 +14,7 @@ Format = Literal["JSON", "JSON Lines", "ARFF", "libsvm", "XML"]
 
 _BEGINNING = 1 << 18  # bytes
 _JSON = re.compile(r'(\[\s*)?\{\s*"[^"\n]*"\s*:|\[\s*\[\s*("|[-\d.eE+]+\s*,)')
-_LIBSVM = re.compile(r"[-+.,\deE]+(\s+qid:\d+)?(\s+(0|[1-9]\d*):([-+.\deE]+|nan))*\s*(#.*)?")
+_LIBSVM = re.compile(r"[-+]?[.,\d]+([eE][-+]?\d+)?(\s+qid:\d+)?(\s+(0|[1-9]\d*):([-+.\deE]+|nan))*\s*(#.*)?")
 
 
 def beginning(file: Path, progress: Progress) -> str:

@@ -105,7 +105,9 @@ class TextTable(Source):
         self._header = line - 1
         self._first = records[start:]
         used = width
-        if width != self.form.width and not any(filled(cells[width - 1 :]) for _, cells in self._rows()):
+        if self.form.width not in (width, width + 1) and not any(
+            filled(cells[width - 1 :]) for _, cells in self._rows()
+        ):
             used -= 1  # a separator ends each line
         self._columns = self._numbered_names(used) + [""] * (width - used)
         self._name_columns()
