@@ -52,7 +52,7 @@ def recognised(path: Path, request: Request) -> Draft | None:
 
 def _vocabulary(path: Path) -> int | None:
     """Return a usual size of vocabulary with which ``Corpus`` reads a path; None if it holds no tokens."""
-    for size in (50_257, 1 << 16, 1 << 18):
+    for size in (50_257, 1 << 18):  # with 65,536, any bytes would pass
         with contextlib.suppress(DataError):
             return Corpus(str(path), size, length=8, test_tokens=1 << 16).load().outputs
     return None

@@ -229,6 +229,7 @@ def write_leaf(folder, x, y):
 
 @pytest.mark.filterwarnings("ignore:.*after the last whole window")
 @pytest.mark.parametrize("dataset", LEAF)
+@pytest.mark.filterwarnings("ignore:.*tokens are left out")  # the comments are hardly longer than a window
 def test_folders_of_leaf(dataset):
     write_leaf("leaf/data", *LEAF[dataset])
     Path("leaf/data/raw/img_align_celeba").mkdir(parents=True)
