@@ -12,18 +12,23 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.image_folder import hidden, is_image
 from raysim.data.tables.fields import TABLES
-from raysim.data.tables.rows import open_sources
+from raysim.data.token_indices import is_prefix
+from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.dialect import CsvFormat
+from raysim.files.tables.endings import COMPRESSED
+from raysim.files.tables.rows import without_fields
 from raysim.files.tables.sources import Progress
-from raysim.files.tables.text_tables import TextTable
+from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.proposal import table_files
+from raysim.proposal.downloads import recognised
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
 from raysim.proposal.images import images
+from raysim.proposal.leaf import leaf, leaf_folder
 from raysim.proposal.tables import table
 
 KINDS = (
-    "a table (.csv, .tsv, .txt, also compressed, .xlsx, .jsonl, .parquet, or a folder of them), a folder of images "
-    "with a folder for each class, a text (.txt), or arrays (.npz)"
+    "a table (separated values, JSON, ARFF or libsvm, also compressed, .xlsx, .parquet, or a folder of them), a folder "
+    "of images with a folder for each class, a folder of LEAF, a text (.txt), or arrays (.npz)"
 )
 
 
@@ -40,7 +45,7 @@ def propose(
     Args:
         path: the data.
         beside: folder of the experiment's file, against which its paths are resolved.
-        target: the column to predict, or one of the classes of images; None to guess.
+        target: the column to predict or its number, or one of the classes of images; None to guess.
         clients: their number, the column that names them, or the folder of one; None to guess.
         texts: the columns of text to predict from, or "none"; () to guess.
         encoder: name or folder of the pretrained network for a text; None to choose one.
@@ -49,7 +54,7 @@ def propose(
         DataError: the file does not exist, or is not a kind of data that raysim can read.
         ConfigError: target or clients do not fit the data.
     """
-    if not path.exists():
+    if not (path.exists() or is_prefix(path)):
         raise DataError(f"{path} does not exist. Give {KINDS}.")
     if path.is_file() and not path.stat().st_size:
         raise DataError(f"{path} is empty: it has no columns and no text. Write it again.")
@@ -57,8 +62,10 @@ def propose(
     if number is not None and number < 1:
         raise ConfigError(f"--clients is {number}. Give at least 1, or the column that names the clients.")
     named = () if list(texts) == ["none"] else tuple(texts) or None
-    draft = _by_kind(path, Request(beside, target, None if number else clients, number, named, encoder))
-    if (named or encoder) and not any(choice.name == "text" for choice in draft.data):
+    with without_fields():  # there is no file yet in which to set them
+        draft = _by_kind(path, Request(beside, target, None if number else clients, number, named, encoder))
+    fields = {choice.name for choice in draft.data}
+    if (named and "text" not in fields) or (encoder and "tokenizer" not in fields):
         raise ConfigError(
             f"--text and --encoder are for a table's column of free text, but none of {path} is used. Name one with "
             "--text, or leave these options out."
@@ -70,21 +77,37 @@ def _by_kind(path: Path, request: Request) -> Draft:
     name = path.name.lower()
     if path.is_dir():
         return _folder(path, request)
+    if draft := recognised(path, request):
+        return draft
     if name.endswith(".npz"):
         return _arrays(path, request)
-    if name.endswith(".txt") and not _has_columns(path):
-        return _text(path, request)
-    if name.endswith(TABLES):
+    structure = structure_of(path)
+    if structure in NO_TABLES:
+        raise DataError(
+            f"{path} is {structure}, in which raysim finds no columns. Save it as CSV, with a line for each example."
+        )
+    if not structure and name.endswith((".txt", ".txt.gz")):
+        return _text_or_table(path, request)
+    if structure or name.endswith((*TABLES, *COMPRESSED, ".data", ".dat")):
         return table(table_files.beside(path), request)
     raise DataError(f"{path} is of no kind that raysim reads. Give {KINDS}.")
 
 
-def _has_columns(file: Path) -> bool:
-    source = open_sources(str(file), CsvFormat(), Progress())[0]
-    return isinstance(source, TextTable) and source.is_table
+def _text_or_table(file: Path, request: Request) -> Draft:
+    source = CsvFile(file, CsvFormat(), Progress())
+    if source.is_table and (request.target or not source.may_be_prose):
+        return table(table_files.beside(file), request)
+    draft = _text(file, request)
+    if source.is_table:
+        doubt = f"lines have {len(source.names)} {source.kind}; if it is a table, give --target -1 or another column"
+        draft.chosen = [*draft.chosen, ("check", doubt)]
+    return draft
 
 
 def _folder(path: Path, request: Request) -> Draft:
+    if found := leaf_folder(path):
+        _without_columns(path, request)
+        return leaf(found, request)
     files = list[Path]()
     for place, folders, names in os.walk(path, followlinks=True):
         folders[:] = sorted(name for name in folders if not hidden(name))
@@ -94,6 +117,13 @@ def _folder(path: Path, request: Request) -> Draft:
     # A few figures may lie beside tables, and a .txt file of annotations beside each image.
     if len(pictures) > 3 * sum(file.suffix.lower() != ".txt" for file in tables):
         return images(path, pictures, request)
+    is_note = lambda file: (
+        file.suffix == ".json" or (file.suffix == ".txt" and not table_files.holds_table(file))
+    )
+    if all(map(is_note, tables)) and (draft := recognised(path, request)):
+        return draft
+    if all(file.suffix.lower() == ".txt" for file in tables):
+        tables = table_files.by_content(files) or tables
     if not tables:
         raise DataError(f"{path} has no data that raysim reads. Give {KINDS}.")
     return table(table_files.within(path, tables), request)
@@ -132,6 +162,7 @@ def _text(path: Path, request: Request) -> Draft:
         Choice("length", 80, "characters that predict the next one"),
     ]
     chosen = [
+        ("format", "plain text"),
         ("target", "the next character"),
         ("task", f"classification, {loaded.outputs:,} characters"),
         ("clients", who),

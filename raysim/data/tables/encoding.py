@@ -24,6 +24,7 @@ from raysim.data.tables.prediction_rows import category_numbers, label_type
 from raysim.data.tables.splits import Split
 from raysim.data.token_rows import padded, to_classify
 from raysim.data.tokenizers import Tokenizer, Vocabulary
+from raysim.data.usage import counted
 from raysim.engine import memory
 from raysim.files.tables.columns import Numbers, Words
 from raysim.files.tables.csv_files import CsvFile
@@ -115,7 +116,7 @@ def dataset(
     rows, clients = columns.rows, columns.clients
     y_train, y_test, y_note = _target(rows, columns.y, split, standardize_y)
     x = encoded()
-    return Dataset(
+    made = Dataset(
         x.x_train,
         y_train,
         x.x_test,
@@ -128,7 +129,7 @@ def dataset(
         categories=x.categories,
         notes={
             "files": [source.name for source in rows.sources],
-            "format": _format(rows),
+            "format": _format(rows) | _positions(rows, y_note["column"]),
             "rows": {"read": len(rows), "training": len(split.train_m), "test": len(split.test_m)},
             "y": y_note,
             "clients": clients.note | {"names": split.clients} if clients else None,
@@ -138,6 +139,7 @@ def dataset(
             "standardize": standardize,
         },
     )
+    return counted(made, rows.sources[0].name, "rows", len(y_train) + len(y_test), *split.left_out)
 
 
 def _format(rows: Rows) -> dict[str, str]:
@@ -146,6 +148,12 @@ def _format(rows: Rows) -> dict[str, str]:
     if not isinstance(source, CsvFile):
         return {}
     return {name: getattr(source.form, name) for name in ("separator", "encoding", "decimal")}
+
+
+def _positions(rows: Rows, y: str) -> dict[str, Any]:
+    """Return what tells the columns of new rows apart, if the table has no header."""
+    source = rows.sources[0]
+    return {"width": len(source.names), "predicted": y} if source.numbered else {}
 
 
 def encode_new(
