@@ -17,7 +17,10 @@ from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.proposal import names
 from raysim.proposal.draft import listed
 
-_PARTS = dict.fromkeys(("data", "tra", "trn", "tr"), "train") | dict.fromkeys(("tes", "tst", "t"), "test")
+_PARTS: dict[str, str] = {
+    **dict.fromkeys(("data", "tra", "trn", "tr"), "train"),
+    **dict.fromkeys(("tes", "tst", "t"), "test"),
+}
 
 
 class TableFiles(NamedTuple):
@@ -45,11 +48,11 @@ def by_content(files: Sequence[Path]) -> list[Path]:
     for file in files:
         if not _is_aside(file):
             alike[file.suffix.lower()].append(file)
-    tables = [*filter(_holds_table, alike.pop("", []))]
-    return tables + [file for group in alike.values() if any(map(_holds_table, group[:5])) for file in group]
+    tables = [*filter(holds_table, alike.pop("", []))]
+    return tables + [file for group in alike.values() if any(map(holds_table, group[:5])) for file in group]
 
 
-def _holds_table(file: Path) -> bool:
+def holds_table(file: Path) -> bool:
     """Return whether a file of text is a table by its content."""
     return file.is_file() and not _is_aside(file) and structure_of(file) not in (None, *NO_TABLES)
 
@@ -88,7 +91,7 @@ def beside(file: Path) -> TableFiles:
         f
         for part in ("test", "validation")
         for f in alike
-        if names.part_of(_spelled_out(f.name)) == part and (is_table(f) or _holds_table(f))
+        if names.part_of(_spelled_out(f.name)) == part and (is_table(f) or holds_table(f))
     ]
     return TableFiles(file, tests)
 

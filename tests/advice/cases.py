@@ -58,5 +58,5 @@ def experiment(data, **fields):
     return rs.Simulation(data=data, **(usual | fields))
 
 
-def with_test_set(data, **fields):
+def with_test_set(data, /, **fields):
     return experiment(data, evaluation=rs.Evaluation(test_sets=[rs.TestSet("more", **fields)]))

@@ -87,10 +87,21 @@ def _():
         for i, image in enumerate(x):
             Path(f"images/{Y[i]}").mkdir(parents=True, exist_ok=True)
             Image.fromarray(image[0]).save(f"images/{Y[i]}/{i}.tif")
-        message = said(rs.data.ImageFolder("images", test=0.2))
+        message = said(rs.data.ImageFolder("images", train=".", test=0.2))
         x = x.astype(np.float32) if "as floats" in message else x
         loaded = Arrays(x, Y, x, Y).load().x_train
         assert (loaded.dtype, len(np.unique(loaded))) == (np.float32, x.size)
+
+
+@follows("if there is only one set of classes")
+def _():
+    for i, y in enumerate(Y):
+        Path(f"images/{y}").mkdir(parents=True, exist_ok=True)
+        Image.new("L", (4, 4), 200 * int(y)).save(f"images/{y}/{i}.png")
+    train, test = re.search(r"train: (\S+) and test: (\S+),", said(rs.data.ImageFolder("images"))).groups()
+    loaded = rs.data.ImageFolder("images", train=train, test=float(test)).load()
+    assert (len(loaded.y_train), len(loaded.y_test)) == (16, 4)
+    np.testing.assert_array_equal(loaded.x_train[:, 0, 0, 0] > 0, loaded.y_train)
 
 
 # ---- PyTorch ---------------------------------------------------------------------------------------------------------
@@ -209,7 +220,7 @@ def _():
 @follows("Lower Corpus.test_tokens")
 def _():
     TOKENS.astype(np.uint16).tofile("a.bin")
-    with mock.patch.object(memory, "physical", lambda: 1000):
+    with mock.patch.object(memory, "physical", return_value=1000):
         holds(advised(Corpus("a.bin", 50_000, 10), test_tokens=20), TOKENS)
 
 

@@ -298,7 +298,7 @@ def _():
 def _():
     texts = table(with_b("so " * 99), text="b", tokenizer=Bytes())
     wide = Table(with_b(*(f"w{i}" for i in range(50))), "y")
-    with mock.patch.object(memory, "physical", lambda: 30_000):
+    with mock.patch.object(memory, "physical", return_value=30_000):
         assert advised(texts, length=4).load().notes["texts"]["length"] == 4
         assert advised(wide).load().x_train.shape[1] == 2
         same(advised(wide, features=["a"]), PLAIN)

@@ -11,9 +11,11 @@ from tests.advice.cases import CASES, HEARD
 from tests.advice.messages import messages
 
 READERS = ("raysim/data/", "raysim/files/tables/", "raysim/proposal/", "raysim/devices/")
-VERBS = r"(?<!test )(?<!data )(?<![.\w])(set|use|give|choose|name|add|leave|list|lower|change|write|train|read|rename)\b"
-NAMED = rf"\b({'|'.join(name for name in dir(rs.data) if name[0].isupper())})\b|--[a-z]|`raysim |\w=|dataset: |end in \."
-ADVICE = re.compile(rf"(?i:{VERBS})(?:(?!\. ).)*?({NAMED})")
+VERBS = "set|use|give|choose|name|add|leave|list|lower|change|write|train|read|rename"
+CLASSES = "|".join(name for name in dir(rs.data) if name[0].isupper())
+NAMED = rf"\b({CLASSES})\b|--[a-z]|`raysim |\w=|(?<=set|Set|use|Use) \w+: |end in \."
+ADVICE = re.compile(rf"(?<!test )(?<!data )(?<![.\w])(?i:{VERBS})\b(?:(?!\. ).)*?({NAMED})")
+"""One of the verbs, and later in its sentence a reader, field, option, command or ending."""
 
 WITHOUT_CASE = {
     "cannot be loaded from the Hugging Face hub": "needs the hub",

@@ -64,6 +64,7 @@ FORMS = {
     "mark.csv": (lambda f, n: bare(f, n, encoding="utf-8-sig"), "without a header"),
     "ends.csv": (lambda f, n: bare(f.assign(end=""), n), "without a header"),
     "title.csv": (lambda f, n: Path(n).write_text("Measured in May\n" + bare(f)), "from line 2 on"),
+    "wide title.csv": (lambda f, n: Path(n).write_text("In May,,,\n" + bare(f)), "from line 2 on"),
     "german.csv": (lambda f, n: bare(f, n, sep=";", decimal=","), "semicolons"),
     "german.txt": (lambda f, n: bare(f, n, sep=" ", decimal=","), "spaces"),
     "first.data.gz": (lambda f, n: bare(f[["label", *"abc"]], n), "without a header"),
@@ -179,6 +180,7 @@ def test_nominal_numbers_are_categories():
     [
         ("x,p", "x,e y,p", True),
         ("?,1.5", "1,2.5 2,3.5", True),
+        ("#DIV/0!,2,x", "1,2,x 3,4,y", True),
         ("shape,kind", "x,e y,p", False),
         ("2019,sum", "1,2 3,4", False),
         ("land,2000,2010,2015", "a{},1,2,3 b{},4,5,6", None),
@@ -227,7 +229,6 @@ def write_leaf(folder, x, y):
         Path(folder, part, "a.json").write_text(json.dumps({"users": [*users], "user_data": users}))
 
 
-@pytest.mark.filterwarnings("ignore:.*after the last whole window")
 @pytest.mark.parametrize("dataset", LEAF)
 @pytest.mark.filterwarnings("ignore:.*tokens are left out")  # the comments are hardly longer than a window
 def test_folders_of_leaf(dataset):

@@ -9,6 +9,7 @@ text_tables.py    tables whose types are found from their cells: csv_files.py, w
 decoding.py       compression and encoding of text
 dialect.py        separator and header; first_row.py: whether there is a header
 numerals.py       decimal marks, thousands separators, and identifiers that became floats
+writing.py        the one writer of CSV, which keeps text from becoming a formula
 names.py          spellings of a name; endings.py: the kinds of files
 
 The folder is copied beside an exported predict.py, so it imports nothing of raysim but ``DataError``. A message's last

@@ -66,7 +66,7 @@ def _plain(line: str) -> str:
 
 
 def _cell(value: str | float | None) -> str:
-    return repr(value).removesuffix(".0") if isinstance(value, float) else value or ""
+    return repr(value).removesuffix(".0") if isinstance(value, float) else str(value or "")
 
 
 def _reason(error: Exception) -> str:

@@ -48,7 +48,8 @@ class CsvFile(TextTable):
             if any(map(UNDECODED.search, self._columns)):
                 raise self._undecoded(self._header, "the header")
             self._fit_header()
-            self._skip_copies()
+            if form.short_rows:
+                self._skip_copies()
         except _UNREADABLE as error:
             raise self._unreadable(str(error)) from None
 

@@ -32,7 +32,8 @@ class CsvFormat:
         y: a column, by which header and sheet are recognised; "" if none is known.
         sheet: of a workbook; None for the one that has the column ``y``, or else the largest.
         strict: whether separator, encoding and decimal mark hold; otherwise they only decide what a file leaves open.
-        short_rows: whether a row may end early; its other values are then missing.
+        short_rows: whether a row may end early; its other values are then missing. Row names of any kind, and copies
+            of a column, are then allowed too, as by pandas.
         width: number of columns of the training rows, if they had no header; else 0.
         predicted: the column of those that new rows may lack.
     """

@@ -30,6 +30,7 @@ def holds_values(first: Sequence[str], below: Sequence[Sequence[str]]) -> bool |
     rows = [row for row in below if len(row) == len(first) and row != first]
     places = [i for i in range(len(first)) if min(i, len(first) - 1 - i) < _COLUMNS]
     recurs: list[bool] = []
+    named = 0
     for i in places:
         cell = first[i].strip()
         if is_number(cell) or _NO_NUMBER.fullmatch(cell):
@@ -37,21 +38,23 @@ def holds_values(first: Sequence[str], below: Sequence[Sequence[str]]) -> bool |
         column = [word for row in rows if not _NO_NUMBER.fullmatch(word := row[i].strip())]
         uses = Counter(column)
         if cell not in uses and _is_name(cell, column):
-            return False
-        if len(column) >= max(_ROWS, 3 * len(uses)):
+            named += 1
+        elif len(column) >= max(_ROWS, 3 * len(uses)):
             recurs.append(cell in uses)
     numbers = [number(cell, "." if fits(cell, ".") else ",") for cell in first if is_number(cell)]
+    steps = {b - a for a, b in itertools.pairwise(numbers)}
+    ordered = all(step > 0 for step in steps) or all(step < 0 for step in steps)
+    codes = len({value for value in numbers if isinstance(value, int)}) == len(numbers)
+    if named:  # a single word above numbers may be a mistake among values
+        return named == 1 and bool(numbers) and (all(recurs) if recurs else not (ordered or codes))
     if not numbers:
         return 2 * sum(recurs) > len(recurs) if recurs else None
     if any(recurs):
         return True
     # Names may be numbers too: pandas' 0, 1, 2, or years and wavelengths beside the name of a label.
-    steps = {b - a for a, b in itertools.pairwise(numbers)}
-    ordered = all(step > 0 for step in steps) or all(step < 0 for step in steps)
     counting = steps == {1} and numbers[0] == 0
     regular = len(steps) == 1 and len(numbers) > 4
     years = len(numbers) > 1 and all(value in range(1800, 2101) for value in numbers)
-    codes = len({value for value in numbers if isinstance(value, int)}) == len(numbers)
     if (recurs and (ordered or codes)) or (ordered and (counting or regular or years)):
         return None
     return True

@@ -38,7 +38,8 @@ def format_in(text: str) -> Format | None:
     lines = [line for line in map(str.strip, re.split("[\r\n]", text)) if line and line[0] not in "%#"]
     if not lines:
         return None
-    if _JSON.match(text.lstrip()):
+    # Below a comment or a code fence it is still JSON, and its reader names the mistake.
+    if _JSON.match(re.sub(r"\A(\s*(//|```).*)*\s*", "", text)):
         return "JSON Lines" if len(lines) > 1 and _is_json(lines[0]) else "JSON"
     if re.match(r"@relation\s", lines[0], re.IGNORECASE):
         return "ARFF"

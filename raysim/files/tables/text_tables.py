@@ -323,7 +323,9 @@ class TextTable(Source):
 
 def _is_remark(cells: Sequence[str], width: int) -> bool:
     """Return whether a row above a table of this width is a title or a comment."""
-    return len(cells) != width and (len(cells) == 1 or cells[0].startswith(COMMENTS))
+    if len(cells) == width:  # spreadsheets fill a title's row with separators
+        return width > 2 and filled(cells) == {0} and " " in cells[0].strip()
+    return len(cells) == 1 or cells[0].startswith(COMMENTS)
 
 
 def _numerals(table: pa.Table, names: Iterable[str]) -> dict[str, list[str]]:
