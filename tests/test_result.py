@@ -57,8 +57,8 @@ def test_a_network_of_ones_own_comes_back_from_the_folder(ran, tmp_path):
     again = network()
     again.load_state_dict(load_file(tmp_path / "net.safetensors"))
     assert torch.equal(again(x), result.model()(x))
-    with pytest.raises(rs.ConfigError, match=r"memory only.*inputs=x\[:3\]"):
-        back.save(tmp_path / "net.pt2")
+    back.save(tmp_path / "net.pt2")
+    assert torch.equal(torch.export.load(tmp_path / "net.pt2").module()(x[:, None]), result.model()(x))
     with pytest.raises(rs.ConfigError, match=r"read\(folder, network=Net\(\)\)"):
         Result.read(folder).model()
 

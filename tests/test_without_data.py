@@ -144,7 +144,7 @@ def test_figures_of_the_clients(kind):
     shutil.rmtree("old")
     draw_run(kind, "run", lambda: simulation, "").savefig("drawn.png", dpi=30)
     assert Path("drawn.png").read_bytes() == Path("right.png").read_bytes()
-    assert call("plot", "run", f"--{kind}") == 0
+    assert call("plot", f"--{kind}", "run") == 0
 
 
 class Centred(nn.Linear):

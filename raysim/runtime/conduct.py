@@ -21,6 +21,7 @@ from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device_advice import advice, computes
 from raysim.runtime.events import EventLog, Watch
 from raysim.runtime.folder.reader_corrections import text_to_resume_on
+from raysim.runtime.folder.round_meaning import with_rounds_as_begun
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.outcome import Outcome
 from raysim.runtime.prepare import Prepared, prepare
@@ -64,7 +65,7 @@ def conduct(
                 stack.callback(_close, folder, log)
                 last = folder.open(simulation) if folder else None
                 read = text_to_resume_on(place or "", simulation, last)
-                ready = prepare(simulation, last.manifest if last else {}, read)
+                ready = prepare(with_rounds_as_begun(simulation, last), last.manifest if last else {}, read)
                 if folder:
                     folder.record_origin(ready)
                 coordinator = _started(ready, log, folder, telemetry, reserved)

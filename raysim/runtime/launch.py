@@ -167,7 +167,7 @@ def resume(
     try:
         return _run(wanted, place, True, on_ray, _listeners(wanted, place, progress, watch, on_event, group))
     except DataError as error:
-        if simulation is not None or all(map(is_there, paths(wanted.data))):
+        if (simulation is not None and not overrides) or all(map(is_there, paths(wanted.data))):
             raise
         raise DataError(
             f"{error} If the data have moved, or the run began on another machine, write their new path into "

@@ -32,9 +32,10 @@ def from_origin(origin: Origin, notes: Mapping[str, Any]) -> Examples | None:
     tokens = notes.get("tokens", outputs if x["shape"] == y["shape"] else 1)
     x["below"] = tokens if isinstance(tokens, int) else len(tokens)
     y["below"] = outputs
-    length = notes.get("texts", {}).get("length") or origin["experiment"]["data"].get("length")
+    tokenizer = origin["experiment"]["data"].get("tokenizer")
     inputs = [x]
-    if "tokens" in notes and isinstance(length, int) and x["shape"] == [2 * length]:
+    if "texts" in notes and isinstance(tokenizer, dict) and tokenizer.get("mask"):
+        length = max(1, x["shape"][0] // 2)
         inputs = [_integers([length], x["below"], name) for name in ("input_ids", "attention_mask")]
     standardized = isinstance(notes.get("y"), Mapping) and "std" in notes["y"]
     return Examples(inputs=inputs, targets=y, outputs=outputs, categories=[], standardized=standardized)

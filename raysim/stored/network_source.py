@@ -155,7 +155,8 @@ class NetworkSource:
             ConfigError: neither the data nor their form are known.
         """
         form = self._examples
-        if form is not None and (_is_built_in(self.base_model()) or "features" in self._notes):
+        exact = self._outline is not None or "texts" not in self._notes  # texts of one length have no mask
+        if form is not None and ((exact and _is_built_in(self.base_model())) or "features" in self._notes):
             return self._made_up(form)
         try:
             return self._loaded()
@@ -187,16 +188,16 @@ class NetworkSource:
     @functools.cached_property
     def _examples(self) -> Examples | None:
         """The form of the run's examples; None if only the data have it."""
-        if self._outline is not None:
-            return self._outline["examples"]
         data = self.part_if_there("data")
-        if type(data) is Table and "features" in self._notes:
+        if type(data) is Table and "features" in self._notes:  # new texts may be longer than the run's
             from raysim.data.tables.encoding import examples  # imports pyarrow, which takes a while
 
             loss = None if self._simulation is None else self._simulation.loss
             with contextlib.suppress(DataError):  # its tokenizer is gone
                 rows = examples(self._notes, data.encode, data.tokenizer)
                 return examples_of(loading.with_loss(rows, loss, "Table"))
+        if self._outline is not None:
+            return self._outline["examples"]
         if self._origin is not None:
             return earlier_outline.from_origin(self._origin, self._notes)
         if self._place is None:

@@ -166,6 +166,8 @@ def test_a_run(moved, release, name, monkeypatch, request):
     exports = (release, name) in EXPORTED or request.config.option.all_cases  # each takes seconds
     if exports and (release, name) not in NO_SHAPES:
         result.save("net.pt2")
+        if "input_ids" in inputs:  # a program takes texts of the table's full length
+            inputs = {key: np.pad(x, [(0, 0), (0, 8 - x.shape[1])]) for key, x in inputs.items()}
         np.testing.assert_allclose(
             scores(torch.export.load("net.pt2").module(), inputs), right, atol=1e-4, rtol=1e-4
         )

@@ -50,6 +50,7 @@ from raysim.rules import (
 from raysim.runtime.folder.cost_corrections import wrong_costs_in_fourth
 from raysim.runtime.folder.metric_corrections import wrong_metrics_in_fourth
 from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
+from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_fourth
 from raysim.runtime.torch_check import is_users
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import Origin
@@ -99,6 +100,7 @@ def wrong_in_fourth(ready: Prepared) -> Iterator[str]:
     yield from wrong_privacy_in_fourth(ready)
     yield from wrong_metrics_in_fourth(ready)
     yield from wrong_costs_in_fourth(ready)
+    yield from wrong_augmentation_in_fourth(ready.simulation.data)
 
 
 def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:

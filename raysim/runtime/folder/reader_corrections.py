@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import warnings
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError
-from raysim.data import HuggingFace, ImageFolder, Leaf, Table, Text
+from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Table, Text
 from raysim.data.earlier_text import FAULTS, earlier_readings
 from raysim.stored import origin
 
@@ -24,6 +25,7 @@ _CORRECTED: list[tuple[int, type[Data], str]] = [
     (3, ImageFolder, _IN_IMAGES),
     (3, HuggingFace, _IN_IMAGES),
     (3, Leaf, _IN_IMAGES),
+    (4, Corpus, "the type of tokens with an index, or other files beside them"),
 ]
 """The last format of runs with a reader's fault, the reader, and what it misread."""
 
@@ -34,6 +36,14 @@ def misread(data: Data, format: int) -> str:
     return "; ".join(
         fault for last, reader, fault in _CORRECTED if format <= last and isinstance(data, reader)
     )
+
+
+def wrong_augmentation_in_fourth(data: Data) -> Iterator[str]:
+    """Yield the fault of the releases up to the fourth with a data set that has its own transform."""
+    if isinstance(data, HuggingFace) and data.augment and data.dataset is not None:
+        splits = data.dataset.values() if isinstance(data.dataset, Mapping) else [data.dataset]
+        if any(split.format["type"] == "custom" for split in splits):
+            yield "augment had no effect after the data set's own transform"
 
 
 def text_to_resume_on(place: Path | str, simulation: Simulation, last: Checkpoint | None) -> Dataset | None:
