@@ -62,7 +62,7 @@ raysim.core.sending            raysim.channel.ledger raysim.channel.exchange ray
 raysim.core.state              raysim.engine.client_state State=ClientState
 raysim.core.task               raysim.network.random_functions
 raysim.core.terms              raysim.engine.terms
-raysim.core.training           raysim.engine.forms.form raysim.engine.forms
+raysim.core.training           raysim.engine.forms.form raysim.engine.forms raysim.engine.forms.step
 raysim.core.transforms         raysim.channel.transforms
 raysim.core.vision             raysim.vision
 raysim.data.apportion          raysim.data.partitions.dealing

@@ -101,7 +101,7 @@ def torchvision() -> Finding:
 
 def compiler() -> Finding:
     """Look for a C++ compiler, which execution.form: compiled needs on a CPU."""
-    from raysim.engine.execution import has_compiler
+    from raysim.engine.forms.compiled import has_compiler
 
     if has_compiler():
         return Finding("ok", "c++ compiler", "found; execution.form: compiled works on the CPU")

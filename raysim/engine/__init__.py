@@ -20,7 +20,7 @@ Local training:
     fused/                the Numba loops of the form ``fused``
     private/              batches, clipping and noise of the form ``private``, DP-SGD
     formulas.py           formulas of optimisers' steps
-    step_sizes.py         the size of each local step under a schedule; clipping.py limits its gradient
+    step_sizes.py         the size of each local step under a schedule
     by_layer.py           settings by layer, as one optimiser
     terms.py              proximal terms, corrections and pulls that rules add
     per_row.py            hyper-parameters that differ between rows; arithmetic.py computes with them

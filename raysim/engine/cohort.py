@@ -27,8 +27,8 @@ from raysim.core.plugin import ConfigError, Schedule, counts_steps
 from raysim.engine.batches import Batches, whole
 from raysim.engine.by_layer import by_layer_in, with_layers
 from raysim.engine.client_state import ClientState
-from raysim.engine.clipping import clip as clip_gradients
 from raysim.engine.forms import accumulation
+from raysim.engine.forms.step import step_gradient
 from raysim.engine.formulas import needs_loss
 from raysim.engine.global_generators import has_own_code
 from raysim.engine.host import Host
@@ -50,7 +50,7 @@ ONE_STEP_SIZE = (
     "{} needs one step size for all layers, but Local.layers gives some their own. Set only weight_decay by layer, or "
     "use a rule that only needs the clients' updates, such as Averaging."
 )
-BY_HAND = (
+UNCOUNTED = (
     "This rule computes with Cohort.data or Cohort.module, which takes no simulated time and adds nothing to "
     "examples_seen. Say what clients compute, as in cohort.count(trainings=1) or cohort.count(passes=1 / 3)."
 )
@@ -219,7 +219,7 @@ class Cohort:
         """The step of ``Local``, with the step sizes of these clients."""
         local, plan, version_C = self.host.local, self.plan, self.tasks.version_C
         rate, layers = local.optimizer.lr, self._by_layer
-        step = LocalStep(local.optimizer, plan.lr, clip_norm=local.clip_norm, device=self.device)
+        step = LocalStep.of(local, plan.lr, self.device)
         several = layers is not None and not layers.one_step_size
         if not len(self) or not (
             several or counts_steps(rate) or (version_C is not None and isinstance(rate, Schedule))
@@ -414,7 +414,7 @@ class Cohort:
         step = self.step
         optimizer = step.optimizer if optimizer is None else with_layers(optimizer, self.layout.parameters)
         lr = step.lr if lr is None else lr
-        return LocalStep(optimizer, lr, term, pull, step.clip_norm, step.factor_CKG, step.device)
+        return replace(step, optimizer=optimizer, lr=lr, term=term, pull=pull)
 
     def batches(self, a: int, b: int) -> Batches:
         """This round's batches of the block's clients a..b-1."""
@@ -484,13 +484,14 @@ class Cohort:
             return at.new_zeros(len(self), self.P) if weight_C is None else at.new_zeros(self.P)
         active = len(batch.y_CB)
         at_CP, take_statistics = self.running.for_gradient(at, self._whole(at)[:active], step, again)
-        loss_C, grad_CP = accumulation.gradient(form, at_CP, form.perturbed(at_CP, batch))
-        after_CS = self.host.network.without_statistics(grad_CP)
+        local_step = self.step if clip else replace(self.step, clip_norm=None)
+        if step is None:  # the gradient of the loss itself
+            local_step = LocalStep(self.step.optimizer, self.step.lr)
+        loss_C, grad_CP, after_CS = step_gradient(form, at_CP, form.perturbed(at_CP, batch), local_step)
         if take_statistics and after_CS is not None:
             take_statistics(after_CS)
         if step is not None:
             self._count_step(step, loss_C, again)
-            clip_gradients([grad_CP], self.step.clip_norm if clip else None)
         # Padding copies, as it must: the form overwrites its gradient in the next call.
         found_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
         return found_CP if weight_C is None else weighted_sum(found_CP, weight_C)
@@ -556,7 +557,7 @@ class Cohort:
 
     def _by_hand(self) -> None:
         if not self._declared:
-            self.work.uncounted = BY_HAND
+            self.work.uncounted = UNCOUNTED
 
     def _require_unprotected(self, what: str) -> None:
         """Refuse to use examples outside private gradients, unless the simulator only measures."""

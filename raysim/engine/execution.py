@@ -5,16 +5,12 @@
 
 from __future__ import annotations
 
-import importlib.util
 import math
-import os
-import shutil
 import warnings
 from dataclasses import dataclass
 from typing import Literal
 
 import numpy as np
-import torch
 from torch import nn
 
 from raysim import old_names
@@ -27,7 +23,6 @@ from raysim.engine.batches import Examples
 from raysim.engine.blocks import choose_block, shares_of
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
-from raysim.engine.forms.fused import lacks
 from raysim.engine.forms.private import require_separate_examples
 from raysim.engine.fused_choice import suits_fused
 from raysim.engine.memory import clients_at_once
@@ -35,9 +30,6 @@ from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 
 __getattr__ = old_names.names(__name__)
-
-BY_HAND = ("inplace", "fused")
-"""Forms that compute gradients without torch's layers."""
 
 
 @dataclass(frozen=True)
@@ -77,7 +69,7 @@ class Execution(Plugin):
 
     def check(self) -> None:
         """Refuse autocast for forms that do not use torch's layers."""
-        if self.precision == "bfloat16" and self.form in BY_HAND:
+        if self.precision == "bfloat16" and self.form in FORMS and not FORMS[self.form].autocasts:
             raise ConfigError(
                 f"Execution.precision {self.precision!r} is torch's autocast, but the form {self.form!r} computes "
                 "without torch's layers, in float32. Use form 'auto', 'stacked', 'loop' or 'compiled' with it."
@@ -174,6 +166,8 @@ def first_form(form: str) -> str:
 
 # ---- forms ---------------------------------------------------------------------------------------------------
 
+TIMED = ("loop", "stacked", "compiled", "inplace", "fused")
+
 SLOW_STACKED = (nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.RNNBase)
 """Layers that are no faster under vmap on a CPU (convolutions become grouped) or do not run at all (recurrent)."""
 
@@ -194,12 +188,10 @@ the time that its slower arithmetic loses on ``SAVED`` parameters and activation
 
 def forms_to_time(network: NetworkFunction, device: str, precision: str) -> list[str]:
     """The forms that "fastest" chooses from."""
-    by_hand = ["inplace"] if network.chain is not None and precision != "bfloat16" else []
     if network.loss.of_batch:
         return ["loop"]
-    compiled = ["fused"] if precision != "bfloat16" and device == "cpu" and not lacks(network) else []
-    by_torch = ["loop", "stacked", *([] if _uncompilable(network, device) else ["compiled"])]
-    return [*by_torch, *by_hand, *compiled]
+    forms = [name for name in TIMED if precision != "bfloat16" or FORMS[name].autocasts]
+    return [name for name in forms if not FORMS[name].refusal(network, device)]
 
 
 def stacking(
@@ -239,15 +231,9 @@ def choose_form(
     form = execution.form
     if form == "fastest":
         return form
-    if form == "inplace" and network.chain is None:
-        raise ConfigError(
-            "Execution.form 'inplace' needs an nn.Sequential of Flatten, Linear and ReLU, Tanh or Sigmoid layers, and "
-            "a loss that has its gradient as a closed form. Use 'auto', 'stacked' or 'loop' for this model."
-        )
-    if form == "fused" and device != "cpu":
-        raise ConfigError(
-            "Execution.form 'fused' runs on CPUs, and this experiment on a GPU. Use 'auto' instead."
-        )
+    refusal = "" if form == "auto" else FORMS[form].refusal(network, device)
+    if refusal and not FORMS[form].fallback:
+        raise ConfigError(refusal)
     if form == "auto":
         by_hand = device == "cpu" and execution.precision != "bfloat16"
         batch = usual_batch(examples.shards, local)
@@ -255,9 +241,9 @@ def choose_form(
         form = "fused" if by_hand and suits_fused(network, local, batch, passes, form) else form
     if FORMS[form].stacks and not can_stack(network, examples, FORMS[form](network), device):
         return "loop"
-    if form == "compiled" and (reason := _uncompilable(network, device)):
-        warnings.warn(f"{reason}: using 'stacked'.", stacklevel=2)
-        return "stacked"
+    if refusal:
+        form = FORMS[form].fallback
+        warnings.warn(f"{refusal}: using {form!r}.", stacklevel=2)
     return form
 
 
@@ -282,37 +268,3 @@ def suits_a_stack(network: NetworkFunction, batch: float, most: int = CACHED) ->
     if network.loss.of_batch or any(isinstance(m, SLOW_STACKED) for m in network.module.modules()):
         return False
     return most >= network.P and most >= network.P + batch * network.activations()
-
-
-def _uncompilable(network: NetworkFunction, device: str) -> str:
-    """Return the reason why the form "compiled" cannot be used; "" if it can."""
-    if network.facts.draws:
-        return "This network draws with torch's functions (F.dropout, attention with dropout), which are not compiled"
-    recurrent = nn.LSTM if device == "cpu" else nn.RNNBase
-    if any(isinstance(layer, recurrent) for layer in network.module.modules()):
-        return "This network has recurrent layers, which torch.compile cannot stack"
-    if device == "cpu" and not has_compiler():
-        return "No C++ compiler was found, which torch.compile needs on a CPU"
-    if device == "cuda" and torch.cuda.is_available():  # otherwise this is checked on the machines with GPUs
-        return lacks_triton()
-    return ""
-
-
-def lacks_triton() -> str:
-    """Return a message if torch.compile lacks a requirement on a machine with a GPU; "" otherwise."""
-    if importlib.util.find_spec("triton") is None:
-        return "The package triton is not installed, which torch.compile needs on a GPU"
-    if not (os.environ.get("CC") or shutil.which("gcc") or shutil.which("clang")):  # as Triton looks for it
-        return "No C compiler was found, which torch.compile needs on a GPU, too (install gcc)"
-    return ""
-
-
-def has_compiler() -> bool:
-    """Return whether torch finds a C++ compiler."""
-    try:
-        from torch._inductor.cpp_builder import get_cpp_compiler
-
-        get_cpp_compiler()
-    except Exception:  # torch raises its own exception types, which differ between versions
-        return False
-    return True

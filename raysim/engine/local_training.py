@@ -11,19 +11,26 @@ import torch
 from torch import Tensor
 
 from raysim.core import vectors
+from raysim.core.local import Local
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
 from raysim.engine.client_state import ClientState
+from raysim.engine.formulas import needs_loss
 from raysim.engine.per_row import cut
 from raysim.engine.round_plan import Tasks
 from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
 from raysim.engine.work import Work
 
+_ALWAYS_SET = frozenset({"optimizer", "lr", "device"})
+
 
 @dataclass(frozen=True)
 class LocalStep:
     """The update that clients apply at every step of a round.
+
+    To add a field, give it the default None, set it in ``of``, and apply it in ``forms/step.py``. All forms then take
+    the common path while it is set, until they list it in ``Form.fast_features``.
 
     Args:
         optimizer: the optimiser; its numbers may be columns [C, 1].
@@ -44,23 +51,45 @@ class LocalStep:
     factor_CKG: np.ndarray | None = None
     device: torch.device | str = "cpu"
 
+    @classmethod
+    def of(cls, local: Local, lr: Any, device: torch.device | str) -> LocalStep:
+        """The step that ``Local`` describes, with this step size."""
+        return cls(local.optimizer, lr, clip_norm=local.clip_norm, device=device)
+
     @property
-    def by_parameter(self) -> bool:
-        """True if the term or the pull has a strength for each parameter, which ``fused`` does not support."""
-        numbers = (self.term and self.term.scale, self.pull and self.pull.strength)
-        return any(isinstance(n, Tensor) and n.shape[-1] > 1 for n in numbers)
+    def features(self) -> set[str]:
+        """What the step has beyond an optimiser's update from one gradient.
+
+        These are the names of the optional fields that are set; "by_parameter" if the term or the pull has a strength
+        for each parameter; "needs_loss" and "searches" for such optimisers.
+        """
+        features = {name for name, value in vars(self).items() if value is not None} - _ALWAYS_SET
+        strengths = (self.term and self.term.scale, self.pull and self.pull.strength)
+        if any(
+            isinstance(strength, Tensor) and strength.dim() and strength.shape[-1] > 1
+            for strength in strengths
+        ):
+            features.add("by_parameter")
+        if needs_loss(self.optimizer):
+            features.add("needs_loss")
+        if self.optimizer.searches:
+            features.add("searches")
+        return features
 
     def rows(self, a: int, b: int) -> LocalStep:
         """The steps of clients a..b-1."""
-        return LocalStep(
-            cut(self.optimizer, a, b),
-            cut(self.lr, a, b),
-            self.term and self.term.rows(a, b),
-            self.pull and self.pull.rows(a, b),
-            self.clip_norm,
-            None if self.factor_CKG is None else self.factor_CKG[a:b],
-            self.device,
+        return replace(
+            self,
+            optimizer=cut(self.optimizer, a, b),
+            lr=cut(self.lr, a, b),
+            term=self.term and self.term.rows(a, b),
+            pull=self.pull and self.pull.rows(a, b),
+            factor_CKG=None if self.factor_CKG is None else self.factor_CKG[a:b],
         )
+
+    def picked(self, index_A: Tensor) -> LocalStep:
+        """The step for losses and gradients of the clients ``index_A`` alone; its optimiser stays that of all."""
+        return replace(self, term=self.term and self.term.picked(index_A))
 
     def during(self, steps: range) -> LocalStep:
         """Some consecutive steps, numbered from 0."""
@@ -74,12 +103,7 @@ class LocalStep:
             return self
         sizes = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)
         lr = sizes[0] if len(sizes) == 1 else sizes
-        return LocalStep(self.optimizer, lr, self.term, self.pull, self.clip_norm, None, self.device)
-
-    def of_client(self, c: int, k: int) -> LocalStep:
-        """Step ``k`` of client ``c``, whose ``lr`` is a plain number."""
-        step = self.rows(c, c + 1).at(k)
-        return replace(step, lr=step.lr.item()) if isinstance(step.lr, Tensor) else step
+        return replace(self, lr=lr, factor_CKG=None)
 
 
 def coefficient(value_C: np.ndarray, device: torch.device | str) -> Coefficient:

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import torch
 from torch import Tensor
 
 from raysim.core.optimizer import Coefficient, Rows
 from raysim.engine.arithmetic import is_zero
-from raysim.engine.clipping import clip
 from raysim.engine.cohort import Cohort
-from raysim.engine.forms import accumulation
-from raysim.engine.forms.form import Form, put_back
+from raysim.engine.forms.form import Form
+from raysim.engine.forms.step import finish_step, step_gradient
 from raysim.engine.local_training import LocalStep
 from raysim.engine.per_row import cut
 from raysim.engine.terms import Term
@@ -28,19 +28,19 @@ class SingleStep:
         number: index of the step in its round.
         form: computes gradients.
         batch: the clients' examples.
-        how: their optimiser and step size.
+        step: their optimiser and step size.
     """
 
-    def __init__(self, number: int, form: Form, batch: Batch, how: LocalStep) -> None:
+    def __init__(self, number: int, form: Form, batch: Batch, step: LocalStep) -> None:
         self.number, self.clients = number, len(batch.y_CB)
-        self._form, self._batch, self._how = form, batch, how
+        self._form, self._batch, self._step = form, batch, step
         self.gradients = 0  # computed so far
         self.loss_C = torch.zeros(self.clients, device=batch.y_CB.device)  # at the first point evaluated
 
     @property
     def lr(self) -> Coefficient:
         """Step size: a number, or a column [C, 1]."""
-        return self._how.lr
+        return self._step.lr
 
     def of(self, value: Coefficient) -> Coefficient:
         """These clients' part of a column or of rows; a number unchanged."""
@@ -53,25 +53,23 @@ class SingleStep:
         The next call may overwrite it.
         """
         at_CP, form = at_CP[: self.clients], self._form
-        loss_C, grad_CP = accumulation.gradient(form, at_CP, form.perturbed(at_CP, self._batch))
+        step = self._step if term is None else replace(self._step, term=term.rows(0, self.clients))
+        loss_C, grad_CP, _ = step_gradient(form, at_CP, form.perturbed(at_CP, self._batch), step)
         if not self.gradients:
             self.loss_C = loss_C
         self.gradients += 1
-        if term is not None:
-            term.rows(0, self.clients).add_gradient(at_CP, grad_CP)
-        clip([grad_CP[:, : form.network.P - form.network.statistics]], self._how.clip_norm)
         return grad_CP
 
     @torch.no_grad()
     def move(self, x_CP: Tensor, grad_CP: Tensor, state: Rows) -> None:
         """Take a step of the local optimiser in ``x_CP`` and in its state; ``grad_CP`` may be overwritten."""
         first = {name: rows[: self.clients] for name, rows in state.items()}
-        x_CP, optimizer = x_CP[: self.clients], self._how.optimizer
+        x_CP, optimizer = x_CP[: self.clients], self._step.optimizer
         # These gradients mix several models' and terms, so only weight decay is a reason to skip parameters.
         decays = not is_zero(getattr(optimizer, "weight_decay", 0.0))
         skipped = self._form.without_gradient(optimizer, x_CP, first) if decays else ()
         optimizer.update(x_CP, grad_CP, first, self.lr)
-        put_back(skipped)
+        finish_step(self._step, x_CP, skipped, None)
 
 
 def single_steps(cohort: Cohort) -> Iterator[SingleStep]:

@@ -41,6 +41,15 @@ class Term:
         """The term without the last ``columns`` parameters."""
         return self._each(lambda v: v[..., :-columns] if isinstance(v, Tensor) and v.shape[-1] > 1 else v)
 
+    def in_columns(self, first: int, width: int) -> Term:
+        """The term for some columns, for its gradient only."""
+
+        def part(value: Any) -> Any:
+            wide = isinstance(value, Tensor) and value.dim() and value.shape[-1] > 1
+            return value[..., first : first + width] if wide else value
+
+        return Term(part(self.scale), part(self.linear))
+
     def _each(self, cut: Callable[[Any], Any]) -> Term:
         return Term(cut(self.scale), cut(self.linear), tuple((cut(s), cut(z)) for s, z in self.centres))
 
@@ -124,7 +133,7 @@ class Shift(Pull):
 
     Args:
         strength: ones until a client has moved, on the CPU, [C, 2]. A pull with several strengths is left to torch by
-            the compiled loops (``LocalStep.by_parameter``).
+            the compiled loops (see ``LocalStep.features``).
         towards: each client's move, [C, P].
     """
 

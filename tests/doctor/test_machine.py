@@ -42,7 +42,7 @@ SMALL = {"shutil.disk_usage": lambda _: Usage(64e6, 0, 64e6)}
         ({"torch.get_num_threads": lambda: 64}, machine.threads, "warning", "at most 2"),
         (SMALL, machine.shared_memory, "warning", "--shm-size"),
         (SMALL, machine.disk, "warning", ""),
-        ({"raysim.engine.execution.has_compiler": lambda: False}, machine.compiler, "warning", "g++"),
+        ({"raysim.engine.forms.compiled.has_compiler": lambda: False}, machine.compiler, "warning", "g++"),
         ({"raysim.vision.datasets": fails}, machine.torchvision, "warning", ""),
         ({"raysim.doctor.machine.answer": silent}, machine.torchvision, "warning", "matches torch"),
     ],

@@ -11,9 +11,8 @@ from torch import nn
 import raysim as rs
 from raysim.channel.answer import answer
 from raysim.channel.exchange import Exchange
-from raysim.engine import execution
 from raysim.engine.blocks import choose_block
-from raysim.engine.forms import Form
+from raysim.engine.forms import Form, compiled
 from raysim.engine.host import Host, Setup
 from raysim.engine.round_plan import plan_round
 from raysim.runtime.conduct import coordinator_of
@@ -27,7 +26,7 @@ def in_blocks(form):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif("not execution.has_compiler()", reason="torch.compile needs a C++ compiler on a CPU")
+@pytest.mark.skipif("not compiled.has_compiler()", reason="torch.compile needs a C++ compiler on a CPU")
 @pytest.mark.filterwarnings("ignore")  # torch's compiler warns about itself
 def test_compiled_agrees_on_ragged_clients():
     """Clients with one and two steps in every block, so that one function is compiled.
@@ -45,7 +44,7 @@ def test_compiled_agrees_on_ragged_clients():
 
 
 def test_compiled_falls_back_to_stacked_without_a_compiler(monkeypatch):
-    monkeypatch.setattr(execution, "has_compiler", lambda: False)
+    monkeypatch.setattr(compiled, "has_compiler", lambda: False)
     with pytest.warns(UserWarning, match=r"No C\+\+ compiler"):
         result = digits(execution=in_blocks("compiled")).run(None)
     assert same(result, digits(execution=in_blocks("stacked")).run(None))

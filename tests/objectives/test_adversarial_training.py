@@ -13,8 +13,7 @@ from raysim.channel.answer import answer
 from raysim.channel.exchange import Exchange
 from raysim.core import streams
 from raysim.core.interfaces import Objective, Optimizer
-from raysim.engine import execution
-from raysim.engine.forms import Loop, Stacked
+from raysim.engine.forms import Loop, Stacked, compiled
 from raysim.engine.host import Host, Setup
 from raysim.engine.round_plan import plan_round
 from raysim.network.batch import Batch
@@ -63,7 +62,7 @@ def test_forms_agree_on_ragged_clients(fields):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not execution.has_compiler(), reason="torch.compile needs a C++ compiler on a CPU")
+@pytest.mark.skipif(not compiled.has_compiler(), reason="torch.compile needs a C++ compiler on a CPU")
 @pytest.mark.filterwarnings("ignore")  # torch's compiler warns about itself
 def test_compiled_agrees_on_ragged_clients(traced):
     fields = {

@@ -7,9 +7,9 @@ from torch import nn
 
 import raysim as rs
 from raysim.core.losses import CrossEntropy
-from raysim.engine import execution
-from raysim.engine.forms import FORMS, Form
-from raysim.engine.forms.form import BatchObjective
+from raysim.engine.forms import FORMS, Form, compiled
+from raysim.engine.forms.step import BatchObjective
+from raysim.engine.local_training import LocalStep
 from raysim.engine.terms import Term
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
@@ -152,7 +152,7 @@ def test_picked_clients_have_their_own_examples_keys_and_terms(kind, shared):
     term = Term(0.7 if shared else torch.rand(4, 1, generator=GEN), linear)
     index_A = torch.tensor([1, 3])
     for form in forms.values():
-        objective = BatchObjective(form, batch, term)
+        objective = BatchObjective(form, batch, LocalStep(Armijo(lr=1.0), 1.0, term))
         value_A = objective.picked(index_A).value(x_CP[index_A])
         torch.testing.assert_close(value_A, objective.value(x_CP)[index_A])
 
@@ -170,7 +170,7 @@ def test_forms_agree_on_ragged_clients(optimizer, form):
 
     Steps are compared in the first round: rounding decides those of a client that has learnt its examples by heart.
     """
-    if form == "compiled" and (not optimizer.searches or not execution.has_compiler()):
+    if form == "compiled" and (not optimizer.searches or not compiled.has_compiler()):
         pytest.skip("needs a C++ compiler, and minutes")
     one, other = (some(optimizer, form=f, rounds=2).run(None) for f in ("loop", form))
     torch.testing.assert_close(one.x_P, other.x_P, rtol=1e-3, atol=1e-4)

@@ -42,7 +42,7 @@ from .stack import StackedHost
 from .trial import Request, Trial
 
 MEMORY = 1 << 30  # maximum bytes of rows that a population keeps
-STACKING = ("auto", "stacked", "inplace", "fused")  # execution forms that trials can share
+
 ASIDE = ("name", "checkpoint_every", "local", "rule")  # fields that may differ, or are compared part by part
 
 Tell = Callable[[str], object]
@@ -153,7 +153,8 @@ def _unfit(simulation: Simulation) -> str | None:
     evaluation = simulation.evaluation
     if simulation.placement.actors:
         return f"placement.actors is {simulation.placement.actors}: a stack lives in one process"
-    if simulation.execution.form not in STACKING:
+    shared = [name for name, form in FORMS.items() if form.shared_by_trials]
+    if simulation.execution.form not in ("auto", *shared):
         return f"execution.form is {simulation.execution.form}"
     if not _stacks(simulation.rule):
         return f"rule.{type(simulation.rule).__name__} is not known to work on a stack of trials"

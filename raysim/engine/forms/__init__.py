@@ -1,6 +1,7 @@
 """Execution forms: one class for each way to compute local training. Their results agree within rounding.
 
-form.py      the interface, and the default training loop
+form.py      the interface, and the common path of training; gradients.py is its half that steps use
+step.py      one local step; accumulation.py takes its examples in several batches
 loop.py      one client after another, by autograd; client_batches.py has its batches, pieces.py its steps
 stacked.py   all clients at once, by ``vmap``
 inplace.py   chains of linear layers, with gradients written directly into parameters or momentum

@@ -7,27 +7,15 @@ numbers of its own, and is normalised by its own statistics.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
 
 from raysim.core import streams
+from raysim.engine.forms.gradients import Gradients
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
-
-
-class _Form(Protocol):
-    """What this file needs of a ``Form``, which uses it."""
-
-    network: NetworkFunction
-    unused: list[tuple[slice, slice]]
-
-    def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]: ...
-
-    def value(self, x_CP: Tensor, batch: Batch) -> Tensor: ...
-
-    def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor: ...
 
 
 def key_of(key: Tensor, number: int) -> Tensor:
@@ -76,7 +64,7 @@ def _pieces(network: NetworkFunction, step: Batch) -> Iterator[_Piece]:
         yield _Piece(Batch(x_AB, y_AB, weight_AB, key_A, step.normalises), clients, rows, places, share_A1)
 
 
-def gradient(form: _Form, x_CP: Tensor, step: Batch) -> tuple[Tensor, Tensor]:
+def gradient(form: Gradients, x_CP: Tensor, step: Batch) -> tuple[Tensor, Tensor]:
     """As ``Form.gradient``, batch by batch."""
     if step.at_once is None:
         return form.gradient(x_CP, step)
@@ -106,7 +94,7 @@ def _still(place: tuple[slice, slice], clients: list[int], unused: list[Any]) ->
     return (slice(row, row + 1), columns) in unused
 
 
-def value(form: _Form, x_CP: Tensor, step: Batch) -> Tensor:
+def value(form: Gradients, x_CP: Tensor, step: Batch) -> Tensor:
     """As ``Form.value``, batch by batch."""
     if step.at_once is None:
         return form.value(x_CP, step)
@@ -116,7 +104,7 @@ def value(form: _Form, x_CP: Tensor, step: Batch) -> Tensor:
     return loss_C
 
 
-def input_gradient(form: _Form, x_CP: Tensor, step: Batch) -> Tensor:
+def input_gradient(form: Gradients, x_CP: Tensor, step: Batch) -> Tensor:
     """As ``Form.input_gradient``, batch by batch."""
     if step.at_once is None:
         return form.input_gradient(x_CP, step)

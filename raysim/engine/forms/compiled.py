@@ -9,21 +9,26 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import importlib.util
+import os
+import shutil
 import warnings
 from collections.abc import Callable
 from typing import Any, ClassVar
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
-from raysim.engine.forms.form import BatchObjective, Form
+from raysim.engine.forms.form import Form
 from raysim.engine.forms.stacked import Stacked
+from raysim.engine.forms.step import BatchObjective
 from raysim.engine.local_training import LocalStep
 from raysim.engine.terms import Term
 from raysim.network.batch import Batch
+from raysim.network.function import NetworkFunction
 
 UNROLL = 8  # more steps in one function take minutes to compile and run no faster
 
@@ -32,11 +37,35 @@ class Compiled(Stacked):
     """All clients at once, with a compiled function for each chunk of steps."""
 
     fixed_width: ClassVar[bool] = True
+    shared_by_trials = False
+    fallback = "stacked"
+    fast_features = frozenset(
+        {"term", "by_parameter", "clip_norm", "factor_CKG", "objective", "augment", "needs_loss"}
+    )
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._compiled: dict[tuple[Optimizer, float | None, int], Callable[..., Any]] = {}
         self._compiles = True  # until it fails
+
+    @classmethod
+    def refusal(cls, network: NetworkFunction, device: str) -> str:
+        """Refuse what torch.compile cannot stack, and a machine without a compiler."""
+        if network.facts.draws:
+            return (
+                "This network draws with torch's functions (F.dropout, attention with dropout), which are not "
+                "compiled"
+            )
+        recurrent = nn.LSTM if device == "cpu" else nn.RNNBase
+        if any(isinstance(layer, recurrent) for layer in network.module.modules()):
+            return "This network has recurrent layers, which torch.compile cannot stack"
+        if device == "cpu" and not has_compiler():
+            return "No C++ compiler was found, which torch.compile needs on a CPU"
+        if (
+            device == "cuda" and torch.cuda.is_available()
+        ):  # otherwise this is checked on the machines with GPUs
+            return lacks_triton()
+        return ""
 
     def uncompiled(self) -> Form:
         """The form ``stacked``."""
@@ -45,8 +74,8 @@ class Compiled(Stacked):
     def train_steps(
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
     ) -> Tensor:
-        """Train in compiled chunks, or step by step with a pull, a line search or several batches in a step."""
-        if step.pull is not None or step.optimizer.searches or batches.at_once or not self._compiles:
+        """Train in compiled chunks, or else step by step."""
+        if not self.is_fast(step, batches) or not self._compiles:
             return super().train_steps(x_CP, state, batches, step, start_P)
         steps, total_C = batches.steps, x_CP.new_zeros(len(x_CP))
         if steps == 0:
@@ -95,6 +124,26 @@ class Compiled(Stacked):
             return padded, None
         number_C = torch.arange(len(x_CP), device=x_CP.device)
         return padded, torch.stack([(number_C < batches.active(k)).unsqueeze(1) for k in steps])
+
+
+def lacks_triton() -> str:
+    """Return a message if torch.compile lacks a requirement on a machine with a GPU; "" otherwise."""
+    if importlib.util.find_spec("triton") is None:
+        return "The package triton is not installed, which torch.compile needs on a GPU"
+    if not (os.environ.get("CC") or shutil.which("gcc") or shutil.which("clang")):  # as Triton looks for it
+        return "No C compiler was found, which torch.compile needs on a GPU, too (install gcc)"
+    return ""
+
+
+def has_compiler() -> bool:
+    """Return whether torch finds a C++ compiler."""
+    try:
+        from torch._inductor.cpp_builder import get_cpp_compiler
+
+        get_cpp_compiler()
+    except Exception:  # torch raises its own exception types, which differ between versions
+        return False
+    return True
 
 
 def _cannot_compile(error: RuntimeError) -> bool:
@@ -149,8 +198,8 @@ def _steps(
     for k, parts in enumerate(padded):
         x, rows = x_CP.clone(), {n: r.clone() for n, r in state.items()}
         added = None if term is None else Term(*term)
-        on_batch = BatchObjective(form, Batch(*parts), added, optimizer.reads, clip_norm)
-        loss_C = on_batch.step(optimizer, x, rows, lrs[k % len(lrs)])
+        step = LocalStep(optimizer, lrs[k % len(lrs)], term=added, clip_norm=clip_norm)
+        loss_C = BatchObjective(form, Batch(*parts), step).take_step(x, rows)
         if active is not None:
             x = torch.where(active[k], x, x_CP)
             rows = {n: torch.where(active[k], r, state[n]) for n, r in rows.items()}

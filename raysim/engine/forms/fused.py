@@ -53,6 +53,8 @@ from raysim.network.stages import Dropout, Embedding, Shift, Stage
 if TYPE_CHECKING:
     from raysim.engine.fused.program import Program
 
+_NO_STAGES = "Execution.form 'fused' cannot train this network: {}. Use 'auto' for the fastest form that can."
+
 
 def stages_of(network: NetworkFunction, training: bool = True) -> list[Stage]:
     """Return the stages in which this form trains a network, or computes it outside training.
@@ -91,15 +93,16 @@ class Fused(Form):
     """
 
     block_scale = 4  # one client at a time is in the cache, and every block costs some calls
+    autocasts = False
+    shared_by_trials = True
+    fast_features = frozenset({"term", "pull", "clip_norm", "factor_CKG", "accumulate"})
 
     def __init__(self, network: NetworkFunction, objective: Objective | None = None) -> None:
         super().__init__(network, objective)
         try:
             self._stages = stages_of(network)
         except NoStages as error:
-            raise ConfigError(
-                f"Execution.form 'fused' cannot train this network: {error}. Use 'auto' for the fastest form that can."
-            ) from None
+            raise ConfigError(_NO_STAGES.format(error)) from None
         # torch's threads keep spinning after each operation and would slow down ours
         torch.set_num_threads(1)
         self._outside = self._stages if network.chain else _outside_training(network)
@@ -108,6 +111,14 @@ class Fused(Form):
         self._other = InPlace(network, objective, chain) if chain else Loop(network, objective)
         self._single = not chain and not any(isinstance(stage, Embedding) for stage in self._stages)
         self._programs: dict[bool, Program] = {}
+
+    @classmethod
+    def refusal(cls, network: NetworkFunction, device: str) -> str:
+        """Refuse a GPU, and layers or losses for which there are no loops."""
+        if device != "cpu":
+            return "Execution.form 'fused' runs on CPUs, and this experiment on a GPU. Use 'auto' instead."
+        reason = lacks(network)
+        return reason and _NO_STAGES.format(reason)
 
     def _program(self, training: bool) -> Program | None:
         """The compiled stages for a mode; None if the network does something outside training that they cannot."""
@@ -226,7 +237,7 @@ class Fused(Form):
 
     def _supports(self, batches: Batches, step: LocalStep) -> bool:
         """Return whether the compiled loops can take these steps on these examples."""
-        known = self.objective is None and batches.augment is None and not step.by_parameter
+        known = self.is_fast(step, batches)
         known = known and has_formula(step.optimizer, lr_changes=step.factor_CKG is not None)
         program = self._program(batches.keys) if known else None
         return program is not None and self._arrays(batches.examples, program) is not None

@@ -32,6 +32,10 @@ class InPlace(Form):
         chain: the network as a chain of linear layers, if it is no ``nn.Sequential``.
     """
 
+    autocasts = False
+    shared_by_trials = True
+    fast_features = frozenset({"term", "pull", "by_parameter", "factor_CKG", "objective", "augment"})
+
     def __init__(
         self, network: NetworkFunction, objective: Objective | None = None, chain: Chain | None = None
     ) -> None:
@@ -39,6 +43,16 @@ class InPlace(Form):
         chain = chain or network.chain
         assert chain is not None  # ``choose_form`` has checked it
         self.chain = chain
+
+    @classmethod
+    def refusal(cls, network: NetworkFunction, device: str) -> str:
+        """Refuse a network that is no chain of linear layers."""
+        if network.chain is not None:
+            return ""
+        return (
+            "Execution.form 'inplace' needs an nn.Sequential of Flatten, Linear and ReLU, Tanh or Sigmoid layers, and "
+            "a loss that has its gradient as a closed form. Use 'auto', 'stacked' or 'loop' for this model."
+        )
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """Return loss and gradient, accumulated as in training but into a separate buffer."""
@@ -78,7 +92,7 @@ class InPlace(Form):
     ) -> Tensor:
         """Run steps in place if they begin by accumulating the gradient; otherwise use ``Form.train_steps``."""
         folds = step.term is None or not isinstance(step.term.scale, Tensor)
-        if not folds or _needs_gradient(step, batches) or not _accumulates(step, x_CP, state):
+        if not (folds and self.is_fast(step, batches) and _accumulates(step, x_CP, state)):
             return super().train_steps(x_CP, state, batches, step, start_P)
         chain, total_C = self.chain, x_CP.new_zeros(len(x_CP))
         singly = ((batches.active(k), range(k, k + 1)) for k in range(batches.steps))
@@ -151,9 +165,7 @@ class InPlace(Form):
 
     def _plain_step(self, step: LocalStep, batches: Batches, x_CP: Tensor) -> Coefficient | None:
         """-lr if a step adds -lr times the gradient to the parameters and does nothing else; None otherwise."""
-        if step.factor_CKG is not None or _needs_gradient(step, batches):
-            return None
-        if self.objective or step.term or step.pull or cut(step.optimizer, 0, 1).init(x_CP[:1]):
+        if not self.features(step, batches) <= {"augment"} or cut(step.optimizer, 0, 1).init(x_CP[:1]):
             return None
         begins = _accumulation(step, x_CP, {})
         plain = begins is not None and begins.target is x_CP and is_one(begins.beta)
@@ -185,11 +197,6 @@ class InPlace(Form):
         x_n, y_n = batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1)
         total_P, loss_n = joint_gradient(self.chain, models_VP, [end * B for end in ends], x_n, y_n, share_n)
         return total_P, (loss_n.view(C, B) * share_CB).sum(1)
-
-
-def _needs_gradient(step: LocalStep, batches: Batches) -> bool:
-    """Return whether a step needs its whole gradient before anything moves."""
-    return step.clip_norm is not None or batches.at_once is not None
 
 
 def _accumulates(step: LocalStep, x_CP: Tensor, state: Rows) -> bool:

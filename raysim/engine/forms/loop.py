@@ -13,9 +13,10 @@ from raysim.core.optimizer import Optimizer, Rows
 from raysim.engine.by_layer import ByLayer
 from raysim.engine.forms.accumulation import batches_of
 from raysim.engine.forms.client_batches import client_by_client
-from raysim.engine.forms.form import Form, mean_loss, put_back, skips_unused
+from raysim.engine.forms.form import Form, mean_loss
 from raysim.engine.forms.pieces import LayerPieces, Pieces
-from raysim.engine.formulas import by_coordinate, needs_loss
+from raysim.engine.forms.step import finish_step, skips_unused
+from raysim.engine.formulas import by_coordinate
 from raysim.engine.local_training import LocalStep, LocalTraining, Trained
 from raysim.network.batch import Batch
 
@@ -24,6 +25,9 @@ class Loop(Form):
     """Trains clients one after the other."""
 
     stacks: ClassVar[bool] = False
+    fast_features = frozenset(
+        {"term", "pull", "by_parameter", "clip_norm", "factor_CKG", "accumulate", "augment", "searches"}
+    )
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -41,7 +45,7 @@ class Loop(Form):
         Objectives and optimisers that evaluate the loss themselves work on all clients at once, step by step.
         """
         step, batches, kept, network = training.step, training.batches, training.kept, self.network
-        if self.objective is not None or needs_loss(step.optimizer) or not batches.steps:
+        if not self.is_fast(step, batches) or not batches.steps:
             return super().train(training)
         x_CP, first = training.x_CP, step.rows(0, 1).optimizer
         # A block of a large model has a single client, which needs no second row.
@@ -61,8 +65,8 @@ class Loop(Form):
                 )
                 for name in first.counted:
                     state[name].zero_()
-                own = itertools.islice(steps, batches.steps_C[c])
-                self._take_steps(parameters, pieces, x_1P, state, own, now, total, batches.at_once)
+                client_steps = itertools.islice(steps, batches.steps_C[c])
+                self._take_steps(parameters, pieces, x_1P, state, client_steps, now, total, batches.at_once)
                 if training.change:
                     torch.sub(x_P, begin_P, out=end_P)
                 else:
@@ -103,11 +107,7 @@ class Loop(Form):
             skipped = self.without_gradient(step.optimizer, x_1P, state) if skips else ()
             pieces.update(cut, gradients, step.at(k))
             del gradients  # before the next ones are computed
-            put_back(skipped)
-            if after_S is not None:
-                x_1P[:, -len(after_S) :] = after_S
-            if step.pull is not None:
-                step.pull.apply(x_1P)
+            finish_step(step, x_1P, skipped, after_S)
             total.add_(loss)
 
     def _accumulated(

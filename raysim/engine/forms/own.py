@@ -49,6 +49,10 @@ class Own(Loop):
         items: see ``Dataset``.
     """
 
+    fast_features = frozenset(
+        {"term", "pull", "by_parameter", "clip_norm", "factor_CKG", "accumulate", "augment"}
+    )
+
     def __init__(
         self,
         network: NetworkFunction,
@@ -69,6 +73,13 @@ class Own(Loop):
         assert clients is not None, "no trial times or compares this form"
         if training.step.optimizer is not self._local.optimizer:
             raise ConfigError(NOT_ON_ROWS)
+        if (
+            lacking := self.features(training.step, batches) - self.fast_features
+        ):  # this form has no common path
+            raise ConfigError(
+                f"A torch optimiser or a training function cannot train with {', '.join(sorted(lacking))}. Use one of "
+                "raysim's optimisers."
+            )
         steps = client_by_client(batches)
         key_C, round_C, device = clients.key("own code").cpu(), clients.tasks.round_C, self.network.device
         found: list[dict[str, float]] = []

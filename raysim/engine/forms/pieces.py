@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from typing import Any
 
 import torch
 from torch import Tensor
 
 from raysim.core.optimizer import Rows
 from raysim.engine.by_layer import ByLayer
-from raysim.engine.clipping import clip
+from raysim.engine.forms.step import finish_gradient
 from raysim.engine.local_training import LocalStep
-from raysim.engine.terms import Term
 from raysim.network.function import NetworkFunction
 
 LARGE, LARGE_ON_GPUS = 1 << 15, 1 << 20
@@ -66,11 +64,7 @@ class Pieces:
             torch._foreach_copy_(self._places, [gradients[i] for i in self._small])
         large = iter(_writable([gradients[i] for i in self._large], self._hooked))
         grads = [next(large) if joined is None else joined for joined in self._joined]
-        if step.term is not None:
-            for (x, _, _), grad, part in zip(pieces, grads, self._columns, strict=True):
-                if (width := min(part.stop, self._trained) - part.start) > 0:
-                    _cut(step.term, part.start, width).add_gradient(x[:, :width], grad[:, :width])
-        clip(grads, step.clip_norm)
+        finish_gradient(step, [x for x, _, _ in pieces], grads, self._trained)
         for (x, state, others), grad, part in zip(pieces, grads, self._columns, strict=True):
             # Every piece must find a step counter as it was before the step.
             if part is not self._columns[-1]:
@@ -102,11 +96,7 @@ class LayerPieces:
         """See ``Pieces.update``."""
         (views, parts), optimizer = pieces, self._optimizer
         grads = _writable(gradients[: len(views)], self._hooked)
-        if step.term is not None:
-            for x, grad, part in zip(views, grads, optimizer.columns, strict=True):
-                _cut(step.term, part.start, x.shape[1]).add_gradient(x, grad)
-        joined = optimizer.joined(grads)
-        clip(joined, step.clip_norm)
+        joined = finish_gradient(step, views, grads, optimizer.columns[-1].stop, optimizer.joined)
         optimizer.take(parts, joined, step.lr)
 
 
@@ -121,13 +111,3 @@ def _writable(gradients: Sequence[Tensor], hooked: bool) -> list[Tensor]:
         (g.clone(memory_format=torch.contiguous_format) if shared else g.contiguous()).view(1, -1)
         for g in gradients
     ]
-
-
-def _cut(term: Term, first: int, width: int) -> Term:
-    """Return the term for some columns, for its gradient only."""
-
-    def part(value: Any) -> Any:
-        wide = isinstance(value, Tensor) and value.dim() and value.shape[-1] > 1
-        return value[..., first : first + width] if wide else value
-
-    return Term(part(term.scale), part(term.linear))

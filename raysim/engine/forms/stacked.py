@@ -38,6 +38,8 @@ def _through_network(method: Callable[..., T]) -> Callable[..., T]:
 class Stacked(Form):
     """Trains all clients of a stack at once."""
 
+    shared_by_trials = True
+
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         leave_masks_unread()

@@ -26,7 +26,7 @@ def clip_factor(grad, most, sums):
     total = 0.0
     for j in range(LANES):
         total += sums[j]
-    factor = most / (np.sqrt(total) + 1e-6)  # as in ``engine/clipping.py``
+    factor = most / (np.sqrt(total) + 1e-6)  # as in ``forms/step.py``
     return np.float32(1 if factor > 1 else factor)  # NaN stays
 
 

@@ -1,0 +1,179 @@
+"""One local step: the gradient of the batch, the rule's term, clipping, the optimiser's update, and the pull.
+
+All forms and all rules' gradients go through here. Only torch's own optimisers (``own/stepping.py``) and the Numba
+loops (``fused/whole_gradient.py``) have a copy, for the features that their forms list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+import torch
+from torch import Tensor
+from torch.linalg import vector_norm
+
+from raysim.core import streams
+from raysim.core.optimizer import Optimizer, Rows
+from raysim.engine.arithmetic import is_zero
+from raysim.engine.forms import accumulation
+from raysim.engine.forms.gradients import Gradients, Saved
+from raysim.engine.local_training import LocalStep
+from raysim.engine.private.lots import Lot
+from raysim.engine.terms import Term
+from raysim.engine.work import FORWARD
+from raysim.network.batch import Batch
+
+_ADDED = 1e-6  # to a gradient's norm, as in PyTorch
+
+
+def step_gradient(
+    form: Gradients, x_CP: Tensor, batch: Batch, step: LocalStep
+) -> tuple[Tensor, Tensor, Tensor | None]:
+    """Compute the gradient that an optimiser gets at ``x_CP``.
+
+    Returns:
+        The loss without the term, [C]; the gradient, [C, P], which is zero for running statistics and which the next
+        call may overwrite; and the running statistics after the batch, [C, S], or None if there are none.
+    """
+    network = form.network
+    loss_C, grad_CP = accumulation.gradient(form, x_CP, batch)
+    after_CS = network.without_statistics(grad_CP)
+    finish_gradient(step, [x_CP], [grad_CP], network.P - network.statistics)
+    return loss_C, grad_CP, after_CS
+
+
+def finish_gradient(
+    step: LocalStep,
+    pieces: Sequence[Tensor],
+    gradients: list[Tensor],
+    T: int,
+    join: Callable[[list[Tensor]], list[Tensor]] | None = None,
+) -> list[Tensor]:
+    """Add the term to the loss's gradient and clip the sum, in place; return its pieces.
+
+    Args:
+        step: the local step.
+        pieces: consecutive columns of the clients' rows, [C, any width] each.
+        gradients: the same columns of the gradient.
+        T: number of trained columns. The others are running statistics, to which no term applies.
+        join: regroups the pieces as the optimiser takes them.
+    """
+    if step.term is not None:
+        _add_term(step.term, pieces, gradients, T)
+    if join is not None:
+        gradients = join(gradients)
+    if step.clip_norm is not None:
+        _clip(gradients, step.clip_norm)
+    return gradients
+
+
+def _add_term(term: Term, pieces: Sequence[Tensor], gradients: Sequence[Tensor], T: int) -> None:
+    first = 0
+    for x, gradient in zip(pieces, gradients, strict=True):
+        width = min(x.shape[1], T - first)
+        if width == T == x.shape[1]:  # whole rows, for which slicing would only take time
+            term.add_gradient(x, gradient)
+        elif width > 0:
+            term.in_columns(first, width).add_gradient(x[:, :width], gradient[:, :width])
+        first += x.shape[1]
+
+
+def _clip(gradients: Sequence[Tensor], largest: float) -> None:
+    """Limit the norm of each client's gradient as ``clip_grad_norm_`` does, without waiting for a GPU."""
+    norms = [vector_norm(piece, dim=1, keepdim=True) for piece in gradients]
+    norm_C1 = norms[0] if len(norms) == 1 else vector_norm(torch.cat(norms, 1), dim=1, keepdim=True)
+    factor_C1 = (largest / (norm_C1 + _ADDED)).clamp_(max=1)
+    for piece in gradients:
+        piece.mul_(factor_C1)
+
+
+def finish_step(step: LocalStep, x_CP: Tensor, skipped: Saved, after_CS: Tensor | None) -> None:
+    """After the optimiser's update: undo it where there was no gradient, set the running statistics, and pull."""
+    for view, values in skipped:
+        view.copy_(values)
+    if after_CS is not None:
+        x_CP[:, -after_CS.shape[-1] :] = after_CS
+    if step.pull is not None:
+        step.pull.apply(x_CP)
+
+
+def skips_unused(optimizer: Optimizer, term: Term | None) -> bool:
+    """Return whether a step leaves out the parameters that have no gradient.
+
+    As in ``torch.optim``, neither weight decay nor momentum moves them. A term is a gradient for all parameters, and
+    only weight decay is a reason to hold them against it.
+    """
+    return term is None or not is_zero(getattr(optimizer, "weight_decay", 0.0))
+
+
+@dataclass
+class BatchObjective:
+    """The clients' losses on one step's batch, as optimisers see them.
+
+    Args:
+        form: computes them.
+        batch: the step's examples.
+        step: the local step, with its own step size.
+    """
+
+    form: Gradients
+    batch: Batch
+    step: LocalStep
+    loss_C: Tensor | None = None  # at the first point evaluated, without the term: this is reported
+    after_CS: Tensor | None = None  # running statistics after the batch, at that point
+    moving: tuple[Optimizer, Tensor, Rows] | None = None  # the step that is being taken
+    skipped: Saved = ()  # its parameters and state that have no gradient, as they were
+    passes: tuple[Tensor, Tensor] | None = None  # counts of the whole stack, and these clients' places in it
+
+    def _count(self, passes: float) -> None:
+        if self.passes is not None:
+            passes_C, index_A = self.passes
+            passes_C[index_A] += passes
+
+    def take_step(self, x_CP: Tensor, state: Rows) -> Tensor:
+        """Take the step in place, and return the loss before it, [C], without the term."""
+        optimizer = self.step.optimizer
+        if skips_unused(optimizer, self.step.term):
+            self.moving = (optimizer, x_CP, state)
+        loss_C = optimizer.step(self, x_CP, state, self.step.lr)
+        finish_step(self.step, x_CP, self.skipped, self.after_CS)
+        return loss_C if self.loss_C is None else self.loss_C
+
+    def value_and_grad(self, x_CP: Tensor) -> tuple[Tensor, Tensor]:
+        """Loss [C] and gradient [C, P] at ``x_CP``."""
+        self._count(1)
+        loss_C, grad_CP, after_CS = step_gradient(self.form, x_CP, self.batch, self.step)
+        if self.loss_C is None:
+            self.loss_C = loss_C
+            self.after_CS = after_CS
+            self.skipped = self.form.without_gradient(*self.moving) if self.moving else ()
+        if isinstance(self.batch, Lot):  # its loss is not private, so optimisers do not learn it
+            return torch.full_like(loss_C, torch.nan), grad_CP
+        return self._with_term(loss_C, x_CP), grad_CP
+
+    def value(self, x_CP: Tensor) -> Tensor:
+        """Loss [C] at ``x_CP``."""
+        self._count(FORWARD)
+        return self._with_term(accumulation.value(self.form, x_CP, self.batch), x_CP)
+
+    def key(self, purpose: str) -> Tensor:
+        """A random key for each client, [C], for one purpose in this step."""
+        assert self.batch.key_C is not None, "``Cohort`` gives keys to the steps of a user's own optimiser"
+        return streams.key(self.batch.key_C, "optimizer", purpose)
+
+    def _with_term(self, loss_C: Tensor, x_CP: Tensor) -> Tensor:
+        """The term's constants count only for optimisers that use the loss itself, and do not just compare losses."""
+        term = self.step.term
+        if term is None:
+            return loss_C
+        statistics = self.form.network.statistics
+        x_CT = x_CP[:, :-statistics] if statistics else x_CP
+        return loss_C + (term.whole_value(x_CT) if self.step.optimizer.reads else term.value(x_CT))
+
+    def picked(self, index_A: Tensor) -> BatchObjective:
+        """The losses of the clients ``index_A`` (int64, increasing) alone, on the same examples and random keys."""
+        if len(index_A) == len(self.batch.y_CB):
+            return self
+        passes = self.passes and (self.passes[0], self.passes[1][index_A])
+        return BatchObjective(self.form, self.batch.picked(index_A), self.step.picked(index_A), passes=passes)
