@@ -79,7 +79,7 @@ def _tree(value: Any, leaves: list[Any]) -> Any:
     if _is_dense(value):
         leaves.append(value)
         return ["tensor", len(leaves) - 1]
-    if (kind is np.ndarray or isinstance(value, np.generic)) and value.dtype.kind in "biufc":
+    if (kind is np.ndarray or issubclass(kind, np.generic)) and value.dtype.kind in "biufc":
         leaves.append(value)
         return ["array" if kind is np.ndarray else "scalar", len(leaves) - 1, value.dtype.str, value.shape]
     if kind in _MAPPINGS.values():

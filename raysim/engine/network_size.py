@@ -16,6 +16,7 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from multiprocessing import Pipe
+from numbers import Integral
 from typing import Any, NamedTuple
 
 import torch
@@ -99,7 +100,9 @@ def _numbers(func: Any, args: Any, kwargs: dict[str, Any]) -> int:
     if func not in _SIZED:
         return 0
     shape = args[0] if args and isinstance(args[0], (tuple, list)) else kwargs.get("size", args)
-    return math.prod(int(length) for length in shape if not isinstance(length, Tensor))
+    if not isinstance(shape, (tuple, list)):  # symbolic, or a mistake that torch reports
+        return 0
+    return math.prod(int(length) for length in shape if isinstance(length, Integral))
 
 
 class _WithoutValues(TorchFunctionMode):
@@ -120,7 +123,8 @@ def _counted(build: Callable[[], nn.Module]) -> Size:
             return size_of(build().parameters())
     except Exception:
         gc.collect()
-        return size_of(p for p in gc.get_objects() if type(p) is nn.Parameter)._replace(trained=0)
+        found = size_of(p for p in gc.get_objects() if type(p) is nn.Parameter)
+        return Size(found.parameters, 0, found.nbytes)  # they may yet be frozen
 
 
 def _counted_apart(build: Callable[[], nn.Module]) -> Size:
@@ -135,7 +139,7 @@ def _counted_apart(build: Callable[[], nn.Module]) -> Size:
                 _detach(writer.fileno())
                 writer.send(_counted(build))
             finally:
-                os._exit(0)
+                os.kill(os.getpid(), signal.SIGKILL)  # without running the parent's clean-up
         try:
             writer.close()
             if reader.poll(PATIENCE):

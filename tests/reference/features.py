@@ -118,7 +118,9 @@ FEATURES = {
         "FedBuff, one": lambda w: R.FedBuff(buffer=1),
         "asynchronous SGD": lambda w: R.AsyncSGD(),
         "asynchronous DiLoCo": lambda w: R.AsyncDiLoCo(lr=0.3, momentum=0.5, buffer=2, round_is="arrival"),
-        "buffered DiLoCo": lambda w: R.AsyncDiLoCo(lr=0.3, momentum=0.5, buffer=2, round_is="buffer"),
+        "asynchronous DiLoCo by buffers": lambda w: R.AsyncDiLoCo(
+            lr=0.3, momentum=0.5, buffer=2, round_is="buffer"
+        ),
         "asynchronous DOWNPOUR": lambda w: R.AsyncDownpour(),
         "asynchronous EASGD": lambda w: R.AsyncEASGD(),
     },

@@ -38,9 +38,8 @@ def step_size(w, lr, k=0, steps=1):
         return value(lr, w.round)
     local = w.sim.local
     K = Fraction(local.steps or Fraction(sum(local.epochs * w.passes(c) for c in w.clients), len(w.clients)))
-    finish = (
-        1 if w.rule.waits else Fraction(w.rule.buffer if isinstance(w.rule, rs.rules.FedBuff) else 1, w.size)
-    )
+    buffers = isinstance(w.rule, rs.rules.FedBuff) or getattr(w.rule, "round_is", None) == "buffer"
+    finish = 1 if w.rule.waits else Fraction(w.rule.buffer if buffers else 1, w.size)
     begin, end = (w.round * K * finish + K * j / steps for j in (k, k + 1))
     overlaps = {t: min(end, t + 1) - max(begin, t) for t in range(math.floor(begin), math.ceil(end))}
     return sum(value(lr, t) * float(part / (end - begin)) for t, part in overlaps.items())

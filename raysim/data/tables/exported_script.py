@@ -3,7 +3,7 @@
     python predict.py rows.csv > predictions.csv
 
 It needs model.onnx, notes.json and the folder table_reader beside it, and: pip install onnxruntime pandas pyarrow
-For .xlsx files it also needs openpyxl.
+For .xlsx files it also needs openpyxl, and for ARFF and libsvm files scikit-learn.
 """
 
 import json
