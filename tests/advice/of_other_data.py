@@ -104,6 +104,30 @@ def _():
     np.testing.assert_array_equal(loaded.x_train[:, 0, 0, 0] > 0, loaded.y_train)
 
 
+@follows("Set channels: 3", "to resize all images", "if that is intended, set classes")
+def _():
+    for name, mode, size in (
+        ("train/a", "L", 4),
+        ("train/b", "RGB", 4),
+        ("test/a", "L", 6),
+        ("test/c", "L", 4),
+    ):
+        Path("images", name).mkdir(parents=True)
+        Image.new(mode, (size, size), "red").save(f"images/{name}/0.png")
+    data = rs.data.ImageFolder("images")
+    for _ in range(3):
+        data = advised(data, 0)
+    assert data.load().x_test.shape == (2, 3, 4, 4)
+    assert data.load().y_test.tolist() == [0, 2]
+
+
+@follows("look like one-hot labels")
+def _():
+    y = np.eye(2, dtype=np.float32)[Y]
+    said(lambda: Arrays(X, y, X, y).load())
+    same(Arrays(*[X, np.asarray(y).argmax(1)] * 2), PLAIN)
+
+
 # ---- PyTorch ---------------------------------------------------------------------------------------------------------
 
 

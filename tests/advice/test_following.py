@@ -20,6 +20,7 @@ ADVICE = re.compile(rf"(?<!test )(?<!data )(?<![.\w])(?i:{VERBS})\b(?:(?!\. ).)*
 WITHOUT_CASE = {
     "cannot be loaded from the Hugging Face hub": "needs the hub",
     "for other languages give --encoder": "needs the hub",
+    "set download: true": "needs the internet",
 }
 """Pieces of the messages that no case follows, and why."""
 

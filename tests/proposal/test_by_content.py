@@ -170,6 +170,13 @@ def test_columns_of_ticks_are_inputs():
     assert len(np.unique(new("a.csv").data.load().x_train, axis=0)) == 2
 
 
+@pytest.mark.parametrize("name", ["room", "the room"])
+def test_spaces_within_values_separate_nothing(name):
+    rows = ROWS.assign(**{name: ["Room 1", "Room 2", "Room 3", "Room 1"] * 10})
+    rows.to_csv("a.tsv", sep="\t", index=False)
+    assert_same(new("a.tsv").data.load(), rs.data.Table(rows, "label").load())
+
+
 def test_nominal_numbers_are_categories():
     sparse_arff(ROWS, "a.arff")
     assert_same(rs.data.Table("a.arff", "a").load(), rs.data.Table(ROWS, "a", categories=["label"]).load())

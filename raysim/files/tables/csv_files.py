@@ -15,6 +15,7 @@ import pyarrow as pa
 from raysim.core.plugin import DataError
 from raysim.files.tables.decoding import BLOCK, UNDECODED, UNREADABLE, encoding_of, is_utf8, lines, opened
 from raysim.files.tables.dialect import ABOVE, CsvFormat, Record, filled, names, regularity, share_of_numbers
+from raysim.files.tables.first_row import holds_values
 from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.text_tables import TextTable
@@ -122,6 +123,10 @@ class CsvFile(TextTable):
             return False  # one column, whose values contain spaces
         if all(cell.endswith((",", ";", "|")) for cell in spaced[-1][1][:-1] or [""]):
             return False  # the spaces follow separators
+        if regularity(other)[0] == 1 and (
+            regularity(spaced)[0] < 1 or holds_values(other[0][1], [cells for _, cells in other[1:]]) is False
+        ):
+            return False  # the separator also fits the header, so values contain the spaces: "Room 4"
         # The lower half is free of titles.
         spaced = spaced[len(spaced) // 2 :]
         other = other[len(other) // 2 :]
