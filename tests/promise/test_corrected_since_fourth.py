@@ -6,6 +6,7 @@ import warnings
 import pytest
 
 import raysim as rs
+from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_fourth
 from raysim.stored import manifest
 from tests.clock.test_nothing_is_free import SGD, experiment, frozen_body, plain
 from tests.losses.test_ignored_tokens import Tagger, X, Y
@@ -43,3 +44,13 @@ def test_the_warning_names_the_fault(changes, fault, tmp_path):
     text = said(3)
     assert fault in text
     assert bool(text) == bool(fault)
+
+
+@pytest.mark.parametrize("transformed", [False, True])
+def test_augment_after_a_transform(transformed):
+    import datasets
+
+    rows = datasets.DatasetDict(train=datasets.Dataset.from_dict({"x": [[0.0]], "y": [0]}))
+    rows = rows.with_transform(dict) if transformed else rows
+    data = rs.data.HuggingFace(dataset=rows, x="x", y="y", augment=(rs.augmentations.RandomFlip(),))
+    assert len(list(wrong_augmentation_in_fourth(data))) == transformed

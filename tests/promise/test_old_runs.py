@@ -44,7 +44,6 @@ CORRECTED = {
 """Runs that end elsewhere, since the release computed something wrong: what the warning says."""
 CORRECTED_SINCE_THIRD = (
     "asynchronous elastic",
-    "delayed momentum",
     "server link",
     "server link, asynchronous",
 )
@@ -80,7 +79,7 @@ def write_new_place(folder, file):
 
 
 @pytest.mark.sample(50)
-@pytest.mark.filterwarnings("ignore:.*this is the server's model")
+@pytest.mark.filterwarnings("ignore:.*(this is the server's model|no round_is)")
 @pytest.mark.parametrize(("release", "name"), [run for run in RUNS if run[1] != "diverged"], ids=str)
 def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name):
     folder, mine = old(release, name) / "run", name == "own"
@@ -109,6 +108,11 @@ def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name):
         assert (differences, faults) == ({}, [])
     again = rs.Result.read(folder, given)
     assert torch.equal(again.x_P, after.x_P)
+
+
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_a_round_of_async_diloco_keeps_its_meaning(old, release):
+    assert resumed(old(release, "delayed momentum"))[1:] == ({}, [])
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -224,7 +224,7 @@ def _wrong_rules_in_third(simulation: Simulation) -> Iterator[str]:
         yield "patience on a number that clients report was used up twice in a round"
     if isinstance(rule, AsyncEASGD):
         yield "workers moved towards the centre before their first step instead of after it"
-    if isinstance(rule, AsyncDiLoCo) and (rule.buffer > 1 or rule.grace):
+    if isinstance(rule, AsyncDiLoCo) and (rule.buffer > 1 or rule.grace) and rule.round_is != "buffer":
         yield "the model moved once for several arrivals instead of at each (a round is now one arrival)"
     if isinstance(rule, AsyncDiLoCo) and rule.dynamic:
         yield "dynamic numbers of local steps were rounded to the nearest instead of down"
