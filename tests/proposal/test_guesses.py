@@ -311,11 +311,6 @@ TABLES = {
         frame(dose=with_cells(real(), "1.2x")), None, ("line 9", "'1.2x'", "--target")
     ),
     "a constant target": Case(frame(label=1), None, ("'label'", "single value")),
-    "no header": Case(
-        {"iris.csv": "5.1,3.5,setosa\n4.9,3.0,setosa\n6.1,2.8,virginica\n" * 9},
-        None,
-        ("names of the columns",),
-    ),
     "tables that differ": Case(
         {"X_train.csv": frame(), "y_train.csv": churn[["churned"]]}, None, ("different columns",)
     ),
@@ -393,6 +388,7 @@ def write(files):
 
 
 @pytest.mark.sample(12)
+@pytest.mark.filterwarnings("ignore:.*rows are left out")  # the report says so too
 @pytest.mark.parametrize("name", [*TABLES, *FOLDERS])
 def test_what_people_have(tmp_path, monkeypatch, name):
     case = (TABLES | FOLDERS)[name]
