@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -31,6 +31,7 @@ def predict(
     """Predict new rows with a model that was trained on a table."""
     from raysim.data.tables import new_rows, prediction_rows
     from raysim.result import Result
+    from raysim.stored.single_parts import stored_part
 
     if out is not None and expanded(out).exists():
         raise config_error(f"{out} exists. Choose another file with --out, or delete it.")
@@ -40,5 +41,5 @@ def predict(
     names = (result.data_notes.get("clients") or {}) if "features" in result.data_notes else {}
     by_number = client is not None and client.isdecimal() and client not in names.get("names", ())
     predictions = result.predict(rows, int(client) if client and by_number else client)
-    table: Any = result.simulation.data  # a Table, or predict() would have raised
+    table = stored_part(result.folder or folder, "data")  # a Table, or predict() would have raised
     prediction_rows.write(predictions, new_rows.complete(result.data_notes, table), out and expanded(out))
