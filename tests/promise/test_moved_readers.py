@@ -1,9 +1,11 @@
 """The readers of experiments and of run folders work from their earlier places."""
 
+import json
 from importlib import import_module
 
 import pytest
 
+import raysim as rs
 from raysim.old_names import OldName
 from tests.experiments import digits
 
@@ -29,3 +31,10 @@ def test_a_folder_is_read(tmp_path):
     digits(rounds=1).run(tmp_path)
     assert reading.read_status(tmp_path)["status"] == "finished"
     assert resuming.experiment(tmp_path, None) == digits(rounds=1)
+
+
+def test_unused_nested_numbers_leave_decimal_commas_as_the_fourth_release_read_them(tmp_path):
+    rows = ({"a": f"{i},5", "more": {"z": 1.125}, "y": i % 2} for i in range(20))
+    (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    data = rs.data.Table(tmp_path / "rows.jsonl", y="y", features=("a",), standardize="none").load()
+    assert sorted([*data.x_train[:, 0], *data.x_test[:, 0]]) == [i + 0.5 for i in range(20)]

@@ -48,7 +48,7 @@ def test_a_sweep_from_a_notebook_is_read_too(tmp_path):
     network = torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 10))
     found = tuning.sweep(tiny(model=network, rounds=1), {LR: [0.1, 0.2]}, folder=tmp_path)
     with refused("not complete"):
-        Sweep.read(tmp_path)
+        Sweep.read(tmp_path).best()
     assert printed(tmp_path) == found.printed()
 
 

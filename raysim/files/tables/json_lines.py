@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+import pyarrow as pa
 
 from raysim.core.plugin import DataError
 from raysim.files.tables.decoding import UNDECODED, UNREADABLE, encoding_of, lines
@@ -46,6 +48,9 @@ class JsonLines(TextTable):
             raise DataError(
                 f"{self.name} cannot be read: {str(error).rstrip('.')}. Write it again."
             ) from None
+        self._outer = {key for row in rows.values() for key in row}
+        self._reals: set[str] = set()  # keys with real numbers, which are written with this decimal mark:
+        self._mark = self.form.decimal
         self._flatten(list(rows.values()))
         for line in list(rows):
             self._add(line, rows.pop(line))
@@ -63,13 +68,20 @@ class JsonLines(TextTable):
         yield 0, [*self._keys]
         yield from self._records
 
+    def read(self, columns: Sequence[str], as_text: Collection[str]) -> pa.Table:
+        """See ``TextTable.read``. Nested numbers settle the decimal mark only if they are read."""
+        self.has_reals = not self._reals.isdisjoint([*self._outer, *columns])
+        if self.has_reals:
+            self.form = replace(self.form, decimal=self._mark)
+        return super().read(columns, as_text)
+
     def _objects(self, lines: Iterator[str]) -> Iterator[tuple[int, dict[str, Any]]]:
         """Yield the rows with their numbers."""
         return ((line, self._object(line, text)) for line, text in enumerate(lines, 1) if text.strip())
 
     def _flatten(self, rows: list[dict[str, Any]]) -> None:
         """Add the parts of nested values to their rows. The whole values stay, to be copied beside predictions."""
-        taken = {key for row in rows for key in row}
+        taken = set(self._outer)
         keys = dict.fromkeys(
             key for row in rows for key, value in row.items() if isinstance(value, (list, dict))
         )
@@ -118,7 +130,8 @@ class JsonLines(TextTable):
                 self._nested.setdefault(key, (f"{self._unit} {line}", why))
                 value = json.dumps(value, ensure_ascii=False)
             elif isinstance(value, float):
-                self.has_reals, value = True, repr(value).replace(".", self.form.decimal)
+                self._reals.add(key)
+                value = repr(value).replace(".", self.form.decimal)
             cells[self._keys[key]] = "" if value is None else str(value)
         if any(cells):
             self._records.append((line, cells))
