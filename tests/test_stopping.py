@@ -283,7 +283,10 @@ def test_rules_that_were_edited_in_the_folder_are_refused(over):
     file = folder / "experiment.yaml"
     assert "client_updates: 60.0" in file.read_text()
     file.write_text(file.read_text().replace("client_updates: 60.0", "client_updates: 600.0"))
-    with refused(r"60\.0.*600\.0.*raysim resume .*stop="):
+    said = r"60\.0.*600\.0.*raysim resume .*stop="
+    with refused(said):
+        rs.resume(folder, overrides=["rounds=999"])
+    with pytest.warns(UserWarning, match=said):
         rs.Result.read(folder)
 
 

@@ -121,7 +121,7 @@ def _devices(simulation: Simulation, title: str, recorded: Clients | None) -> Fi
         raise ConfigError(
             "This experiment has no devices. Give it some, such as devices: {step_seconds: 0.01, speed: LogNormal}."
         )
-    clients = recorded or clients_of(*simulation.load())
+    clients = recorded or clients_of(*simulation.load(), simulation.devices)
     sizes_N = np.array(clients["sizes"])
     trains_N = trains_among(simulation.evaluation, len(sizes_N) + clients["unseen"], simulation.seed)
     names_N = np.array(clients["names"], object) if simulation.devices.named and clients["names"] else None

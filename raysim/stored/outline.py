@@ -13,6 +13,7 @@ from typing import Any, TypedDict
 
 import numpy as np
 
+from raysim.clock.devices import Devices
 from raysim.core import streams
 from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, SquaredError, Standardized
@@ -52,7 +53,7 @@ class Clients(TypedDict):
     Attributes:
         sizes: training examples of each.
         names: of each; empty unless every client is one owner in the data.
-        named: False if the owners have no names, and are called "owner 0" and so on.
+        named: False if the owners have no names, and only a table of devices calls them "owner 0" and so on.
         labels: examples with each label, for the clients that a figure shows; empty without labels.
         unseen: number of further clients, which are only measured.
     """
@@ -71,9 +72,9 @@ class Outline(TypedDict):
     clients: Clients
 
 
-def outline_text(dataset: Dataset, shards: Shards) -> str:
+def outline_text(dataset: Dataset, shards: Shards, devices: Devices | None) -> str:
     """Return the content of data_outline.json for data that are sorted by client."""
-    return json.dumps(Outline(examples=examples_of(dataset), clients=clients_of(dataset, shards)))
+    return json.dumps(Outline(examples=examples_of(dataset), clients=clients_of(dataset, shards, devices)))
 
 
 def read_outline(place: Path | str) -> Outline | None:
@@ -91,9 +92,9 @@ def read_outline(place: Path | str) -> Outline | None:
     return None if content is None else json.loads(content)
 
 
-def clients_of(dataset: Dataset, shards: Shards) -> Clients:
+def clients_of(dataset: Dataset, shards: Shards, devices: Devices | None) -> Clients:
     """Return the outline of the clients of data that are sorted by client."""
-    names_N = client_names(dataset, shards, invent=True)
+    names_N = client_names(dataset, shards, invent=devices is not None and bool(devices.named))
     counts = None
     if isinstance(dataset.y_train, np.ndarray):  # other labels would have to be read one by one
         counts = label_counts(dataset, shards.number, lambda c: slice(*shards.start_N[c : c + 2]))

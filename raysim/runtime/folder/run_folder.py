@@ -300,7 +300,9 @@ class RunFolder(RunRecord):
         self._write_listed(LAYERS, json.dumps({"parameters": shapes}, indent=1).encode())
         if notes := ready.setup.dataset.notes:
             self._write_listed(NOTES, json.dumps({"notes": notes}, indent=1, ensure_ascii=False).encode())
-        self._write_listed(OUTLINE, outline_text(ready.setup.dataset, ready.shards).encode())
+        self._write_listed(
+            OUTLINE, outline_text(ready.setup.dataset, ready.shards, ready.simulation.devices).encode()
+        )
 
     def _truncate_cohorts(self, last: int) -> None:
         """Drop the recorded rounds after a checkpoint's. Warn if earlier ones are missing."""
