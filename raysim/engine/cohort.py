@@ -94,13 +94,21 @@ class Cohort:
         state: ClientState | None = None,
         exchange: int = 0,
     ) -> None:
-        self.host, self.layout, self.plan, self.begin, self.measure = host, host.layout, plan, begin, measure
-        self.round, self.ids_C, self.weight_C = plan.round, plan.ids_C[begin:end], plan.weight_C[begin:end]
+        self.host = host
+        self.layout = host.layout
+        self.plan = plan
+        self.begin = begin
+        self.measure = measure
+        self.round = plan.round
+        self.ids_C = plan.ids_C[begin:end]
+        self.weight_C = plan.weight_C[begin:end]
         self.state = ClientState(host.rows, self.ids_C, measure) if state is None else state
-        self.tasks, self.work = plan.tasks.of(slice(begin, end)), Work()
+        self.tasks = plan.tasks.of(slice(begin, end))
+        self.work = Work()
         self._by_layer = by_layer_in(host.local.optimizer) if host.local.layers else None
         self.step = self._local_step()
-        self._begun_S, self._exchange = begun_S, exchange
+        self._begun_S = begun_S
+        self._exchange = exchange
         self._sampler: Sampler | None = None
         self.reports: dict[str, Tensor] = {}
         self.bits_C: Tensor | None = None  # set by client functions that encode their own messages
@@ -166,7 +174,8 @@ class Cohort:
         """
         self._by_hand()
         module = move(copy_network(self.host.module, share_frozen=True), self.device)
-        row, whole_P = row_of(module), self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
+        row = row_of(module)
+        whole_P = self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
         for name, value in self.host.network.named(whole_P).items():
             row[name].detach().copy_(value)
         return module.eval()
@@ -217,13 +226,15 @@ class Cohort:
 
     def _local_step(self) -> LocalStep:
         """The step of ``Local``, with the step sizes of these clients."""
-        local, plan, version_C = self.host.local, self.plan, self.tasks.version_C
-        rate, layers = local.optimizer.lr, self._by_layer
+        local = self.host.local
+        plan = self.plan
+        version_C = self.tasks.version_C
+        rate = local.optimizer.lr
+        layers = self._by_layer
         step = LocalStep.of(local, plan.lr, self.device)
         several = layers is not None and not layers.one_step_size
-        if not len(self) or not (
-            several or counts_steps(rate) or (version_C is not None and isinstance(rate, Schedule))
-        ):
+        by_version = version_C is not None and isinstance(rate, Schedule)
+        if not len(self) or not (several or by_version or counts_steps(rate)):
             return step
         stretch = self.host.examples.shards.stretch(local, plan.pace)
         round_C = np.full(len(self), self.round) if version_C is None else version_C
@@ -287,7 +298,8 @@ class Cohort:
             steps: take only these of the round's steps, with their batches and step sizes. The optimiser continues
                 from the steps before only with ``Local.keep_state``.
         """
-        step, begin = self._step(optimizer, lr, term, pull), self.layout.whole(start, self.state)
+        step = self._step(optimizer, lr, term, pull)
+        begin = self.layout.whole(start, self.state)
         x_CP = self._train(begin, step, into=begin if inplace else None, steps=steps)
         x_CP = self.layout.store(x_CP, self.state)
         if inplace:
@@ -339,7 +351,9 @@ class Cohort:
         steps: range | None = None,
     ) -> Tensor:
         """Train whole models, in the host's buffer or in ``into``, and report; see ``LocalTraining``."""
-        host, local, optimizer = self.host, self.host.local, step.optimizer
+        host = self.host
+        local = self.host.local
+        optimizer = step.optimizer
         kept = self.optimizer_state() if local.keep_state else None
         if weight_C is not None and len(self) == 1:  # the row becomes the sum, which outlives this block
             into = vectors.empty(torch.empty(0, device=self.device), (1, host.network.P))
@@ -350,7 +364,8 @@ class Cohort:
             batches.keys = batches.draws = True
         if steps is not None:
             self._require_steps(steps)
-            batches, step = batches.during(steps), step.during(steps)
+            batches = batches.during(steps)
+            step = step.during(steps)
         training = LocalTraining(
             x_CP=x_CP,
             start=start,
@@ -364,7 +379,9 @@ class Cohort:
         form = host.form if optimizer is self.step.optimizer else host.form.uncompiled()
         self._first_step = steps.start if steps else 0
         reports, total_P = form.train(training)
-        self._trains, self._first_step, gradients = True, 0, optimizer.gradients + self._objective_gradients
+        self._trains = True
+        self._first_step = 0
+        gradients = optimizer.gradients + self._objective_gradients
         if steps is None:
             self.work.rounds += gradients
         else:
@@ -423,15 +440,16 @@ class Cohort:
             return self._continued(host.batches(self.plan, self.begin + a, self.begin + b), a, b)
         key_C = host.keys(self.round, self.ids_C, self.tasks)
         if self._sampler is None:
-            own_C = streams.key(key_C, "private", self._exchange)
-            self._sampler = Sampler(host.local, host.examples, self.ids_C, own_C)
+            noise_key_C = streams.key(key_C, "private", self._exchange)
+            self._sampler = Sampler(host.local, host.examples, self.ids_C, noise_key_C)
             # The report shares its memory with the count.
             self.report(f"{GRADIENTS} {self._exchange}", torch.from_numpy(self._sampler.drawn_C))
         return Lots(self._sampler, np.arange(a, b), self.steps_C[a:b], key_C[a:b])
 
     def _continued(self, batches: Batches, a: int, b: int) -> Batches:
         """Return the batches of clients a..b-1 from where they have stopped, if they keep their place."""
-        host, round_C = self.host, self.tasks.round_C
+        host = self.host
+        round_C = self.tasks.round_C
         if not host.local.keeps_place:
             return batches
         round_C = np.full(len(self), self.round) if round_C is None else round_C
@@ -493,11 +511,12 @@ class Cohort:
         if step is not None:
             self._count_step(step, loss_C, again)
         # Padding copies, as it must: the form overwrites its gradient in the next call.
-        found_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
-        return found_CP if weight_C is None else weighted_sum(found_CP, weight_C)
+        shared_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
+        return shared_CP if weight_C is None else weighted_sum(shared_CP, weight_C)
 
     def _all_examples(self, augment: bool) -> Batch:
-        batch, change = whole(self.host.examples, self.ids_C), self.host.examples.augment
+        batch = whole(self.host.examples, self.ids_C)
+        change = self.host.examples.augment
         if change is None or not augment:
             return batch
         return replace(batch, x_CB=change(batch.x_CB, self.key("augment")))
@@ -553,7 +572,8 @@ class Cohort:
             )
         self.work.rounds += int(trainings)
         self.work.passes += passes
-        self.work.uncounted, self._declared = "", True
+        self.work.uncounted = ""
+        self._declared = True
 
     def _by_hand(self) -> None:
         if not self._declared:

@@ -122,7 +122,8 @@ def choose_execution(
             return execution.block
         state = local.optimizer.init(network.initial().unsqueeze(0))
         row = network.P + sum(rows.shape[1] for rows in state.values())
-        most, steps = clients_at_once(dataset, local, shards.sizes_N), int(steps_N.max(initial=0))
+        most = clients_at_once(dataset, local, shards.sizes_N)
+        steps = int(steps_N.max(initial=0))
         return choose_block(cohort, row, device, steps, first_form(form), most)
 
     if local.privacy is not None:
@@ -178,7 +179,9 @@ CACHED = 5 << 17
 LARGE_CLIENT = 1 << 20
 """Parameters from which a client that is alone on a GPU trains in a loop: a stack of one saves no launches."""
 
-BREAK_EVEN, SAVED, FULL_STACK = 3, 1 << 15, 11
+BREAK_EVEN = 3
+SAVED = 1 << 15
+FULL_STACK = 11
 """Where a stack is faster than a loop on a CPU (measured).
 
 Its calls take as long as those of ``BREAK_EVEN`` clients in a loop. Every further client, up to ``FULL_STACK``, saves
@@ -235,10 +238,10 @@ def choose_form(
     if refusal and not FORMS[form].fallback:
         raise ConfigError(refusal)
     if form == "auto":
-        by_hand = device == "cpu" and execution.precision != "bfloat16"
+        cpu_float32 = device == "cpu" and execution.precision != "bfloat16"
         batch = usual_batch(examples.shards, local)
-        form = "inplace" if by_hand and network.chain else _by_torch(network, device, batch, stack)
-        form = "fused" if by_hand and suits_fused(network, local, batch, passes, form) else form
+        form = "inplace" if cpu_float32 and network.chain else _by_torch(network, device, batch, stack)
+        form = "fused" if cpu_float32 and suits_fused(network, local, batch, passes, form) else form
     if FORMS[form].stacks and not can_stack(network, examples, FORMS[form](network), device):
         return "loop"
     if refusal:

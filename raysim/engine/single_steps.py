@@ -32,8 +32,11 @@ class SingleStep:
     """
 
     def __init__(self, number: int, form: Form, batch: Batch, step: LocalStep) -> None:
-        self.number, self.clients = number, len(batch.y_CB)
-        self._form, self._batch, self._step = form, batch, step
+        self.number = number
+        self.clients = len(batch.y_CB)
+        self._form = form
+        self._batch = batch
+        self._step = step
         self.gradients = 0  # computed so far
         self.loss_C = torch.zeros(self.clients, device=batch.y_CB.device)  # at the first point evaluated
 
@@ -52,7 +55,8 @@ class SingleStep:
 
         The next call may overwrite it.
         """
-        at_CP, form = at_CP[: self.clients], self._form
+        at_CP = at_CP[: self.clients]
+        form = self._form
         step = self._step if term is None else replace(self._step, term=term.rows(0, self.clients))
         loss_C, grad_CP, _ = step_gradient(form, at_CP, form.perturbed(at_CP, self._batch), step)
         if not self.gradients:
@@ -64,7 +68,8 @@ class SingleStep:
     def move(self, x_CP: Tensor, grad_CP: Tensor, state: Rows) -> None:
         """Take a step of the local optimiser in ``x_CP`` and in its state; ``grad_CP`` may be overwritten."""
         first = {name: rows[: self.clients] for name, rows in state.items()}
-        x_CP, optimizer = x_CP[: self.clients], self._step.optimizer
+        x_CP = x_CP[: self.clients]
+        optimizer = self._step.optimizer
         # These gradients mix several models' and terms, so only weight decay is a reason to skip parameters.
         decays = not is_zero(getattr(optimizer, "weight_decay", 0.0))
         skipped = self._form.without_gradient(optimizer, x_CP, first) if decays else ()
@@ -74,8 +79,10 @@ class SingleStep:
 
 def single_steps(cohort: Cohort) -> Iterator[SingleStep]:
     """The round's local steps, one after the other, on the same batches as ``Cohort.train``."""
-    batches, host = cohort.batches(0, len(cohort)), cohort.host
-    total_C, most = torch.zeros(len(cohort), device=cohort.device), 0
+    batches = cohort.batches(0, len(cohort))
+    host = cohort.host
+    total_C = torch.zeros(len(cohort), device=cohort.device)
+    most = 0
     for k in range(batches.steps):
         step = SingleStep(k, host.form, batches.at(k), cohort.step.rows(0, batches.active(k)).at(k))
         yield step

@@ -55,8 +55,9 @@ class Term:
 
     def __add__(self, other: Term) -> Term:
         """The sum of both terms."""
-        both = [t for t in (self.linear, other.linear) if t is not None]
-        linear = both[0] + both[1] if len(both) == 2 else (both or [None])[0]
+        linear = self.linear
+        if other.linear is not None:
+            linear = other.linear if linear is None else linear + other.linear
         return Term(self.scale + other.scale, linear, self.centres + other.centres)
 
     def value(self, y_CP: Tensor) -> Tensor:
@@ -68,10 +69,13 @@ class Term:
         """The term's value with all constants, [C], computed from y - z to keep all digits where y is close to z."""
         if not self.centres:
             return self.value(y_CP)
-        value_C, scale, linear = torch.zeros_like(y_CP[:, 0]), self.scale, self.linear
+        value_C = torch.zeros_like(y_CP[:, 0])
+        scale = self.scale
+        linear = self.linear
         for s, z in self.centres:
             value_C = value_C + 0.5 * _scaled(s, (y_CP - z).square())
-            scale, linear = scale - s, z * s if linear is None else linear + z * s
+            scale = scale - s
+            linear = z * s if linear is None else linear + z * s
         return value_C + Term(scale, linear).value(y_CP)
 
     def add_gradient(self, y_CP: Tensor, grad_CP: Tensor) -> None:

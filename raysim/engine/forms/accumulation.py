@@ -43,18 +43,23 @@ class _Piece(NamedTuple):
 
 
 def _pieces(network: NetworkFunction, step: Batch) -> Iterator[_Piece]:
-    (C, B), weight_CB, at_once = step.y_CB.shape[:2], step.weight_CB, step.at_once
+    C, B = step.y_CB.shape[:2]
+    weight_CB = step.weight_CB
+    at_once = step.at_once
     assert at_once is not None
     sizes = [B] * C if weight_CB is None else (weight_CB > 0).sum(1).tolist()  # padding comes last
     tokens_CB = None
     if network.by_token:
         tokens_CB = network.tokens(step.x_CB, step.y_CB) * (1.0 if weight_CB is None else weight_CB)
     for number, first in enumerate(range(0, max(sizes), at_once)):
-        clients, places = [c for c in range(C) if sizes[c] > first], slice(first, first + at_once)
+        clients = [c for c in range(C) if sizes[c] > first]
+        places = slice(first, first + at_once)
         rows = slice(None) if len(clients) == C else torch.tensor(clients, device=step.y_CB.device)
-        x_AB, y_AB = step.x_CB[rows, places].contiguous(), step.y_CB[rows, places].contiguous()
+        x_AB = step.x_CB[rows, places].contiguous()
+        y_AB = step.y_CB[rows, places].contiguous()
         if weight_CB is None:
-            weight_AB, share_A1 = None, torch.full((C, 1), y_AB.shape[1] / B, device=y_AB.device)
+            weight_AB = None
+            share_A1 = torch.full((C, 1), y_AB.shape[1] / B, device=y_AB.device)
         else:
             share_A1 = weight_CB[rows, places].sum(1, keepdim=True)
             weight_AB = weight_CB[rows, places] / share_A1
@@ -68,7 +73,9 @@ def gradient(form: Gradients, x_CP: Tensor, step: Batch) -> tuple[Tensor, Tensor
     """As ``Form.gradient``, batch by batch."""
     if step.at_once is None:
         return form.gradient(x_CP, step)
-    S, loss_C, total_CP = form.network.statistics, x_CP.new_zeros(len(x_CP)), torch.zeros_like(x_CP)
+    S = form.network.statistics
+    loss_C = x_CP.new_zeros(len(x_CP))
+    total_CP = torch.zeros_like(x_CP)
     x_CP = x_CP.clone() if S else x_CP  # each batch continues from the running statistics of the last
     unused: list[Any] | None = None
     for batch, clients, rows, _, share_A1 in _pieces(form.network, step):

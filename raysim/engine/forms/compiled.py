@@ -77,11 +77,13 @@ class Compiled(Stacked):
         """Train in compiled chunks, or else step by step."""
         if not self.is_fast(step, batches) or not self._compiles:
             return super().train_steps(x_CP, state, batches, step, start_P)
-        steps, total_C = batches.steps, x_CP.new_zeros(len(x_CP))
+        steps = batches.steps
+        total_C = x_CP.new_zeros(len(x_CP))
         if steps == 0:
             return total_C
         chunk = 1 if self.objective else max(n for n in range(1, UNROLL + 1) if steps % n == 0)
-        run, lrs = self._function(step, chunk), [_column(step.lr, x_CP)]
+        run = self._function(step, chunk)
+        lrs = [_column(step.lr, x_CP)]
         trained_CP = x_CP[:, : x_CP.shape[1] - self.network.statistics]
         term = None if step.term is None else _term_tensors(step.term, trained_CP, step.optimizer.reads)
         for first in range(0, steps, chunk):
@@ -196,7 +198,8 @@ def _steps(
     """A chunk of local steps as a pure function, for the compiler. ``lrs`` has one step size, or one for each."""
     total_C = torch.zeros_like(x_CP[:, 0])
     for k, parts in enumerate(padded):
-        x, rows = x_CP.clone(), {n: r.clone() for n, r in state.items()}
+        x = x_CP.clone()
+        rows = {n: r.clone() for n, r in state.items()}
         added = None if term is None else Term(*term)
         step = LocalStep(optimizer, lrs[k % len(lrs)], term=added, clip_norm=clip_norm)
         loss_C = BatchObjective(form, Batch(*parts), step).take_step(x, rows)
@@ -204,5 +207,7 @@ def _steps(
             x = torch.where(active[k], x, x_CP)
             rows = {n: torch.where(active[k], r, state[n]) for n, r in rows.items()}
             loss_C = torch.where(active[k, :, 0], loss_C, 0)
-        x_CP, state, total_C = x, rows, total_C + loss_C
+        x_CP = x
+        state = rows
+        total_C = total_C + loss_C
     return x_CP, state, total_C

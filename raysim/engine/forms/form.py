@@ -86,7 +86,9 @@ class Form(Gradients):
     @torch.no_grad()
     def train(self, training: LocalTraining) -> Trained:
         """Train a stack of clients; the rows are left in ``training.x_CP``, unless only their sum is needed."""
-        x_CP, step, begin = training.x_CP, training.step, training.begin
+        x_CP = training.x_CP
+        step = training.step
+        begin = training.begin
         if not training.in_place:
             x_CP.copy_(begin)
         state = step.optimizer.init(x_CP) if training.kept is None else training.kept

@@ -9,6 +9,7 @@ the same bits.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
@@ -124,7 +125,8 @@ class Fused(Form):
         """The compiled stages for a mode; None if the network does something outside training that they cannot."""
         from raysim.engine.fused.program import Program
 
-        stages, few = self._stages if training else self._outside, self.network.few
+        stages = self._stages if training else self._outside
+        few = self.network.few
         if stages and few is not None and training not in self._programs:
             self._programs[training] = Program(stages, few.shape[1:], self.network.statistics)
         return self._programs.get(training)
@@ -159,12 +161,16 @@ class Fused(Form):
         program = self._program(batch.key_C is not None) if self._single and batch.y_CB.numel() else None
         if program is None:
             return None
-        (C, B), P, key_C = batch.y_CB.shape[:2], x_CP.shape[1], batch.key_C
+        C, B = batch.y_CB.shape[:2]
+        P = x_CP.shape[1]
+        key_C = batch.key_C
         arrays = self._laid_out(batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1), program)
         size_C1 = _real_examples(batch)
         if arrays is None or size_C1 is None:
             return None
-        grad_CP, loss_C, steps_C = memory(x_CP), np.zeros(C, np.float32), np.ones(C, np.int64)
+        grad_CP = memory(x_CP)
+        loss_C = np.zeros(C, np.float32)
+        steps_C = np.ones(C, np.int64)
         starts = _Starts.of(x_CP.detach(), np.arange(C), P)
         given = (
             tuple(arrays),
@@ -197,7 +203,9 @@ class Fused(Form):
             return summed
         if not training.change:
             return super().train(training)
-        x_CP, step, state = training.x_CP, training.step, training.kept
+        x_CP = training.x_CP
+        step = training.step
+        state = training.kept
         if state is None:
             numbers_differ = isinstance(step.lr, Tensor) or getattr(step.optimizer, VARIED, ())
             state = step.optimizer.init(x_CP if numbers_differ else x_CP[:1])
@@ -214,7 +222,9 @@ class Fused(Form):
 
     def _summed_steps(self, training: LocalTraining) -> Trained | None:
         """As ``InPlace.summed_steps``. Torch takes a call for each model, so the loops take several models."""
-        start, batches, other = training.start, training.batches, self._other
+        start = training.start
+        batches = training.batches
+        other = self._other
         if not isinstance(other, InPlace):
             return None
         if not isinstance(start, Models) or (start.model_C == start.model_C[0]).all():
@@ -226,8 +236,10 @@ class Fused(Form):
 
         program = self._program(batches.keys)
         assert program is not None  # see ``_supports``
-        (C, P), size_C = training.x_CP.shape, np.ascontiguousarray(_sizes(batches)[0][:, 0])
-        total_P, loss_C = training.x_CP.new_zeros(P).numpy(), np.empty(C, np.float32)  # torch aligns it
+        C, P = training.x_CP.shape
+        size_C = np.ascontiguousarray(_sizes(batches)[0][:, 0])
+        total_P = training.x_CP.new_zeros(P).numpy()  # torch aligns it
+        loss_C = np.empty(C, np.float32)
         starts = _starts(training)
         given = starts.address_C, np.float32(alpha) * training.weight_C.numpy(), total_P, loss_C
         for clients, arrays, index_KCB in self._seen(batches, program):
@@ -245,7 +257,8 @@ class Fused(Form):
     def _arrays(self, examples: Examples, program: Program) -> _Arrays | None:
         """The training set in the loops' layout, made once; None if its types or shapes do not fit them."""
         if getattr(self, "_read", (None,))[0] is not examples:
-            x, y = examples.x, examples.y
+            x = examples.x
+            y = examples.y
             if not examples.in_memory:
                 x, y = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
             elif not x.is_floating_point():
@@ -254,7 +267,8 @@ class Fused(Form):
         return self._read[1]
 
     def _laid_out(self, x: Tensor, y: Tensor, program: Program) -> _Arrays | None:
-        few, outputs = self.network.few, program.outputs
+        few = self.network.few
+        outputs = program.outputs
         if x.dtype != torch.float32 or not x.is_cpu or few is None or x.shape[1:] != few.shape[1:]:
             return None
         x_NI = x.detach().reshape(len(x), -1).contiguous().numpy()
@@ -279,26 +293,30 @@ class Fused(Form):
         """
         torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
         C, P = x_CP.shape
-        program, T = self._program(batches.keys), P - self.network.statistics
+        program = self._program(batches.keys)
+        T = P - self.network.statistics
         assert program is not None  # see ``_supports``
-        term, pull, loss_C = step.term or Term(), step.pull, np.zeros(C, np.float32)
+        term = step.term or Term()
+        pull = step.pull
+        loss_C = np.zeros(C, np.float32)
         size_CK, steps_C = _sizes(batches)
-        formulas, at_once = (
-            Formulas(step, state, C, T, P),
-            min(batches.at_once or batches.width, batches.width),
-        )
-        A, scale, whole = -(-batches.width // at_once), formulas.decay + term.scale, None
+        formulas = Formulas(step, state, C, T, P)
+        at_once = min(batches.at_once or batches.width, batches.width)
+        batches_per_step = math.ceil(batches.width / at_once)
+        scale = formulas.decay + term.scale
+        whole_gradient = None
         if step.clip_norm or batches.at_once or isinstance(step.optimizer, ByLayer):
-            scale, whole = term.scale, (float(step.clip_norm or 0), A, *formulas.runs())
+            scale = term.scale
+            whole_gradient = (float(step.clip_norm or 0), batches_per_step, *formulas.runs())
         arguments = (
             (rows_of(x_CP), starts.address_C if starts else np.empty(0, np.int64), *formulas.moments),
             formulas.numbers,
             (column(scale, C), _shared_rows(term.linear, T)),
             (np.float32(pull.strength if pull else 0), _shared_rows(pull and pull.towards, P)),
             loss_C,
-            whole,
+            whole_gradient,
         )
-        key_CKD = program.keys(_step_keys(batches, A) if program.dropouts else None)
+        key_CKD = program.keys(_step_keys(batches, batches_per_step) if program.dropouts else None)
         for clients, arrays, index_KCB in self._seen(batches, program):
             given = tuple(arrays), (index_KCB, size_CK, steps_C, key_CKD), *arguments
             _deal(partial(_train, program, at_once, given), steps_C, clients, threads.for_clients())
@@ -334,7 +352,8 @@ class _Starts(NamedTuple):
         """Locate each client's row, in one tensor or in a tensor for each row."""
         if isinstance(rows, Tensor):
             rows = rows.reshape(-1, P).contiguous()
-            fit, address_V = rows.dtype == torch.float32, rows.data_ptr() + 4 * P * np.arange(len(rows))
+            fit = rows.dtype == torch.float32
+            address_V = rows.data_ptr() + 4 * P * np.arange(len(rows))
         else:
             rows = [row.contiguous() for row in rows]
             fit = all(row.dtype == torch.float32 and row.numel() == P for row in rows)
@@ -345,7 +364,8 @@ class _Starts(NamedTuple):
 
 
 def _starts(training: LocalTraining) -> _Starts:
-    start, C, P = training.start, *training.x_CP.shape
+    start = training.start
+    C, P = training.x_CP.shape
     if isinstance(start, Models):
         return _Starts.of(start.table.rows, start.model_C, P)
     return _Starts.of(start, np.arange(C) % (start.numel() // P), P)
@@ -390,7 +410,8 @@ def _train(program: Program, examples: int, given: Sequence[Any], first: int, en
 
 def _real_examples(batch: Batch) -> np.ndarray | None:
     """Examples of each client before the padding, [C, 1]; None unless their weights are those of a plain mean."""
-    (C, B), weight_CB = batch.y_CB.shape[:2], batch.weight_CB
+    C, B = batch.y_CB.shape[:2]
+    weight_CB = batch.weight_CB
     if weight_CB is None:
         return np.full((C, 1), B)
     size_C1 = (weight_CB > 0).sum(1, keepdim=True)

@@ -94,16 +94,20 @@ class InPlace(Form):
         folds = step.term is None or not isinstance(step.term.scale, Tensor)
         if not (folds and self.is_fast(step, batches) and _accumulates(step, x_CP, state)):
             return super().train_steps(x_CP, state, batches, step, start_P)
-        chain, total_C = self.chain, x_CP.new_zeros(len(x_CP))
+        chain = self.chain
+        total_C = x_CP.new_zeros(len(x_CP))
         singly = ((batches.active(k), range(k, k + 1)) for k in range(batches.steps))
         for C, steps in batches.segments() if step.factor_CKG is None else singly:
-            x, rows, now = x_CP[:C], {n: r[:C] for n, r in state.items()}, step.rows(0, C).at(steps[0])
+            x = x_CP[:C]
+            rows = {n: r[:C] for n, r in state.items()}
+            now = step.rows(0, C).at(steps[0])
             begins = _accumulation(now, x, rows)
             assert begins is not None
             target, beta, alpha = begins
             if now.term is not None and target is x:  # x <- beta x - lr (grad + s x + b)
                 beta = beta + alpha * now.term.scale
-            weights, targets = chain.views(x), chain.views(target)
+            weights = chain.views(x)
+            targets = chain.views(target)
             for k in steps:
                 at = chain.views(start_P.expand(C, -1)) if k == 0 and start_P is not None else weights
                 batch = self.perturbed(x, batches.at(k))
@@ -124,7 +128,10 @@ class InPlace(Form):
         Returns:
             Each client's summed losses, [C]; None, with nothing done, if the steps are not of plain SGD.
         """
-        chain, x_CP, batches, step = self.chain, training.x_CP, training.batches, training.step
+        chain = self.chain
+        x_CP = training.x_CP
+        batches = training.batches
+        step = training.step
         alpha = self._plain_step(step, batches, x_CP)
         if alpha is None or int(batches.steps_C[-1]) == 0:
             return None
@@ -134,7 +141,8 @@ class InPlace(Form):
         if batches.steps > 1:
             more = x_CP[: batches.active(1)].add_(start_P)
             for C, steps in batches.segments(1):
-                weights, scale = chain.views(x_CP[:C]), cut(alpha, 0, C)
+                weights = chain.views(x_CP[:C])
+                scale = cut(alpha, 0, C)
                 for k in steps:
                     total_C[:C] += chain.accumulate(weights, weights, 1, scale, batches.at(k))
             more.sub_(start_P)
@@ -142,7 +150,9 @@ class InPlace(Form):
 
     def summed_steps(self, training: LocalTraining) -> Trained | None:
         """Return the weighted sum of single plain SGD steps, -lr times the total gradient; None for other steps."""
-        start, batches, weight_C = training.start, training.batches, training.weight_C
+        start = training.start
+        batches = training.batches
+        weight_C = training.weight_C
         alpha = self.single_step(training)
         if alpha is None or weight_C is None:
             return None
@@ -173,7 +183,8 @@ class InPlace(Form):
 
     def _total_gradient(self, x_P: Tensor, batch: Batch, weight_C: Tensor) -> tuple[Tensor, Tensor]:
         """The weighted sum of the clients' gradients, [P], and every client's loss, [C]."""
-        chain, (C, B) = self.chain, batch.x_CB.shape[:2]
+        chain = self.chain
+        C, B = batch.x_CB.shape[:2]
         share_CB = (
             torch.full((C, B), 1 / B, device=x_P.device) if batch.weight_CB is None else batch.weight_CB
         )
@@ -194,7 +205,8 @@ class InPlace(Form):
         if share_CB is None:
             share_CB = torch.full((C, B), 1 / B, device=models_VP.device)
         share_n = (share_CB * weight_C.unsqueeze(1)).view(-1)
-        x_n, y_n = batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1)
+        x_n = batch.x_CB.flatten(0, 1)
+        y_n = batch.y_CB.flatten(0, 1)
         total_P, loss_n = joint_gradient(self.chain, models_VP, [end * B for end in ends], x_n, y_n, share_n)
         return total_P, (loss_n.view(C, B) * share_CB).sum(1)
 

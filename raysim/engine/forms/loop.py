@@ -44,18 +44,24 @@ class Loop(Form):
 
         Objectives and optimisers that evaluate the loss themselves work on all clients at once, step by step.
         """
-        step, batches, kept, network = training.step, training.batches, training.kept, self.network
+        step = training.step
+        batches = training.batches
+        kept = training.kept
+        network = self.network
         if not self.is_fast(step, batches) or not batches.steps:
             return super().train(training)
-        x_CP, first = training.x_CP, step.rows(0, 1).optimizer
+        x_CP = training.x_CP
+        first = step.rows(0, 1).optimizer
         # A block of a large model has a single client, which needs no second row.
         x_1P = x_CP if len(x_CP) == 1 else x_CP.new_empty(1, network.P)
         pieces = self._pieces_for(first, x_CP.device)
         network.on_cpu.active = True
         network.train(batches.keys)
-        steps, total_C = client_by_client(batches), x_CP.new_zeros(len(x_CP))
+        steps = client_by_client(batches)
+        total_C = x_CP.new_zeros(len(x_CP))
         reported = {name: torch.empty_like(total_C) for name in first.reported}
-        x_P, rows = x_1P[0], zip(x_CP, training.begin.expand_as(x_CP), total_C, strict=True)
+        x_P = x_1P[0]
+        rows = zip(x_CP, training.begin.expand_as(x_CP), total_C, strict=True)
         with network.parameters.at(network.named(x_P), train=True) as parameters:
             for c, (end_P, begin_P, total) in enumerate(rows):
                 now = step.rows(c, c + 1)
@@ -95,7 +101,9 @@ class Loop(Form):
         at_once: int | None,
     ) -> None:
         """Train the row that ``parameters`` view on a client's batches, and add its losses to ``total``."""
-        network, draws, skips = self.network, self.network.draws, skips_unused(step.optimizer, step.term)
+        network = self.network
+        draws = self.network.draws
+        skips = skips_unused(step.optimizer, step.term)
         cut: Any = pieces.of(x_1P, state)
         for k, (x_B, y_B, key) in enumerate(steps):
             if at_once is None:
@@ -117,7 +125,10 @@ class Loop(Form):
         batches: Iterator[tuple[Tensor, Tensor, Tensor | None, float]],
     ) -> tuple[Tensor, list[Tensor], Tensor | None]:
         """As ``NetworkFunction.gradients``, for the batches of a step; running statistics change after each."""
-        network, mean, sums, after_S = self.network, x_1P.new_zeros(()), [], None
+        network = self.network
+        mean = x_1P.new_zeros(())
+        sums = []
+        after_S = None
         unused = set(network.columns)
         for x_B, y_B, key, share in batches:
             loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key)
@@ -135,8 +146,10 @@ class Loop(Form):
 
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """A backward pass for each row."""
-        network, losses = self.network, []
-        key_C, grad_CP = network.ready_for(batch, alone=True), self.gradient_rows(x_CP)
+        network = self.network
+        losses = []
+        key_C = network.ready_for(batch, alone=True)
+        grad_CP = self.gradient_rows(x_CP)
         self.unused = []  # a network may branch on its inputs
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
             losses.append(network.gradient(x_P, *of_client, _at(key_C, c), grad_CP[c]))
@@ -146,7 +159,8 @@ class Loop(Form):
     @torch.no_grad()
     def value(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """A forward pass for each row."""
-        network, key_C = self.network, self.network.ready_for(batch, alone=True)
+        network = self.network
+        key_C = self.network.ready_for(batch, alone=True)
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
             with network.parameters.at(network.named(x_P)) as state:
@@ -155,7 +169,8 @@ class Loop(Form):
 
     def input_gradient(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Gradient of the sum of a client's losses: an example's loss does not depend on the others."""
-        network, key_C = self.network, self.network.ready_for(batch, alone=True)
+        network = self.network
+        key_C = self.network.ready_for(batch, alone=True)
         one_CB = self.each_once(batch)
 
         def of_client(c: int, x_P: Tensor) -> Tensor:
@@ -171,7 +186,9 @@ class Loop(Form):
 
 def _clients(batch: Batch) -> Iterator[tuple[Tensor, Tensor, Tensor | None]]:
     """Yield every client's inputs, targets and weights; those of a plain mean as None, without the padding."""
-    x_CB, y_CB, weight_CB = batch.x_CB, batch.y_CB, batch.weight_CB
+    x_CB = batch.x_CB
+    y_CB = batch.y_CB
+    weight_CB = batch.weight_CB
     if weight_CB is None:
         yield from ((x_B, y_B, None) for x_B, y_B in zip(x_CB, y_CB, strict=True))
         return

@@ -61,7 +61,9 @@ class Own(Loop):
         items: Callable[[int, int], Any] | None,
     ) -> None:
         super().__init__(network)
-        self._local, self._items, self._modules = local, items, Modules(module, network)
+        self._local = local
+        self._items = items
+        self._modules = Modules(module, network)
         self._function = local.train and local.train.bound()
         self._stepper = None if local.train else Stepper(local, network)
         self._keeps = local.remembers
@@ -69,7 +71,9 @@ class Own(Loop):
     @torch.no_grad()
     def train(self, training: LocalTraining) -> Trained:
         """Give each client in turn a new module, with the global generators seeded by its key."""
-        clients, batches, x_CP = training.clients, training.batches, training.x_CP
+        clients = training.clients
+        batches = training.batches
+        x_CP = training.x_CP
         assert clients is not None, "no trial times or compares this form"
         if training.step.optimizer is not self._local.optimizer:
             raise ConfigError(NOT_ON_ROWS)
@@ -81,7 +85,9 @@ class Own(Loop):
                 "raysim's optimisers."
             )
         steps = client_by_client(batches)
-        key_C, round_C, device = clients.key("own code").cpu(), clients.tasks.round_C, self.network.device
+        key_C = clients.key("own code").cpu()
+        round_C = clients.tasks.round_C
+        device = self.network.device
         found: list[dict[str, float]] = []
         with global_generators.restored():
             for c, (end_P, begin_P) in enumerate(zip(x_CP, training.begin.expand_as(x_CP), strict=True)):
@@ -118,8 +124,8 @@ class Own(Loop):
             return self._call(training, c, client, model, additions)
         if not client.steps:
             return {STEPS: 0}
-        own = ((x_B, y_B) for x_B, y_B, _ in itertools.islice(steps, client.steps))
-        total, gradients = self._stepper.train(model, client, own, step, additions, kept)
+        batches = ((x_B, y_B) for x_B, y_B, _ in itertools.islice(steps, client.steps))
+        total, gradients = self._stepper.train(model, client, batches, step, additions, kept)
         return {
             "train_loss": float(total) / client.steps,
             STEPS: client.steps,
@@ -130,7 +136,9 @@ class Own(Loop):
         self, training: LocalTraining, c: int, client: Client, model: nn.Module, additions: Additions
     ) -> dict[str, float]:
         """Call the training function, and return its metrics with the steps that it has taken."""
-        local, examples, key = self._local, training.batches.examples, training.batches.key_C[c]
+        local = self._local
+        examples = training.batches.examples
+        key = training.batches.key_C[c]
         first, end = examples.shards.start_N[client.id : client.id + 2].tolist()
         if self._items is None:
             data = StoredItems(examples, client.id, self.network.inputs, key)
@@ -147,13 +155,15 @@ class Own(Loop):
         if steps and seen <= len(data) - batch and not local.shuffle and not self._keeps:
             warnings.warn(SAME_BATCHES, stacklevel=2)
         if passes.steps:
-            steps, seen = passes.steps, passes.backward
+            steps = passes.steps
+            seen = passes.backward
         else:
             assert training.clients is not None
             training.clients.work.uncounted = NOT_SEEN
         if not steps:  # it reads other data, or reads in other processes
             epochs, rest = divmod(client.steps, -(-len(data) // batch))
-            steps, seen = client.steps, epochs * len(data) + rest * batch
+            steps = client.steps
+            seen = epochs * len(data) + rest * batch
         elif steps != client.steps and not local.undeclared:
             field = "steps" if local.epochs is None else "epochs"
             warnings.warn(

@@ -18,7 +18,8 @@ from raysim.engine.forms.step import finish_gradient
 from raysim.engine.local_training import LocalStep
 from raysim.network.function import NetworkFunction
 
-LARGE, LARGE_ON_GPUS = 1 << 15, 1 << 20
+LARGE = 1 << 15
+LARGE_ON_GPUS = 1 << 20
 """Numbers in a parameter from which copying its gradient takes longer than the calls for another piece."""
 
 
@@ -31,8 +32,10 @@ class Pieces:
     """
 
     def __init__(self, network: NetworkFunction, whole: bool) -> None:
-        sizes, least = network.sizes, LARGE if network.device.type == "cpu" else LARGE_ON_GPUS
-        self._hooked, self._trained = bool(network.hooked), network.P - network.statistics
+        sizes = network.sizes
+        least = LARGE if network.device.type == "cpu" else LARGE_ON_GPUS
+        self._hooked = bool(network.hooked)
+        self._trained = network.P - network.statistics
         self._large = [] if whole else [i for i, size in enumerate(sizes) if size >= least]
         self._small = [i for i in range(len(sizes)) if i not in self._large]
         cuts = sorted({0, len(sizes), *self._large, *(i + 1 for i in self._large)})
@@ -81,7 +84,8 @@ class LayerPieces:
     """
 
     def __init__(self, network: NetworkFunction, optimizer: ByLayer) -> None:
-        self._hooked, self._optimizer = bool(network.hooked), optimizer
+        self._hooked = bool(network.hooked)
+        self._optimizer = optimizer
 
     def of(self, x_1P: Tensor, state: Rows) -> tuple[list[Tensor], list[tuple[list[Tensor], Rows]]]:
         """Return views of each parameter, and the optimiser's parts."""
@@ -94,7 +98,8 @@ class LayerPieces:
         step: LocalStep,
     ) -> None:
         """See ``Pieces.update``."""
-        (views, parts), optimizer = pieces, self._optimizer
+        views, parts = pieces
+        optimizer = self._optimizer
         grads = _writable(gradients[: len(views)], self._hooked)
         joined = finish_gradient(step, views, grads, optimizer.columns[-1].stop, optimizer.joined)
         optimizer.take(parts, joined, step.lr)

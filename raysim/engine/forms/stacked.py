@@ -49,7 +49,8 @@ class Stacked(Form):
         """Return losses and gradients from one backward pass for all rows."""
         key_C = self.network.ready_for(batch, alone=False)
         batch = self._weighted(batch)
-        axes, rows = _client_axes(batch, key_C), (x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
+        axes = _client_axes(batch, key_C)
+        rows = (x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
         if not self.network.statistics:
             grad_CP, loss_C = vmap(grad_and_value(self._loss), in_dims=axes)(*rows)
             return loss_C, grad_CP
