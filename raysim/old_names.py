@@ -77,26 +77,35 @@ raysim.field_paths             raysim.spec.fields raysim.spec.reading
 raysim.models.own_network      raysim.models.custom
 raysim.network.channels_last   raysim.network.cpu_layers ChannelsLast=CpuLayers
 raysim.network.structure       raysim.network.copying
-raysim.plan                    raysim.predict
-raysim.plan.calibration        raysim.predict.cost_model
-raysim.plan.calls              raysim.predict.cost_model
-raysim.plan.case               raysim.predict.cost_model
-raysim.plan.check              raysim.predict.check
-raysim.plan.facts              raysim.predict.cost_model
-raysim.plan.layout             raysim.predict.cost_model
-raysim.plan.machines           raysim.predict.machines
-raysim.plan.model              raysim.predict.cost_model
-raysim.plan.planning           raysim.predict.cost_model
-raysim.plan.recorder           raysim.predict.cost_model
-raysim.plan.table              raysim.predict.table
-raysim.predict.actor_costs     raysim.predict.cost_model
-raysim.predict.assignment      raysim.predict.cost_model
-raysim.predict.bottlenecks     raysim.predict.cost_model
-raysim.predict.calibration     raysim.predict.cost_model
-raysim.predict.case            raysim.predict.cost_model
-raysim.predict.measurements    raysim.predict.cost_model
-raysim.predict.prediction      raysim.predict.cost_model
-raysim.predict.recorder        raysim.predict.cost_model
+raysim.plan                    raysim.planning
+raysim.plan.calibration        raysim.planning.measuring raysim.planning.predicting
+raysim.plan.calls              raysim.planning.measuring raysim.planning.predicting
+raysim.plan.case               raysim.planning.measuring raysim.planning.predicting
+raysim.plan.check              raysim.planning.check
+raysim.plan.facts              raysim.planning.measuring raysim.planning.predicting
+raysim.plan.layout             raysim.planning.measuring raysim.planning.predicting
+raysim.plan.machines           raysim.planning.machines
+raysim.plan.model              raysim.planning.measuring raysim.planning.predicting
+raysim.plan.planning           raysim.planning.measuring raysim.planning.predicting
+raysim.plan.recorder           raysim.planning.measuring raysim.planning.predicting
+raysim.plan.table              raysim.planning.table
+raysim.predict                 raysim.planning
+raysim.predict.actor_costs     raysim.planning.measuring raysim.planning.predicting
+raysim.predict.assignment      raysim.planning.measuring raysim.planning.predicting
+raysim.predict.bottlenecks     raysim.planning.measuring raysim.planning.predicting
+raysim.predict.calibration     raysim.planning.measuring raysim.planning.predicting
+raysim.predict.case            raysim.planning.measuring raysim.planning.predicting
+raysim.predict.check           raysim.planning.check
+raysim.predict.cost_model      raysim.planning.measuring raysim.planning.predicting
+raysim.predict.dry_run         raysim.planning.dry_run
+raysim.predict.h200            raysim.planning.h200
+raysim.predict.machines        raysim.planning.machines
+raysim.predict.measurements    raysim.planning.measuring raysim.planning.predicting
+raysim.predict.prediction      raysim.planning.measuring raysim.planning.predicting
+raysim.predict.recorder        raysim.planning.measuring raysim.planning.predicting
+raysim.predict.shortened       raysim.planning.shortened
+raysim.predict.table           raysim.planning.table
+raysim.predict.unlimited       raysim.planning.unlimited
 raysim.report.grid             raysim.study.summary figure=heat_maps
 raysim.report.study            raysim.report.tables raysim.study.summary
 raysim.rules.personal          raysim.rules.own raysim.rules.local_checks
@@ -348,7 +357,7 @@ class OldModules(MetaPathFinder, InspectLoader):
         whole = [(old, (new if "." in new else f"{homes[-1]}.{new}").rpartition(".")) for old, new in renamed]
         lines = [f"from {home} import *" for home in homes]
         lines += [f"from {home} import {new} as {old}" for old, (home, _, new) in whole]
-        return "\n".join([*lines, "if __name__ == '__main__':", "    main()"])
+        return "\n".join([*lines, "if __name__ == '__main__':", "    raise SystemExit(main())"])
 
     def exec_module(self, module: ModuleType) -> None:
         """Warn, then run that code."""

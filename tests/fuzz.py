@@ -27,7 +27,7 @@ import yaml
 
 import raysim as rs
 from raysim.core.interfaces import DataError
-from raysim.predict import machines
+from raysim.planning import machines
 from raysim.study.study import Study
 from tests.mutations import override_of, text_mutated, tree_mutated
 from tuning.definition import SweepDefinition

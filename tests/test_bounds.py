@@ -5,7 +5,7 @@ import time
 import pytest
 
 import raysim as rs
-from raysim.predict import machines
+from raysim.planning import machines
 from raysim.study.study import Study
 from tuning.definition import SweepDefinition
 from tuning.regimes import Regimes

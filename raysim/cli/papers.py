@@ -123,7 +123,7 @@ def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
     """Try all experiments and print their predicted time; exit with 1 if any failed."""
     from rich.console import Console
 
-    from raysim.predict import dry_run
+    from raysim.planning import dry_run
 
     found = {}
     for name, paper in asked.items():

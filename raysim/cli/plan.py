@@ -59,7 +59,7 @@ def plan(
     from rich.console import Console
     from rich.table import Table
 
-    from raysim.predict import cost_model, h200, machines
+    from raysim.planning import h200, machines, measuring, predicting
     from raysim.report.units import duration
 
     simulation = read(experiment, overrides)
@@ -79,26 +79,26 @@ def plan(
             "--nodes, --worker-type and the options for machines need a cluster: add --cluster cluster/aws.yaml."
         )
     else:
-        where = cost_model.on_this_machine()
-    per_node = actors or cost_model.actors_per_node(simulation, where, actors_per_gpu)
+        where = predicting.on_this_machine()
+    per_node = actors or predicting.actors_per_node(simulation, where, actors_per_gpu)
 
     file = calibration and expanded(calibration)
     if file and file.exists():
-        facts = cost_model.Calibration.read(file, simulation)
+        facts = measuring.Calibration.read(file, simulation)
     else:
         tell: Any = (lambda _: None) if json else (lambda line: typer.echo(line, err=True))
-        facts = cost_model.calibrate(simulation, ray=ray, tell=tell)
+        facts = measuring.calibrate(simulation, ray=ray, tell=tell)
         if file:
             facts.save(file)
     number = None if clients is None else round(clients)
-    found = cost_model.predicted(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
-    rows, h200_s = cost_model.rows(found), h200.seconds(simulation, facts, number)
+    found = predicting.predicted(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
+    rows, h200_s = predicting.rows(found), h200.seconds(simulation, facts, number)
     if h200_s is not None:
         rows.append(("in all on one H200", f"{duration(h200_s)}, not measured"))
         found.notes.append(h200.note(simulation))
 
     if json:
-        typer.echo(format.dumps(cost_model.as_json(found) | {"h200_model_s": h200_s}, indent=1))
+        typer.echo(format.dumps(predicting.as_json(found) | {"h200_model_s": h200_s}, indent=1))
     else:
         typer.echo(
             f"Predicted for {nodes} node{'s' * (nodes > 1)} of {where.worker.name}; calibrated on {facts.processor}, "
@@ -110,4 +110,4 @@ def plan(
         Console(highlight=False).print(table)
         for note in found.notes:
             typer.echo(f"- {note}")
-    cost_model.refuse(found)
+    predicting.refuse(found)

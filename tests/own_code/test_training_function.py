@@ -17,7 +17,7 @@ from raysim.engine.blocks import choose_block
 from raysim.engine.client_state import ClientState
 from raysim.engine.own import client as states
 from raysim.engine.row_store import RowStore
-from raysim.predict import cost_model
+from raysim.planning import measuring, predicting
 from tests.experiments import same
 from tests.own_code.usual import assert_close, by_hand, experiment, net, recipe, remembering, sgd
 
@@ -353,9 +353,9 @@ def test_a_term_enters_each_step_once(parts, closes):
 
 def test_a_run_can_be_planned():
     sim = own(recipe).replaced({"local.train": "tests.own_code.usual:recipe"})
-    facts = cost_model.calibrate(sim, ray=False, seconds=0.1)
+    facts = measuring.calibrate(sim, ray=False, seconds=0.1)
     assert facts.form == "own"
-    assert cost_model.in_one_process(sim, facts) > 0
+    assert predicting.in_one_process(sim, facts) > 0
     assert choose_block(1000, facts.row_floats, "cpu", form=facts.form) == 15
 
 

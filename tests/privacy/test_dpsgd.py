@@ -13,7 +13,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim.core import streams
 from raysim.engine.private import clipped, draws
-from raysim.predict.dry_run import start_and_resume
+from raysim.planning.dry_run import start_and_resume
 from raysim.privacy import examples
 from raysim.runtime.conduct import coordinator_of
 from tests import laws

@@ -2,6 +2,7 @@
 
 import importlib
 import pickle
+import runpy
 import subprocess
 import sys
 import warnings
@@ -53,6 +54,15 @@ def test_a_program_hears_of_it_unless_it_says_otherwise(tmp_path, options, told)
     code, _, errors = in_python(*options, "-c", "import mine", cwd=tmp_path)
     assert (code != 0) == (told is None)
     assert errors.count("raysim.channel.encoding") == (0 if told is False else 1)
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+@pytest.mark.parametrize("module", ["raysim.plan.check", "raysim.predict.check"])
+def test_a_moved_command_keeps_its_exit_code(module, monkeypatch):
+    monkeypatch.setattr("raysim.planning.check.busy_share", lambda: 1.0)
+    monkeypatch.delitem(sys.modules, module, raising=False)
+    with pytest.raises(SystemExit, match="2"):
+        runpy.run_module(module, run_name="__main__")
 
 
 def test_attributes_and_arguments_have_their_old_names():

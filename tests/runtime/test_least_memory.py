@@ -12,7 +12,7 @@ from torch import nn
 import raysim as rs
 from raysim.doctor.form import examine
 from raysim.engine import memory, network_size
-from raysim.predict import cost_model
+from raysim.planning import measuring, predicting
 from raysim.runtime.prepare import prepare
 from tests.experiments import digits
 
@@ -47,7 +47,7 @@ def refused_everywhere(sim, said):
         sim.run(None)
     assert str(error.value) in str(examine(sim, here=True))
     with pytest.raises(rs.ConfigError, match=said):
-        cost_model.calibrate(sim, ray=False)
+        measuring.calibrate(sim, ray=False)
 
 
 def layers(**options):
@@ -151,10 +151,10 @@ def test_a_huge_batch_is_refused_and_the_advice_works(language):
 
 
 def test_a_plan_holds_a_huge_batch_to_the_machine_that_it_is_for(language, monkeypatch):
-    monkeypatch.setitem(cost_model.FLOPS, "cpu", 1e6)
+    monkeypatch.setitem(measuring.FLOPS, "cpu", 1e6)
     sim = language(bigram, 5000, batch=10**9)
-    facts = cost_model.calibrate(sim, ray=False, rounds=1, seconds=0)
-    found = cost_model.predicted(sim, facts, cost_model.on_this_machine(), per_node=1)
+    facts = measuring.calibrate(sim, ray=False, rounds=1, seconds=0)
+    found = predicting.predicted(sim, facts, predicting.on_this_machine(), per_node=1)
     assert found.memory.actor_bytes >= facts.step_bytes > 4 * 100_000 * 5000
 
 

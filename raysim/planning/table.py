@@ -1,4 +1,4 @@
-"""Predict one experiment on 1 to 1,000 GPUs with a thousand to ten million clients: ``python -m raysim.predict.table``.
+"""Predict one experiment on 1 to 1,000 GPUs with a thousand to ten million clients: ``python -m raysim.planning.table``.
 
 Earlier releases offered this command. Its times say something about GPUs only if it runs on one, or with a known
 ``--speed``. For your own experiment, use ``raysim plan``.
@@ -9,8 +9,9 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from raysim.predict.cost_model import Calibration, Prediction, calibrate, predicted
-from raysim.predict.machines import Cluster, instance
+from raysim.planning.machines import Cluster, instance
+from raysim.planning.measuring import Calibration, calibrate
+from raysim.planning.predicting import Prediction, predicted
 from raysim.report.units import data_size, duration
 from raysim.simulation import Simulation
 
@@ -59,7 +60,7 @@ def described(facts: Calibration, speed: float) -> str:
     calls = "measured there" if facts.calls.measured else "assumed"
     measured = "" if facts.device == "cuda" else " **No GPU was measured.**"
     return (
-        f"**Predicted, not measured** (`python -m raysim.predict.table`). Averaging of an MLP with "
+        f"**Predicted, not measured** (`python -m raysim.planning.table`). Averaging of an MLP with "
         f"{facts.parameters:,} parameters; each client has four images of 8 × 8, takes ten steps of batch size 4 and "
         f"is in every round. Calibrated on {facts.processor} ({facts.device}): "
         f"{1e6 * facts.round.work_s / facts.cohort:.0f} µs a client update; calls to actors ({calls}) "

@@ -1,4 +1,4 @@
-"""Compare predictions with measured rounds on this machine: ``python -m raysim.predict.check``.
+"""Compare predictions with measured rounds on this machine: ``python -m raysim.planning.check``.
 
 The machine must be idle, and it takes some minutes: rounds on 1, 2 and 3 actors are predicted from a calibration with
 two, and run.
@@ -14,8 +14,9 @@ from typing import Any
 
 import numpy as np
 
-from raysim.predict.cost_model import calibrate, measured_rounds, predicted, private_bytes
-from raysim.predict.machines import Cluster, here
+from raysim.planning.machines import Cluster, here
+from raysim.planning.measuring import calibrate, measured_rounds, private_bytes
+from raysim.planning.predicting import predicted
 from raysim.report.units import data_size, duration
 from raysim.runtime.conduct import coordinator_of
 from raysim.simulation import Simulation

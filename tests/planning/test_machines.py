@@ -3,7 +3,7 @@
 import pytest
 
 from raysim.core.plugin import ConfigError
-from raysim.predict import machines
+from raysim.planning import machines
 
 AWS = """
 cluster_name: x

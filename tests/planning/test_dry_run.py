@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.predict.dry_run import dry_run
-from raysim.predict.shortened import FewerTests
+from raysim.planning.dry_run import dry_run
+from raysim.planning.shortened import FewerTests
 from tests.experiments import digits
 
 

@@ -15,10 +15,11 @@ from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.data import loading
 from raysim.engine.host import ClientError
-from raysim.predict import h200
-from raysim.predict.cost_model import Calibration, calibrate, in_one_process
-from raysim.predict.shortened import STEPS, FewerTests, read_only, with_work
-from raysim.predict.unlimited import unlimited
+from raysim.planning import h200
+from raysim.planning.measuring import Calibration, calibrate
+from raysim.planning.predicting import in_one_process
+from raysim.planning.shortened import STEPS, FewerTests, read_only, with_work
+from raysim.planning.unlimited import unlimited
 from raysim.report.units import duration
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.launch import resume

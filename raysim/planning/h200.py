@@ -7,7 +7,7 @@
 
 The second term is the time that Python needs to start the operations; the GPU computes meanwhile. Only matrix products
 and convolutions count as FLOP. Left out are the GPU's time for normalisation, optimisers and compressors, and whatever
-``cost_model.py`` leaves out.
+``predicting.py`` leaves out.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING
 from raysim.engine.blocks import GPU_BLOCK
 from raysim.engine.gpu_choice import LAUNCH_S, LAUNCHES
 from raysim.engine.round_plan import number_of_blocks
-from raysim.predict.cost_model import Calibration, in_one_process
+from raysim.planning.measuring import Calibration
+from raysim.planning.predicting import in_one_process
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

@@ -6,9 +6,10 @@ import pytest
 
 import raysim as rs
 from raysim.core.plugin import ConfigError
-from raysim.predict import check, cost_model, h200
-from raysim.predict.cost_model import Calibration, Calls, Round, Stored, calibrate, predicted
-from raysim.predict.machines import Cluster, Machine
+from raysim.planning import check, h200, measuring
+from raysim.planning.machines import Cluster, Machine
+from raysim.planning.measuring import Calibration, Calls, Round, Stored, calibrate
+from raysim.planning.predicting import predicted
 from tests.experiments import digits
 
 WORKER = Machine("worker", cpus=4, gpus=0, gbits=8.0, memory_gb=16)  # 1 GB/s
@@ -134,7 +135,7 @@ SGD = rs.optimizers.SGD(0.01)
 def test_shortened_rounds_are_multiplied_to_whole_ones(fields, said, monkeypatch):
     sim = digits(**fields)
     whole = quick(sim)
-    monkeypatch.setitem(cost_model.FLOPS, "cpu", 1e3)
+    monkeypatch.setitem(measuring.FLOPS, "cpu", 1e3)
     short = quick(sim)
     assert not whole.shortened
     assert f"{said}, 32 of 360 test examples" == short.shortened

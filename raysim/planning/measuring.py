@@ -1,17 +1,7 @@
-"""Time, memory and traffic of a run on a cluster, from a few rounds measured on this machine.
+"""Measure a few rounds of an experiment on this machine.
 
-``calibrate`` runs some rounds of the experiment in this process and, with Ray, a part of one on a few client actors.
-Long rounds are shortened first (``shortened.py``). ``predicted`` multiplies what was measured:
-
-    training      clients' work * clients / measured clients * slowdown / speed * the busiest actor's share of it
-    network       bytes from and to the coordinator / rate of its machine, or those of a node if that takes longer
-    coordinator   its own work, and the time to copy those bytes
-    calls         a fixed time for each exchange, and for each actor in it
-
-The parts of a round are added, since nothing overlaps. Traffic is what the simulation moves and not what its clients
-would send: a compressed update travels as part of a whole sum. A round of an asynchronous rule is one update of the
-server, and only the clients of one exchange train side by side. Probes, checkpoints, stop rules, lost machines and
-other users of the cluster are left out.
+``calibrate`` runs some rounds in this process and, with Ray, on a few client actors. Long rounds are shortened first
+(``shortened.py``). The result, a ``Calibration``, can be kept in a file.
 """
 
 from __future__ import annotations
@@ -21,7 +11,7 @@ import math
 import os
 import time
 from collections.abc import Callable
-from dataclasses import asdict, dataclass, field, fields, is_dataclass, replace
+from dataclasses import asdict, dataclass, fields, is_dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -30,12 +20,11 @@ import torch
 from pydantic import TypeAdapter
 from torch import Tensor
 
-from raysim.channel.exchange import HEAVY, ROWS_LIMIT, Exchange, Partial, sums_sent
-from raysim.core.interfaces import Aggregator, Topology
+from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine import kernels
-from raysim.engine.blocks import GPU_BLOCK, choose_block, shares_of, without_work
+from raysim.engine.blocks import GPU_BLOCK
 from raysim.engine.gpu_choice import operations
 from raysim.engine.measured_sets import chunks, tested
 from raysim.engine.memory import clients_at_once
@@ -44,10 +33,9 @@ from raysim.engine.personal_layers import whole_model
 from raysim.engine.round_plan import number_of_blocks
 from raysim.engine.threads import threads
 from raysim.engine.work import FORWARD
-from raysim.predict.machines import Cluster, Machine, cores, here
-from raysim.predict.shortened import BATCH, FewerTests, with_less_work
-from raysim.predict.unlimited import unlimited
-from raysim.report.units import data_size, duration
+from raysim.planning.machines import cores
+from raysim.planning.shortened import BATCH, FewerTests, with_less_work
+from raysim.planning.unlimited import unlimited
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
@@ -67,25 +55,6 @@ FLOPS = {"cpu": 2e10, "cuda": 2e13}  # of a measured round or evaluation; longer
 LONG_S = 2.0  # after so long a measurement no further one is needed
 
 Clock = Callable[[], float]
-
-INLINE_BYTES = 90_000  # Ray sends larger tensors once to each node, smaller ones with each call
-CLIENT_BYTES = 16  # of a call for each client: its id and weight
-EDGE_BYTES = 12  # of an entry of a mixing matrix
-EDGES = 10_000_000  # of a mixing matrix that is written out; larger ones are scaled up
-HEAD_CLIENT_BYTES = 330  # of the coordinator's memory for each client
-HEAD_VECTORS = (
-    6  # of the model's size: the network here and in the object store, the sent model, the server's step
-)
-ACTOR_CLIENT_BYTES = 16  # of every actor's memory for each client of the experiment, and
-OWN_CLIENT_BYTES = 120  # for each client that it has trained
-RAY_NODE_BYTES, RAY_HEAD_BYTES = 0.4e9, 0.8e9  # of Ray 2.60
-CUDA_BYTES = 0.6e9  # of a GPU's memory in each process
-SCRATCH = 3  # rows for each client of a block: parameters, gradients, activations
-STORE_SHARE = 0.3  # of a machine's memory is Ray's object store
-NEAR_BYTE_S, FAR_BYTE_S = 2.5e-10, 2e-9  # of the coordinator, to or from actors on its machine and on others
-
-
-# ---- measuring -------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
@@ -529,11 +498,16 @@ def _on_actors(
     calls = Calls(True, max(0.0, one_s - actor_s), actor_s, start_s, process_bytes=process_bytes)
     each, together = found.round, found.in_exchange(measured, found.cohort)
     blocks = number_of_blocks(together, run.ready.block, run.ready.shares)
-    work_s = each.work_s * max(_share(blocks, number), found.largest / together)
+    work_s = each.work_s * max(busiest_share(blocks, number), found.largest / together)
     more_s = round_s - each.coordinator_s - work_s - each.exchanges * all_s
     if work_s < each.exchanges * all_s:  # too short to tell how fast actors compute
         return replace(calls, call_s=max(0.0, calls.call_s + more_s / each.exchanges))
     return replace(calls, slowdown=tuple(np.linspace(1.0, max(1.0, 1 + more_s / work_s), number).tolist()))
+
+
+def busiest_share(pieces: int, actors: int) -> float:
+    """Return the busiest actor's share of equal pieces."""
+    return math.ceil(pieces / actors) / pieces
 
 
 def _typical_s(call: Callable[[], Any], clock: Clock = time.perf_counter) -> float:
@@ -553,419 +527,3 @@ def private_bytes(pid: int | None = None) -> float:
     except OSError:
         return 0.0
     return 1024.0 * sum(int(line.split()[1]) for line in lines if line.startswith("Private_"))
-
-
-# ---- predicting ------------------------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True)
-class Cost:
-    """Seconds of a round by what takes them, and its bytes by who sends or receives them."""
-
-    training_s: float
-    head_network_s: float
-    node_network_s: float
-    coordinator_s: float
-    calls_s: float
-    down_bytes: float
-    up_bytes: float
-    halo_bytes: float
-    node_down_bytes: float
-    node_up_bytes: float
-
-    @property
-    def seconds(self) -> float:
-        """The whole round."""
-        return self.training_s + self.head_network_s + self.node_network_s + self.coordinator_s + self.calls_s
-
-
-@dataclass(frozen=True)
-class Memory:
-    """Bytes that an actor, its part of a GPU, a node and the coordinator's machine need."""
-
-    actor_bytes: float
-    gpu_bytes: float
-    node_bytes: float
-    head_bytes: float
-
-
-@dataclass(frozen=True)
-class Prediction:
-    """What a run takes. ``busy`` holds shares of a round's time and of memory; ``idle`` actors have no work."""
-
-    actors: int
-    idle: int
-    blocks: int
-    clients: int
-    cohort: int
-    round_s: float
-    evaluation_s: float
-    total_s: float
-    round: Cost
-    memory: Memory
-    busy: dict[str, float]
-    notes: list[str] = field(default_factory=list)
-
-    @property
-    def first(self) -> str:
-        """What is busiest or fullest."""
-        return max(self.busy, key=lambda name: self.busy[name])
-
-    @property
-    def full(self) -> dict[str, float]:
-        """Memory that does not suffice, and what share of it is needed."""
-        return {name: share for name, share in self.busy.items() if share > 1 and "memory" in name}
-
-
-def on_this_machine() -> Cluster:
-    """Return a cluster of this machine alone."""
-    return Cluster(here(), None, 1, None)
-
-
-def actors_per_node(simulation: Simulation, cluster: Cluster, per_gpu: int = 1) -> int:
-    """Return the number of actors that a node holds.
-
-    Raises:
-        ConfigError: a node is too small for one.
-    """
-    worker, each = cluster.worker, simulation.placement.cpus_per_actor
-    number = worker.gpus * per_gpu or int(worker.cpus / each + 1e-9)
-    if number < 1:
-        raise ConfigError(
-            f"A client actor takes placement.cpus_per_actor={each:g}, but the worker {worker.name} has {worker.cpus:g} "
-            "CPUs. Choose another --worker-type or a smaller cpus_per_actor."
-        )
-    return number
-
-
-def predicted(
-    simulation: Simulation,
-    facts: Calibration,
-    cluster: Cluster,
-    *,
-    per_node: int | None = None,
-    clients: int | None = None,
-    speed: float = 1.0,
-) -> Prediction:
-    """Predict what a run takes.
-
-    Args:
-        simulation: the experiment.
-        facts: its calibration.
-        cluster: where it runs.
-        per_node: actors on each node; one for each GPU, or as many as the CPUs allow, if not given.
-        clients: clients of the experiment, each like the measured ones; as many as were measured if not given.
-        speed: how many times faster a core or GPU of the cluster is than one here.
-
-    Raises:
-        ConfigError: the rule cannot have so many clients, or a node is too small for an actor.
-    """
-    clients = facts.clients if clients is None else clients
-    if clients < 1:
-        raise ConfigError(f"There must be at least one client, got --clients {clients}.")
-    cohort = simulation.cohort_size(clients)
-    simulation.rule.fit(clients, cohort, simulation.local)
-    simulation.selection.fit(clients, cohort)
-    per_node = per_node or actors_per_node(simulation, cluster)
-    device = "cuda" if cluster.worker.gpus else "cpu"
-    form = facts.row_floats, device, facts.steps, facts.form, facts.most
-    block = simulation.execution.block or choose_block(cohort, *form)
-    case = _Case(simulation, facts, cluster, per_node, clients, cohort, block, speed)
-    found, twice = case.predict(), replace(case, cluster=replace(cluster, nodes=2 * cluster.nodes)).cost()
-    gain = found.round_s / max(twice.seconds, 1e-12)
-    doubled = f"Twice the nodes: {duration(twice.seconds)} a round, {gain:.2f} times as fast."
-    full = [f"It does not fit: {name} would be {share:.0%} full." for name, share in found.full.items()]
-    found.notes.extend([*case.notes(), *case.notes_on_rounds(), doubled, *full])
-    return found
-
-
-def in_one_process(simulation: Simulation, facts: Calibration, cohort: int | None = None) -> float:
-    """Return the seconds of all rounds and evaluations without actors, on what the calibration was measured on.
-
-    Args:
-        simulation: the experiment.
-        facts: its calibration.
-        cohort: clients in a round; those of the experiment if not given.
-    """
-    cohort = cohort or simulation.cohort_size(facts.clients)
-    grown = cohort / facts.cohort if simulation.rule.waits else 1.0
-    round_s = facts.round.work_s * grown + facts.round.coordinator_s
-    return simulation.rounds * round_s + _evaluations(simulation) * facts.evaluation_s
-
-
-def _evaluations(simulation: Simulation) -> int:
-    return 1 + math.ceil(simulation.rounds / simulation.evaluate_every)
-
-
-def _share(pieces: int, actors: int) -> float:
-    """The busiest actor's share of equal pieces."""
-    return math.ceil(pieces / actors) / pieces
-
-
-@dataclass(frozen=True)
-class _Case:
-    """An experiment on a cluster."""
-
-    simulation: Simulation
-    facts: Calibration
-    cluster: Cluster
-    per_node: int
-    clients: int
-    cohort: int
-    block: int
-    speed: float
-
-    @property
-    def actors(self) -> int:
-        return self.per_node * self.cluster.nodes
-
-    @property
-    def blocks(self) -> int:
-        shares = shares_of(self.device, self.actors, self.simulation.execution.block)
-        return number_of_blocks(self.together, self.block, shares)
-
-    @property
-    def together(self) -> int:
-        return self.facts.in_exchange(self.simulation, self.cohort)
-
-    @property
-    def device(self) -> str:
-        return "cuda" if self.cluster.worker.gpus else "cpu"
-
-    @property
-    def data_bytes(self) -> float:
-        return self.facts.memory.data_client * self.clients + self.facts.memory.data
-
-    @property
-    def rowwise(self) -> bool:
-        """Whether the coordinator works on a row, or on the neighbours, of every client."""
-        return self.facts.round.mixings > 0 or self._part_of_rule(Aggregator) is not None
-
-    def _part_of_rule(self, kind: type) -> Any:
-        return next((value for value in vars(self.simulation.rule).values() if isinstance(value, kind)), None)
-
-    def predict(self) -> Prediction:
-        facts, cluster, sim = self.facts, self.cluster, self.simulation
-        cost, memory = self.cost(), self.memory()
-        evaluation_s = facts.evaluation_s * self._slowest(facts.chunks) + facts.calls.call_s
-        evaluation_s += facts.calls.actor_s * min(facts.chunks, self.actors)
-        data_s = cluster.nodes * self.data_bytes / _rate(cluster.head) if cluster.head else 0.0
-        whole_s = facts.calls.start_s + data_s + sim.rounds * cost.seconds + _evaluations(sim) * evaluation_s
-        idle, seconds = max(0, self.actors - self.blocks), (cost.seconds, evaluation_s, whole_s)
-        sizes = self.actors, idle, self.blocks, self.clients, self.cohort
-        return Prediction(*sizes, *seconds, cost, memory, self._busy(cost, memory))
-
-    def _slowest(self, pieces: int, least: float = 0.0) -> float:
-        """Time of work on the busiest actor, or on a node whose actors share cores, over that in one process here.
-
-        Args:
-            pieces: equal pieces of the work.
-            least: the part of it that cannot be divided.
-        """
-        worker, measured = self.cluster.worker, self.facts.calls.slowdown
-        units = worker.gpus or worker.cpus
-        share = max(_share(pieces, self.actors), least)
-        share = max(share, min(1.0, share * min(pieces, self.per_node)) / units)
-        together = max(1, min(self.per_node, int(units), len(measured)))
-        alike = (worker.gpus > 0) == (self.facts.device == "cuda")
-        return share * measured[together - 1 if alike else 0] / self.speed
-
-    def cost(self) -> Cost:
-        """What a round takes."""
-        facts, each, calls, head = self.facts, self.facts.round, self.facts.calls, self.cluster.head
-        grown, cohort, busy = self.cohort / facts.cohort, self.cohort, min(self.actors, self.blocks)
-        moving, exchanges = cohort, each.exchanges
-        if (
-            not self.simulation.rule.waits
-        ):  # a round has the same arrivals in any cohort; wider exchanges are rarer
-            grown, cohort, moving = 1.0, facts.together, each.trained
-            exchanges *= facts.together / self.together
-        nodes = math.ceil(busy / self.per_node)
-        edges, swapped, pairs = self._mixing(busy)
-        if facts.memory.row and self.cohort < self.clients:  # rows follow their clients to other actors
-            swapped += facts.memory.row * moving * (1 - 1 / self.actors)
-            pairs += 2 * min(moving, self.actors * (self.actors - 1))
-        large = each.sent_bytes > INLINE_BYTES * each.exchanges
-        sums = busy * max(1.0, math.log2(self.blocks / busy))  # neighbouring blocks come back as one sum
-        if head and each.sum_bytes > HEAVY * each.exchanges:
-            sums = sums_sent(self.blocks, nodes)
-        ids = CLIENT_BYTES * cohort * each.exchanges + EDGE_BYTES * edges
-        down = each.sent_bytes * (nodes if large else busy) + ids
-        up = sums * each.sum_bytes + cohort * each.client_bytes + each.fetched_bytes
-        node_down, node_up = ((total + swapped) / nodes for total in (down, up))
-        head_s = (down + up) / _rate(head) if head else 0.0
-        node_s = (node_down + node_up) / _rate(self.cluster.worker) if head else 0.0
-        copied = up + ids + each.sent_bytes * (1 if large else busy)
-        return Cost(
-            training_s=each.work_s * grown * self._slowest(self.blocks, facts.largest / self.together),
-            head_network_s=head_s if head_s >= node_s else 0.0,
-            node_network_s=node_s if node_s > head_s else 0.0,
-            coordinator_s=each.coordinator_s * (grown if self.rowwise else 1.0)
-            + (FAR_BYTE_S if head else NEAR_BYTE_S) * copied,
-            calls_s=exchanges * (calls.call_s + calls.actor_s * busy) + calls.actor_s * pairs,
-            down_bytes=down,
-            up_bytes=up,
-            halo_bytes=swapped,
-            node_down_bytes=node_down,
-            node_up_bytes=node_up,
-        )
-
-    def _mixing(self, actors: int) -> tuple[float, float, float]:
-        """Entries of the mixing matrix, bytes that travel between actors, and pairs of these, in a round."""
-        topology, known, each = self._part_of_rule(Topology), self.facts.clients, self.facts.round
-        if topology is None:
-            return 0.0, 0.0, 0.0
-        edges = topology.mixing(known, 0).nnz
-        degree = self.clients if edges > known * known / 2 else edges / known
-        written = self.clients if self.clients * degree <= EDGES else known
-        rows, pairs, rounds = 0, 0, range(8 if topology.varies else 1)
-        for r in rounds:
-            to, of = topology.mixing(written, r).nonzero()
-            to_actor, of_actor = (index.astype(np.int64) * actors // written for index in (to, of))
-            far = to_actor != of_actor
-            rows += len(np.unique(to_actor[far] * written + of[far])) / len(rounds)
-            pairs += len(np.unique(to_actor[far] * actors + of_actor[far])) / len(rounds)
-        swapped = rows * self.clients / written * each.mixed_bytes
-        return self.clients * degree * each.mixings, swapped, pairs * each.mixings
-
-    def memory(self) -> Memory:
-        """What actors and machines need."""
-        facts, kept, calls, gpus = self.facts, self.facts.memory, self.facts.calls, self.cluster.worker.gpus
-        trained = self.clients if kept.row else min(self.clients, self.simulation.rounds * self.cohort)
-        rows = kept.row * self.clients / self.actors
-        scratch = 4.0 * SCRATCH * facts.row_floats * math.ceil(self.together / self.blocks)
-        actor = calls.process_bytes + kept.data + ACTOR_CLIENT_BYTES * self.clients
-        actor += OWN_CLIENT_BYTES * trained / self.actors
-        if not gpus:
-            actor += rows + (0.0 if calls.measured else scratch)  # measured actors had trained
-            actor = max(actor, rows + facts.step_bytes)
-        answers = facts.round.sum_bytes * self.actors + facts.round.client_bytes * self.cohort
-        if not self.simulation.rule.waits:  # the model that each client at work began from, and its update
-            answers += 2 * 4 * facts.parameters * self.cohort
-        head = 2 * self.data_bytes + HEAD_CLIENT_BYTES * self.clients  # the object store has the data, too
-        head += (
-            calls.process_bytes + kept.server + HEAD_VECTORS * 4 * facts.parameters + answers + RAY_HEAD_BYTES
-        )
-        beside = self.data_bytes + RAY_NODE_BYTES if self.cluster.head else head
-        gpu = CUDA_BYTES + self.data_bytes + rows + max(scratch, facts.step_bytes) if gpus else 0.0
-        return Memory(actor, gpu, self.per_node * actor + beside, head)
-
-    def _busy(self, cost: Cost, memory: Memory) -> dict[str, float]:
-        worker, head, rows = self.cluster.worker, self.cluster.head, self.facts.round.client_bytes
-        busy = {
-            "training on the actors": cost.training_s / cost.seconds,
-            "network of the head": cost.head_network_s / cost.seconds,
-            "network of the workers": cost.node_network_s / cost.seconds,
-            "the coordinator's processor": cost.coordinator_s / cost.seconds,
-            "calls to actors": cost.calls_s / cost.seconds,
-            "memory of a node": memory.node_bytes / (worker.memory_gb * 1e9),
-        }
-        if worker.gpus:
-            sharing = math.ceil(self.per_node / worker.gpus)
-            busy["memory of a GPU"] = sharing * memory.gpu_bytes / (worker.gpu_memory_gb * 1e9)
-        if rows >= 4 * self.facts.parameters:
-            busy["memory for rows in one place"] = self.cohort * rows / ROWS_LIMIT
-        if head:
-            busy["memory of the head"] = memory.head_bytes / (head.memory_gb * 1e9)
-        return busy
-
-    def notes_on_rounds(self) -> list[str]:
-        """How the measured rounds differ from whole ones of all clients."""
-        notes = [f"Measured on {self.facts.shortened}, and multiplied."] if self.facts.shortened else []
-        if not self.simulation.rule.waits:
-            notes.append(
-                f"A round is one update of the server; clients train in groups of about {self.together:,}."
-            )
-        return notes
-
-    def notes(self) -> list[str]:
-        """What the numbers rest on, what they leave out, and advice."""
-        facts, cluster, worker, head = self.facts, self.cluster, self.cluster.worker, self.cluster.head
-        notes = [
-            "Not included: probes, checkpoints, stop rules, lost machines and other users of the cluster."
-        ]
-        if worker.gpus and facts.device == "cpu":
-            notes.append(
-                f"No GPU was measured: one GPU is taken to be {self.speed:g} times as fast as one core of "
-                f"{facts.processor}. Calibrate on a machine with such a GPU, or set --speed."
-            )
-        elif self.speed == 1.0 and head:
-            notes.append(
-                f"Workers are taken to be as fast as {facts.processor}; set --speed if they are not."
-            )
-        if not facts.calls.measured:
-            notes.append("Calls to actors were not measured (no Ray): their cost is assumed.")
-        if cluster.most is not None and cluster.nodes > cluster.most:
-            notes.append(
-                f"The file allows {cluster.most} workers of this type: raise max_workers for {cluster.nodes}."
-            )
-        if head:
-            notes.append(
-                f"Network {worker.gbits:g} Gbit/s of the workers ({worker.source}), {head.gbits:g} Gbit/s of the head "
-                f"({head.source})."
-            )
-        given = self.simulation.execution.block
-        if idle := without_work(self.together, self.block, self.device, self.actors, given):
-            notes.append(idle)
-        store = STORE_SHARE * 1e9 * min(machine.memory_gb for machine in (worker, head) if machine)
-        if self.data_bytes > store:
-            notes.append(
-                f"The data set ({data_size(8 * self.data_bytes)}) is larger than Ray's object store "
-                f"({data_size(8 * store)}, {STORE_SHARE:.0%} of a machine's memory), which keeps the rest on the disk "
-                "and reads it slowly. Use machines with more memory, or a larger object_store_memory."
-            )
-        if self.rowwise and self.cohort > facts.cohort:
-            notes.append(
-                "The coordinator is taken to need as long for each client as here. Krum and complete graphs need "
-                "longer: their work grows with the square of the clients."
-            )
-        return notes
-
-
-def _rate(machine: Machine) -> float:
-    """Bytes a second that a machine's network carries each way."""
-    return machine.gbits * 1e9 / 8
-
-
-def refuse(prediction: Prediction) -> None:
-    """Raise an error if memory does not suffice.
-
-    Raises:
-        ConfigError: with what is too small.
-    """
-    for name, share in prediction.full.items():
-        raise ConfigError(
-            f"{prediction.clients:,} clients do not fit: {name} would be {share:.0%} full. Use fewer --clients, a "
-            "smaller cohort or batch, more nodes where clients keep rows, or machines with more memory."
-        )
-
-
-def as_json(prediction: Prediction) -> dict[str, Any]:
-    """Return the prediction as plain data; names hold the units."""
-    return asdict(prediction) | {"first": prediction.first, "fits": not prediction.full}
-
-
-def rows(prediction: Prediction) -> list[tuple[str, str]]:
-    """Return the prediction as lines of a table."""
-    p, each, used = prediction, prediction.round, prediction.memory
-    size = lambda value: data_size(8 * value)
-    parts = {
-        "training": each.training_s,
-        "network": each.head_network_s + each.node_network_s,
-        "coordinator": each.coordinator_s,
-        "calls": each.calls_s,
-    }
-    spent = ", ".join(f"{name} {duration(seconds)}" for name, seconds in parts.items())
-    gpu = f", {size(used.gpu_bytes)} on its GPU" if used.gpu_bytes else ""
-    return [
-        ("actors", f"{p.actors:,}" + (f", {p.idle:,} without work" if p.idle else "")),
-        ("clients", f"{p.clients:,}, {p.cohort:,} a round in {p.blocks:,} block{'s' * (p.blocks > 1)}"),
-        ("a round", f"{duration(p.round_s)}: {spent}"),
-        ("an evaluation", duration(p.evaluation_s)),
-        ("in all", duration(p.total_s)),
-        ("memory per actor", size(used.actor_bytes) + gpu),
-        ("memory per node", f"{size(used.node_bytes)}; coordinator's machine {size(used.head_bytes)}"),
-        ("traffic of the head", f"{size(each.down_bytes)} out, {size(each.up_bytes)} in a round"),
-        ("traffic of a node", f"{size(each.node_down_bytes)} in, {size(each.node_up_bytes)} out a round"),
-        ("saturates first", f"{p.first} ({p.busy[p.first]:.0%})"),
-    ]
