@@ -97,6 +97,7 @@ raysim.predict.calibration     raysim.planning.measuring raysim.planning.predict
 raysim.predict.case            raysim.planning.measuring raysim.planning.predicting
 raysim.predict.check           raysim.planning.check
 raysim.predict.cost_model      raysim.planning.measuring raysim.planning.predicting
+raysim.predict.cost_model      CUDA_BYTES=CUDA_CONTEXT
 raysim.predict.dry_run         raysim.planning.dry_run
 raysim.predict.h200            raysim.planning.h200
 raysim.predict.machines        raysim.planning.machines
@@ -209,6 +210,8 @@ for _old, *_words in map(str.split, _MOVED.strip().splitlines()):
 
 NAMES = {
     "raysim.core.interfaces.as_tensor": "raysim.network.tensors.as_tensor",
+    "raysim.doctor.asked": "raysim.doctor.run_check",
+    "raysim.doctor.finding.asked": "raysim.doctor.finding.run_check",
     "raysim.engine.execution.BLOCKS": "raysim.engine.blocks.BLOCKS",
     "raysim.engine.execution.CPU_BLOCK": "raysim.engine.blocks.CPU_BLOCK",
     "raysim.engine.execution.CPU_BLOCK_BYTES": "raysim.engine.blocks.CPU_BLOCK_BYTES",

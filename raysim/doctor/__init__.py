@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from raysim import old_names
 from raysim.doctor import cluster, form, machine
-from raysim.doctor.finding import Finding, asked, report
+from raysim.doctor.finding import Finding, report, run_check
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
-__all__ = ["Finding", "asked", "examine", "report"]
+__all__ = ["Finding", "examine", "report", "run_check"]
+__getattr__ = old_names.names(__name__)
 
 
 def examine(
@@ -23,8 +25,8 @@ def examine(
         simulation: experiment to check, which should fit on the cluster if there is one.
         storage: path or URL that all nodes of the cluster should share.
     """
-    findings = [asked(check) for check in machine.CHECKS]
+    findings = [run_check(check) for check in machine.CHECKS]
     findings += form.examine(simulation, here=address is None) if simulation else []
     if address is None:
-        return [*findings, asked(machine.ray_runs, "ray starts")]
+        return [*findings, run_check(machine.ray_runs, "ray starts")]
     return findings + cluster.examine(address, simulation, storage)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.doctor import experiment
-from raysim.doctor.finding import GB, Finding, NoAnswer, answer, asked
+from raysim.doctor.finding import GB, Finding, NoAnswer, answer, run_check
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -41,15 +41,15 @@ def examine(address: str, simulation: Simulation | None = None, storage: str | N
         first, _, _ = str(error).partition(". ")  # Ray's message is a page long
         return [Finding("problem", f"ray at {address}", first, _advice(str(error)))]
     findings = [
-        asked(lambda: token(survey["address"]), "token"),
-        asked(lambda: resources(survey, address), "cluster"),
+        run_check(lambda: token(survey["address"]), "token"),
+        run_check(lambda: resources(survey, address), "cluster"),
         *nodes(survey),
-        asked(lambda: versions(survey), "versions"),
-        asked(lambda: autoscaler(survey), "autoscaler"),
-        asked(lambda: fractions(survey), "client actors"),
+        run_check(lambda: versions(survey), "versions"),
+        run_check(lambda: autoscaler(survey), "autoscaler"),
+        run_check(lambda: fractions(survey), "client actors"),
     ]
     if survey["storage"]:
-        findings.append(asked(lambda: shared(survey), "storage"))
+        findings.append(run_check(lambda: shared(survey), "storage"))
     return findings + (experiment.examine(simulation, survey) if simulation else [])
 
 
@@ -109,7 +109,7 @@ def nodes(found: dict[str, Any]) -> list[Finding]:
         gpus = [(gpu["name"], gpu["total"]) for gpu in node.get("gpus", [])]
         logical = [node["has"].get(kind, 0) for kind in ("CPU", "GPU")]
         kinds.setdefault((node["head"], node["error"], *logical, *gpus), []).append(node)
-    return [asked(lambda alike=alike: _kind(alike), "node") for alike in kinds.values()]
+    return [run_check(lambda alike=alike: _kind(alike), "node") for alike in kinds.values()]
 
 
 def _kind(alike: list[dict[str, Any]]) -> Finding:

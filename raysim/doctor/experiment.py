@@ -13,15 +13,12 @@ from typing import TYPE_CHECKING, Any
 from raysim.core.interfaces import DataError
 from raysim.core.placement import MOST_ACTORS, Placement
 from raysim.core.plugin import ConfigError
-from raysim.doctor.finding import GB, Finding, asked
+from raysim.doctor.finding import GB, Finding, run_check
 from raysim.report.units import counted
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
-_PROCESS = {"cpu": 0.42 * GB, "cuda": 0.6 * GB}
-"""Memory of an idle actor in bytes: Python with torch on a CPU (measured), the CUDA context on a GPU (estimated)."""
-_COPIES = 3  # copies of a block's rows during a step: models, gradients and updates (measured: 1.6 to 3.4)
 _MODELS = 4  # models outside the block: the received model, the sum, and temporaries
 
 _WAITS = "The run will wait for other work to end (placement.wait)."
@@ -36,8 +33,8 @@ def examine(simulation: Simulation, found: dict[str, Any]) -> list[Finding]:
     """
     needed = functools.cache(lambda: need(simulation))
     findings = [
-        asked(lambda: placement(simulation, found), "placement"),
-        asked(lambda: memory(simulation, found, needed), "memory per actor"),
+        run_check(lambda: placement(simulation, found), "placement"),
+        run_check(lambda: memory(simulation, found, needed), "memory per actor"),
     ]
     return findings if findings[1].level == "problem" else [*findings, *_work(simulation, needed)]
 
@@ -144,6 +141,7 @@ class Need:
         data: memory of the data set: per actor on GPUs, per node on CPUs.
         idle: advice if some actors have no work.
         least: memory for a single client, the minimum that an actor on a GPU needs.
+        guessed: what an actor may take besides: rows of rules and transforms, updates, and frozen parameters.
     """
 
     text: str
@@ -152,33 +150,47 @@ class Need:
     data: float
     idle: str = ""
     least: float = 0.0
+    guessed: float = 0.0
 
 
 def need(simulation: Simulation) -> Need:
-    """Estimate the memory from the model's size and the largest number of clients that any form puts in a block."""
+    """Estimate the memory from the experiment's sizes and the largest block that any form takes."""
     from raysim.engine.blocks import shares_of, without_work
     from raysim.engine.execution import choose_execution
+    from raysim.engine.memory import visitors
     from raysim.engine.round_plan import number_of_blocks
     from raysim.network.function import NetworkFunction
     from raysim.rules.asynchronous import in_a_round
+    from raysim.runtime.sizes import CUDA_CONTEXT, PROCESS, sizes_of
 
     sim = simulation
     dataset, shards = sim.load()
     network = NetworkFunction(sim.initial_model(dataset), dataset.loss)
-    state = sum(rows.shape[1] for rows in sim.local.optimizer.init(network.initial().unsqueeze(0)).values())
+    sizes = sizes_of(sim, network, dataset)
     device = "cuda" if _on_gpu(sim.placement) else "cpu"
-    size, actors, given = sim.cohort_size(shards.number), sim.placement.actors, sim.execution.block
-    _, most = choose_execution(sim.execution, network, dataset, shards, sim.local, size, device, "fused")
-    block = -(-size // number_of_blocks(size, most, shares_of(device, actors, given)))
-    work, least = (4.0 * (c * (_COPIES * network.P + state) + _MODELS * network.P) for c in (block, 1))
-    kept = (network.P * sim.rule.own_models + state * sim.local.keep_state) * shards.number
-    work += 4.0 * kept / max(1, sim.placement.actors)
-    data = sum(a.nbytes for a in (dataset.x_train, dataset.y_train, dataset.x_test, dataset.y_test))
-    text = f"{network.P:,} parameters x (block of {block} x {_COPIES} copies + {_MODELS})"
-    text += f" + {state:,} values of optimiser state" if state else ""
-    text += f" + state kept for {shards.number:,} clients" if kept else ""
-    idle = without_work(in_a_round(sim.rule, size), most, device, actors, given)
-    return Need(text, _PROCESS[device], work, float(data), idle, least)
+    cohort = sim.cohort_size(shards.number)
+    actors = sim.placement.actors
+    hosts = max(1, actors)
+    _, most = choose_execution(sim.execution, network, dataset, shards, sim.local, cohort, device, "fused")
+    blocks = number_of_blocks(cohort, most, shares_of(device, actors, sim.execution.block))
+    block = math.ceil(cohort / blocks)
+
+    client_model = sizes.model if sim.rule.own_models else 0.0  # the one row that such a rule is sure to keep
+    kept = shards.number * (sizes.kept_client + client_model)
+    maybe_kept = visitors(shards.number, cohort, sim.rounds) * max(0.0, sizes.maybe_kept - client_model)
+    copies = sizes.training_client / sizes.model
+    text = f"{network.P:,} parameters x (block of {block} x {copies:.2g} copies + {_MODELS})"
+    if kept:
+        text += f" + state kept for {shards.number:,} clients"
+    return Need(
+        text,
+        process=CUDA_CONTEXT if device == "cuda" else PROCESS,
+        work=block * sizes.training_client + _MODELS * sizes.model + kept / hosts,
+        data=sizes.data,
+        idle=without_work(in_a_round(sim.rule, cohort), most, device, actors, sim.execution.block),
+        least=sizes.training_client + sizes.kept_client + _MODELS * sizes.model,
+        guessed=maybe_kept / hosts + block * sizes.model + sizes.frozen,
+    )
 
 
 def memory(
@@ -202,16 +214,17 @@ def memory(
     if _on_gpu(place):
         each += needed.data
     text = f"about {_size(each)} ({needed.text} = {_size(needed.work)}; data set {_size(needed.data)}"
-    text += (
-        f"; {_size(needed.process)} for the process; not counted: activations and state kept by rules and "
-    )
-    text += "compressors, see raysim plan)"
+    text += f"; {_size(needed.process)} for the process; activations are not counted)"
+    text += f", and up to {_size(needed.guessed)} for updates, frozen layers and the state of rule and uplink"
     have, whose = _room(simulation, found, needed)
     if have is None:
         return Finding("ok", "memory per actor", f"{text}; {whose}")
-    if each <= have:
+    if each + needed.guessed <= have:
         return _stored(found, needed, f"{text}; available: {_size(have)} {whose}")
     text += f"; available: only {_size(have)} {whose}"
+    if each <= have:
+        advice = "It may not fit. raysim plan measures the state that clients keep."
+        return Finding("warning", "memory per actor", text, advice)
     if not _on_gpu(place):
         advice = "Use a smaller execution.block or fewer actors per node."
         return Finding("problem", "memory per actor", text, advice)

@@ -12,6 +12,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from raysim import old_names
+
+__getattr__ = old_names.names(__name__)
+
 GB = 1e9
 
 
@@ -32,7 +36,7 @@ class Finding:
     advice: str = ""
 
 
-def asked(check: Callable[[], Finding], name: str = "") -> Finding:
+def run_check(check: Callable[[], Finding], name: str = "") -> Finding:
     """Run a check. If the check itself fails, that is reported as a problem."""
     try:
         return check()

@@ -3,7 +3,7 @@
 measuring.py    measures a few rounds on this machine; shortened.py cuts long ones, unlimited.py lifts their limits
 machines.py     the machines of a cluster
 predicting.py   scales the measurements to a cluster; h200.py models one GPU from counted operations
-dry_run.py      tries a long experiment briefly, and predicts its time
+dry_run.py      tries a paper's experiments briefly, and predicts their time
 check.py        compares predictions with measured rounds
 table.py        predicts one experiment on clusters of many sizes
 """

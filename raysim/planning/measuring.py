@@ -40,6 +40,7 @@ from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.prepare import Prepared
+from raysim.runtime.sizes import Sizes
 from raysim.selection.fitting import follows_cohort
 from raysim.stored import origin
 from raysim.tuning import released_fields
@@ -124,6 +125,19 @@ class Calibration:
     tests: int = 0  # examples of the test set
     shortened: str = ""  # what was measured in place of whole rounds
     step_bytes: float = 0.0  # that a client's whole step takes at least, if that is much
+    counted: Sizes | None = None  # an earlier release did not record them
+
+    def sizes(self, clients: int) -> Sizes:
+        """Return the experiment's sizes with so many clients. What was measured replaces what was counted."""
+        model = 4.0 * self.parameters
+        counted = self.counted or Sizes(model, training_client=4.0 * self.row_floats + model)
+        return replace(
+            counted,
+            kept_client=self.memory.row,
+            maybe_kept=0.0,
+            server=self.memory.server,
+            data=self.memory.data_client * clients + self.memory.data,
+        )
 
     @property
     def together(self) -> float:
@@ -227,8 +241,8 @@ def calibrate(
         tell("calibrating: rounds in this process")
         plain = coordinator_of(measured)
         whole = plain.ready
-        counted = operations(whole.network, whole.setup.dataset)
-        if (short := _shortened(whole, counted[1])) is not measured:
+        launches, flops = operations(whole.network, whole.setup.dataset)
+        if (short := _shortened(whole, flops)) is not measured:
             measured, plain = short, coordinator_of(short)
         assert isinstance(plain.fleet, LocalFleet)
         fleet = _Meter(plain.fleet, clock)
@@ -243,9 +257,10 @@ def calibrate(
         found = replace(found, calls=_on_actors(measured, found, actors, rounds, seconds))
     return replace(
         _lengthened(found, run.ready, whole),
-        operations=counted[0],
-        flops=counted[1],
+        operations=launches,
+        flops=flops,
         step_bytes=whole.least_step,
+        counted=whole.sizes,
     )
 
 

@@ -29,6 +29,7 @@ from raysim.engine.round_plan import number_of_blocks
 from raysim.planning.machines import Cluster, Machine, here
 from raysim.planning.measuring import Calibration, busiest_share
 from raysim.report.units import data_size, duration
+from raysim.runtime.sizes import CUDA_CONTEXT, Sizes
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -44,8 +45,6 @@ HEAD_VECTORS = (
 ACTOR_CLIENT_BYTES = 16  # of every actor's memory for each client of the experiment, and
 OWN_CLIENT_BYTES = 120  # for each client that it has trained
 RAY_NODE_BYTES, RAY_HEAD_BYTES = 0.4e9, 0.8e9  # of Ray 2.60
-CUDA_BYTES = 0.6e9  # of a GPU's memory in each process
-SCRATCH = 3  # rows for each client of a block: parameters, gradients, activations
 STORE_SHARE = 0.3  # of a machine's memory is Ray's object store
 NEAR_BYTE_S, FAR_BYTE_S = 2.5e-10, 2e-9  # of the coordinator, to or from actors on its machine and on others
 
@@ -220,8 +219,8 @@ class _Case:
         return "cuda" if self.cluster.worker.gpus else "cpu"
 
     @property
-    def data_bytes(self) -> float:
-        return self.facts.memory.data_client * self.clients + self.facts.memory.data
+    def sizes(self) -> Sizes:
+        return self.facts.sizes(self.clients)
 
     @property
     def rowwise(self) -> bool:
@@ -236,7 +235,7 @@ class _Case:
         cost, memory = self.cost(), self.memory()
         evaluation_s = facts.evaluation_s * self._slowest(facts.chunks) + facts.calls.call_s
         evaluation_s += facts.calls.actor_s * min(facts.chunks, self.actors)
-        data_s = cluster.nodes * self.data_bytes / _rate(cluster.head) if cluster.head else 0.0
+        data_s = cluster.nodes * self.sizes.data / _rate(cluster.head) if cluster.head else 0.0
         whole_s = facts.calls.start_s + data_s + sim.rounds * cost.seconds + _evaluations(sim) * evaluation_s
         idle, seconds = max(0, self.actors - self.blocks), (cost.seconds, evaluation_s, whole_s)
         sizes = self.actors, idle, self.blocks, self.clients, self.cohort
@@ -269,8 +268,8 @@ class _Case:
             exchanges *= facts.together / self.together
         nodes = math.ceil(busy / self.per_node)
         edges, swapped, pairs = self._mixing(busy)
-        if facts.memory.row and self.cohort < self.clients:  # rows follow their clients to other actors
-            swapped += facts.memory.row * moving * (1 - 1 / self.actors)
+        if self.sizes.kept_client and self.cohort < self.clients:  # rows follow their clients to other actors
+            swapped += self.sizes.kept_client * moving * (1 - 1 / self.actors)
             pairs += 2 * min(moving, self.actors * (self.actors - 1))
         large = each.sent_bytes > INLINE_BYTES * each.exchanges
         sums = busy * max(1.0, math.log2(self.blocks / busy))  # neighbouring blocks come back as one sum
@@ -317,25 +316,34 @@ class _Case:
 
     def memory(self) -> Memory:
         """What actors and machines need."""
-        facts, kept, calls, gpus = self.facts, self.facts.memory, self.facts.calls, self.cluster.worker.gpus
-        trained = self.clients if kept.row else min(self.clients, self.simulation.rounds * self.cohort)
-        rows = kept.row * self.clients / self.actors
-        scratch = 4.0 * SCRATCH * facts.row_floats * math.ceil(self.together / self.blocks)
-        actor = calls.process_bytes + kept.data + ACTOR_CLIENT_BYTES * self.clients
+        facts = self.facts
+        sizes = self.sizes
+        kept = sizes.kept_client * self.clients / self.actors
+        block = math.ceil(self.together / self.blocks)
+        training = block * sizes.training_client + sizes.model  # with the model that it starts from
+        trained = self.clients if kept else min(self.clients, self.simulation.rounds * self.cohort)
+        actor = facts.calls.process_bytes + facts.memory.data + ACTOR_CLIENT_BYTES * self.clients
         actor += OWN_CLIENT_BYTES * trained / self.actors
-        if not gpus:
-            actor += rows + (0.0 if calls.measured else scratch)  # measured actors had trained
-            actor = max(actor, rows + facts.step_bytes)
+        gpu = 0.0
+        if self.cluster.worker.gpus:
+            gpu = CUDA_CONTEXT + sizes.data + kept + max(training, facts.step_bytes)
+        else:
+            if not facts.calls.measured:  # measured actors had trained
+                actor += training
+            actor = kept + max(actor, facts.step_bytes)
+        head = self._head_bytes()
+        beside = sizes.data + RAY_NODE_BYTES if self.cluster.head else head
+        return Memory(actor, gpu, self.per_node * actor + beside, head)
+
+    def _head_bytes(self) -> float:
+        facts = self.facts
+        shared_model = 4 * facts.parameters
         answers = facts.round.sum_bytes * self.actors + facts.round.client_bytes * self.cohort
         if not self.simulation.rule.waits:  # the model that each client at work began from, and its update
-            answers += 2 * 4 * facts.parameters * self.cohort
-        head = 2 * self.data_bytes + HEAD_CLIENT_BYTES * self.clients  # the object store has the data, too
-        head += (
-            calls.process_bytes + kept.server + HEAD_VECTORS * 4 * facts.parameters + answers + RAY_HEAD_BYTES
-        )
-        beside = self.data_bytes + RAY_NODE_BYTES if self.cluster.head else head
-        gpu = CUDA_BYTES + self.data_bytes + rows + max(scratch, facts.step_bytes) if gpus else 0.0
-        return Memory(actor, gpu, self.per_node * actor + beside, head)
+            answers += 2 * shared_model * self.cohort
+        data = 2 * self.sizes.data  # the object store has it, too
+        server = self.sizes.server + HEAD_VECTORS * shared_model + HEAD_CLIENT_BYTES * self.clients
+        return facts.calls.process_bytes + RAY_HEAD_BYTES + data + server + answers
 
     def _busy(self, cost: Cost, memory: Memory) -> dict[str, float]:
         worker, head, rows = self.cluster.worker, self.cluster.head, self.facts.round.client_bytes
@@ -395,9 +403,9 @@ class _Case:
         if idle := without_work(self.together, self.block, self.device, self.actors, given):
             notes.append(idle)
         store = STORE_SHARE * 1e9 * min(machine.memory_gb for machine in (worker, head) if machine)
-        if self.data_bytes > store:
+        if self.sizes.data > store:
             notes.append(
-                f"The data set ({data_size(8 * self.data_bytes)}) is larger than Ray's object store "
+                f"The data set ({data_size(8 * self.sizes.data)}) is larger than Ray's object store "
                 f"({data_size(8 * store)}, {STORE_SHARE:.0%} of a machine's memory), which keeps the rest on the disk "
                 "and reads it slowly. Use machines with more memory, or a larger object_store_memory."
             )

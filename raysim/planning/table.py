@@ -1,4 +1,4 @@
-"""Predict one experiment on 1 to 1,000 GPUs with a thousand to ten million clients: ``python -m raysim.planning.table``.
+"""Predict an experiment on 1 to 1,000 GPUs with a thousand to ten million clients: ``python -m raysim.planning.table``.
 
 Earlier releases offered this command. Its times say something about GPUs only if it runs on one, or with a known
 ``--speed``. For your own experiment, use ``raysim plan``.

@@ -1,24 +1,21 @@
 """The peak memory of a run with a large model on CPUs, estimated before its first round.
 
-Most of it is vectors of the model's size, which can be counted. ``python -m raysim.bench.large`` prints the estimate
-beside what it measures.
+Most of it is vectors of the model's size, which ``sizes.py`` counts. ``python -m raysim.bench.large`` prints the
+estimate beside what it measures.
 """
 
 from __future__ import annotations
 
+import math
 import warnings
 from typing import NamedTuple
 
-import torch
-
-from raysim.core import vectors
-from raysim.core.optimizer import Optimizer
 from raysim.engine import memory
-from raysim.engine.file_array import FileArray
 from raysim.engine.measured_sets import examples_in_chunk
 from raysim.engine.round_plan import number_of_blocks
-from raysim.runtime.least_memory import CHECKS, ERROR, LIBRARIES, PROCESS, RAY, step_bytes
+from raysim.runtime.least_memory import CHECKS, ERROR, step_bytes
 from raysim.runtime.prepare import Prepared
+from raysim.runtime.sizes import LIBRARIES, PROCESS, RAY
 
 
 class Footprint(NamedTuple):
@@ -40,41 +37,33 @@ def footprint(ready: Prepared, near: int) -> Footprint:
         ready: the prepared experiment.
         near: number of its client actors that are on this machine.
     """
-    sim, data, vector = ready.simulation, ready.setup.dataset, 4.0 * ready.network.P
-    actors, state = sim.placement.actors, ready.row / ready.network.P - 1
-    hosts, keeping = near if actors else 1, max(1, ready.setup.visitors)
+    sizes = ready.sizes
+    actors = ready.simulation.placement.actors
+    hosts = near if actors else 1
+    clients = hosts * max(1, ready.setup.visitors)
     blocks = number_of_blocks(ready.cohort, ready.block)
-    busy, blocks_each = min(hosts, blocks), -(-blocks // max(1, actors))
+    busy_hosts = min(hosts, blocks)
 
-    # A client has its row and its gradient. A row that is alone and is sent unchanged becomes its block's sum.
-    block = ready.block * (2 + (0 if sim.local.keep_state else state)) + (ready.block > 1 or bool(sim.uplink))
-    block += ready.block * (sim.local.accumulate > 1)  # the sum of a step's gradients
-    training = busy * (block + blocks_each.bit_length() - 1)  # with the sums that wait in the ``Tree``
-    kept = hosts * keeping * state * sim.local.keep_state
-    server, step = _server(ready)
-    # In one process, the server's step reuses the vectors of training, but for the gradient.
-    in_store = 2 + busy  # Ray's object store has the module, the model and the answers
-    working = training + step + in_store if actors else max(training, 1 + step)
-    rounds = vector * (1 + server + kept + working)  # with the module
+    sums = math.ceil(blocks / max(1, actors)).bit_length() - 1  # that wait in the ``Tree``
+    # A row that is alone and is sent unchanged becomes its block's sum.
+    if ready.block > 1 or ready.simulation.uplink:
+        sums += 1
+    training = busy_hosts * (ready.block * sizes.training_client + sums * sizes.model)
 
-    frozen = sum(p.nbytes for p in ready.setup.module.parameters() if not p.requires_grad)
-    arrays = (data.x_train, data.y_train, data.x_test, data.y_test, *(s.x for s in data.test_sets.values()))
-    stored = frozen + sum(array.nbytes for array in arrays if not isinstance(array, FileArray))
-    fixed = LIBRARIES + PROCESS + (RAY + near * PROCESS + 2 * stored if actors else stored)
-    rows = hosts * keeping * (sim.rule.kept_rows + len(sim.uplink))
+    fixed = LIBRARIES + PROCESS + sizes.data + sizes.frozen
+    if actors:
+        # Ray's object store has the data, the module, the model and the answers.
+        fixed += RAY + near * PROCESS + sizes.data + sizes.frozen
+        working = training + sizes.server_step + (2 + busy_hosts) * sizes.model
+    else:
+        # The server's step reuses the vectors of training, but for the gradient.
+        working = max(training, sizes.model + sizes.server_step)
+    rounds = sizes.model + sizes.server + clients * sizes.kept_client + working  # with the module
+    checks = CHECKS * sizes.model + sizes.frozen
     return Footprint(
-        fixed + max(rounds, vector * CHECKS + frozen), vector * rows + busy * _activations(ready)
+        counted=fixed + max(rounds, checks),
+        guessed=clients * sizes.maybe_kept + busy_hosts * _activations(ready),
     )
-
-
-def _server(ready: Prepared) -> tuple[float, float]:
-    """Return the vectors that the server keeps, and those that its step takes besides."""
-    optimizer = getattr(ready.simulation.rule, "server", ...)
-    if not isinstance(optimizer, Optimizer):  # other rules are taken to keep a momentum
-        return (1, 2) if optimizer is None else (2, 3)
-    rows = optimizer.init(vectors.zeros(torch.empty(0), (1, ready.P))).values()
-    state = sum(row.numel() for row in rows) / ready.P
-    return 1 + state, 3 + state
 
 
 def _activations(ready: Prepared) -> float:

@@ -19,12 +19,8 @@ from raysim.models.transformer import Transformer
 from raysim.network import torch_generator
 from raysim.network.function import NetworkFunction, layer_outputs
 from raysim.network.proof import few_examples
+from raysim.runtime.sizes import LIBRARIES, PROCESS
 from raysim.runtime.torch_check import is_users
-
-# Bytes, as measured:
-LIBRARIES = 0.4e9  # their code, once for all processes
-PROCESS = 0.42e9  # Python with torch
-RAY = 0.6e9  # Ray's own processes, and the user's, which only watches
 
 CHECKS = 10
 """Vectors that the checks of a network take before the run, with its copies."""

@@ -51,6 +51,7 @@ from raysim.runtime.client_groups import client_groups
 from raysim.runtime.device import choose_device, device_of
 from raysim.runtime.example_privacy import with_example_noise
 from raysim.runtime.idle_rounds import idle_rounds
+from raysim.runtime.sizes import Sizes, sizes_of, state_width
 from raysim.runtime.statistics_fit import fit_statistics
 from raysim.runtime.torch_check import agreeing_forms, is_users
 from raysim.selection import fitting
@@ -117,7 +118,12 @@ class Prepared:
     @property
     def row(self) -> int:
         """Number of floats in a client's parameters and optimiser state."""
-        return self.network.P + state_width(self.simulation, self.network.initial())
+        return self.network.P + state_width(self.simulation.local.optimizer, self.network.initial())
+
+    @property
+    def sizes(self) -> Sizes:
+        """Bytes of a client, the server and the data."""
+        return sizes_of(self.simulation, self.network, self.setup.dataset)
 
     @property
     def large(self) -> bool:
@@ -331,9 +337,3 @@ def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:
             "shrinks it. Freeze it with requires_grad_(False).",
             stacklevel=3,
         )
-
-
-def state_width(simulation: Simulation, x_P: Tensor) -> int:
-    """Return how many numbers the optimiser keeps for a client."""
-    state = simulation.local.optimizer.init(x_P.unsqueeze(0))
-    return sum(rows.shape[1] for rows in state.values())

@@ -86,10 +86,10 @@ def test_memory_of_an_actor_by_hand():
     )
     blocks_of_3 = digits(local=momentum, placement=rs.Placement(actors=2))  # 30 clients
     need = experiment.need(blocks_of_3)
-    assert need.work == 4 * (3 * (3 * 1210 + 1210) + 4 * 1210) + 4 * 30 * 1210 / 2
+    assert need.work == 4 * (3 * 2 * 1210 + 4 * 1210) + 4 * 30 * 1210 / 2
     dataset = rs.data.Digits().load()
     assert need.data == sum(getattr(dataset, f"{a}_{b}").nbytes for a in "xy" for b in ("train", "test"))
-    assert "1,210 parameters x (block of 3 x 3 copies + 4)" in need.text
+    assert "1,210 parameters x (block of 3 x 2 copies + 4)" in need.text
 
 
 def free(gigabytes):
@@ -114,6 +114,17 @@ TIGHT = found(node(cpus=8) | {"has": {"CPU": 8.0, "memory": 2e9, "object_store_m
 def test_memory_against_what_a_fraction_of_a_gpu_or_a_node_has(actors, fields, there, level, what):
     finding = experiment.memory(place(actors, **fields), there)
     assert (finding.level, what in f"{finding.what}. {finding.advice}") == (level, True), finding
+
+
+def test_rows_that_a_rule_may_keep_are_a_warning():
+    plain = digits(cohort=None)
+    need = experiment.need(plain)
+    memory = need.process + need.work + 4 * 1210 * 20  # too little for a row for each of 30 clients
+    there = found(node() | {"has": {"CPU": 1.0, "memory": memory, "object_store_memory": 1e9}})
+    assert experiment.memory(plain, there).level == "ok"
+    assert experiment.memory(plain.replaced(rule=rs.rules.Scaffold()), there).level == "warning"
+    gossip = rs.rules.Gossip(topology=rs.topologies.Ring())
+    assert experiment.memory(plain.replaced(rule=gossip), there).level == "problem"
 
 
 def test_a_gpu_trains_part_of_a_block_that_does_not_fit(monkeypatch):

@@ -17,7 +17,7 @@ Usage = namedtuple("Usage", "total used free")
 
 
 def test_this_machine_can_run_raysim():
-    findings = [doctor.asked(check) for check in machine.CHECKS]
+    findings = [doctor.run_check(check) for check in machine.CHECKS]
     assert [f.name for f in findings if f.level == "problem"] == []
     assert all(f.what for f in findings)
     assert all(f.advice for f in findings if f.level != "ok")
@@ -70,7 +70,7 @@ def test_a_check_that_fails_is_a_finding():
     def broken_thing():
         raise OSError("gone")
 
-    finding = doctor.asked(broken_thing)
+    finding = doctor.run_check(broken_thing)
     assert (finding.level, finding.name) == ("problem", "broken thing")
     assert "gone" in finding.what
 

@@ -33,7 +33,8 @@ from raysim.rule import Rule
 from raysim.rule_fit import warn_of_unread
 from raysim.runtime.actors.local_fleet import pooled
 from raysim.runtime.evaluating import means
-from raysim.runtime.prepare import Prepared, prepare, state_width
+from raysim.runtime.prepare import Prepared, prepare
+from raysim.runtime.sizes import state_width
 from raysim.selection import Uniform
 from raysim.simulation import Simulation
 
@@ -44,6 +45,9 @@ from .trial import Request, Trial
 MEMORY = 1 << 30  # maximum bytes of rows that a population keeps
 STACKING = ("auto", "stacked", "inplace", "fused")  # execution forms that trials can share
 ASIDE = ("name", "checkpoint_every", "local", "rule")  # fields that may differ, or are compared part by part
+
+TRIAL_MODELS = 8
+"""Rows allowed for a trial's server and its step, as with Adam. Another number would change stacks, and so rounding."""
 
 Tell = Callable[[str], object]
 
@@ -290,14 +294,19 @@ class Population:
     def _state(self) -> int:
         """Return the size of a row's optimiser state, in the trial where it is largest."""
         x_P = self.ready.network.initial()
-        return max(state_width(simulation, x_P) for simulation in self.simulations)
+        return max(state_width(simulation.local.optimizer, x_P) for simulation in self.simulations)
+
+    def _trial_bytes(self, simulation: Simulation) -> float:
+        """Return the memory that a trial adds to a stack. The data and the block in training are shared."""
+        ready = replace(self.ready, simulation=simulation)
+        sizes = ready.sizes
+        kept = ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
+        gathered = ready.cohort if simulation.rule.gathers else 0
+        return kept + (gathered + TRIAL_MODELS) * sizes.model
 
     def _most(self) -> int:
         """The number of trials that fit into memory at once."""
-        sim, P = self.simulations[0], self.ready.P
-        kept = P * (sim.rule.kept_rows + len(sim.uplink)) + self._state() * sim.local.keep_state
-        gathered = P * self.ready.cohort * sim.rule.gathers
-        most = self.memory // (4 * (kept * self.ready.shards.number + gathered + 8 * P))
+        most = int(self.memory // max(map(self._trial_bytes, self.simulations)))
         if most < 2:
             raise NotStackable(
                 f"two of them would keep more than {self.memory / 1e9:.1f} GB of rows in this process"
