@@ -17,11 +17,11 @@ from torch import Tensor, nn
 from raysim.core import streams
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
+from raysim.core.traits import trait
 from raysim.data.tables.tabular_data import Table
 from raysim.engine.personal_layers import whole_model
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.models import building
-from raysim.models.text_encoder import TextEncoder
 from raysim.network import torch_generator
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import VARIANCE, row_of
@@ -349,7 +349,7 @@ class Result:
 
         # Some of peft's own adapters change frozen weights when they are loaded.
         module = self._trained(self._row(None, client), not hasattr(self._module, "peft_config"))
-        texts = isinstance(self._source.base_model(), TextEncoder)
+        texts = trait(self._source.base_model(), "from_tokenizer_folder")
         folders = texts or has_adapters(module) or "features" in self.data_notes
         place, is_folder = saving.destination(path, folders)
         if is_folder and texts:
@@ -394,7 +394,7 @@ class Result:
             ConfigError: the model was trained on other data.
         """
         data = self._source.part("data")
-        if not isinstance(data, Table) or "features" not in self.data_notes:
+        if not trait(data, "reads_table") or "features" not in self.data_notes:
             raise ConfigError(
                 "This needs a run on a Table, with its data_notes.json, but this run's data is "
                 f"{type(data).__name__}{'' if self.data_notes else ' without notes'}. Call result.model() with "

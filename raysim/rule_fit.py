@@ -13,27 +13,17 @@ from raysim.channel.uplink import check_order
 from raysim.clock.devices import Devices
 from raysim.clock.fitting import fit_devices
 from raysim.clock.kinds import Distribution
-from raysim.compressors import (
-    DPSign,
-    MomentumCorrection,
-    Natural,
-    PowerSGD,
-    RandomK,
-    Sign,
-    StochasticSign,
-    TopK,
-)
 from raysim.core import streams
+from raysim.core.interfaces import RuleTraits
+from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.own_code import OwnOptimizer
-from raysim.core.plugin import ConfigError, Plugin, Schedule, fields_of, shown
+from raysim.core.plugin import ConfigError, Plugin, fields_of, shown
+from raysim.core.traits import Trait, trait
 from raysim.engine import global_generators, memory
 from raysim.engine.formulas import needs_loss
 from raysim.engine.personal_layers import fit_layers
 from raysim.experiment import Experiment
-from raysim.models import DenseNet, DenseNet121, ResNet
-from raysim.optimizers import Armijo, PolyakStep
-from raysim.rules import DESLOC, AsyncDiLoCo, FedAsync, Gossip, GossipAGA, Hierarchical, Leader, MajorityVote
 from raysim.rules.recipe_checks import fit_recipe
 
 MOST_CLIENTS = 100_000_000
@@ -67,11 +57,8 @@ def check_rule(simulation: Experiment, clients: int) -> None:
                 f"{type(rule).__name__}.{name} is {type(value).__name__}, which needs the loss on a batch, and a "
                 "server has none. Use it as Local.optimizer, and SGD or Adam here."
             )
-    if simulation.keep and isinstance(rule, DESLOC):
-        raise ConfigError(
-            "DESLOC averages the moments of all layers, but those in Simulation.keep stay with the clients. Use "
-            "Averaging with Local.keep_state, or leave keep out."
-        )
+    for conflict in _messages(simulation, "conflicts_in"):
+        raise ConfigError(conflict)
     fit_recipe(simulation, clients, size)
     fit_layers(simulation.keep, rule, simulation.local)
     _fit_channel(simulation, clients)
@@ -178,35 +165,12 @@ def _fit_arrivals(simulation: Experiment) -> None:
 
 
 def warn_of_unread(simulation: Experiment) -> None:
-    """Warn of each field that differs from its default, although the other settings leave it without effect."""
+    """Warn of each field that differs from its default but has no effect, and pass on the parts' other warnings."""
     for part in _parts(simulation):
-        for names, reason in _unread(part, simulation):
-            _warn(part, names, reason)
-    _warn_of_unclear_rounds(simulation)
-    optimizer, reason = simulation.local.optimizer, ""
-    continues = isinstance(optimizer, (Armijo, PolyakStep)) and optimizer.growth is not None
-    if isinstance(simulation.rule, MajorityVote):
-        reason = ": the step size is MajorityVote.lr. Put the schedule there"
-    elif continues and simulation.local.keep_state:
-        reason = (
-            " after a client's first step: with Local.keep_state each step starts from the last. Use a number"
-        )
-    if reason and isinstance(optimizer.lr, Schedule):
-        warnings.warn(
-            f"Local.optimizer.lr is {shown(optimizer.lr)}, which has no effect{reason}.", stacklevel=2
-        )
-
-
-def _warn_of_unclear_rounds(simulation: Experiment) -> None:
-    """Warn if an experiment does not say what a round is, and releases of raysim differ in that."""
-    rule = simulation.rule
-    if isinstance(rule, AsyncDiLoCo) and rule.buffer > 1 and rule.round_is is None:
-        warnings.warn(
-            f"AsyncDiLoCo has buffer={rule.buffer} and no round_is, so a round is one arrival. In some earlier "
-            f"releases it was a full buffer, and the same rounds trained {rule.buffer} times as much. For new runs, "
-            "set round_is='arrival' or round_is='buffer'.",
-            stacklevel=3,
-        )
+        for name, reason in trait(part, "unused_fields")(simulation) or ():
+            _warn(part, [name], reason)
+    for message in _messages(simulation, "warnings_in"):
+        warnings.warn(message, stacklevel=2)
 
 
 def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
@@ -222,48 +186,18 @@ def warn_of_no_steps(simulation: Experiment, draws: bool) -> None:
     )
     several = [name for name in ("steps", "epochs") if (getattr(local, name) or 0) > 1]
     batches = [] if simulation.devices else ["batch_size", "accumulate"]  # a gradient takes their time
-    _warn(local, " ".join([*several, *batches, "shuffle objective clip_norm layers"]), reason)
+    _warn(local, [*several, *batches, "shuffle", "objective", "clip_norm", "layers"], reason)
     if draws:
         warnings.warn(f"The model's dropout and other random layers have no effect: {reason}.", stacklevel=2)
 
 
-def _unread(part: Plugin, simulation: Experiment) -> Iterator[tuple[str, str]]:
-    """Yield names of a part's fields that nothing reads in this experiment, and the reason."""
-    rule = simulation.rule
-    if isinstance(part, Devices) and not rule.exchanges:
-        yield (
-            "up down latency server_up server_down collectives overlap",
-            f"clients of {type(rule).__name__} send and receive nothing",
-        )
-    elif isinstance(part, Devices) and _only_gossips(rule):
-        yield "server_up overlap", f"clients of {type(rule).__name__} send only to their neighbours"
-    elif isinstance(part, Devices) and isinstance(rule, (Gossip, GossipAGA)):
-        yield "overlap", f"clients of {type(rule).__name__} send only after their last step"
-    elif isinstance(part, FedAsync) and part.weighting != "hinge":
-        yield "a b" if part.weighting == "constant" else "b", f"weighting is {part.weighting!r}"
-    elif isinstance(part, AsyncDiLoCo):
-        yield "" if part.dynamic else "least", "it belongs to dynamic=True"
-        yield "round_is" if part.buffer == 1 else "", "a buffer of 1 is one arrival"
-    elif isinstance(part, Hierarchical) and not simulation.devices:
-        yield "up down latency", "no time is simulated without Simulation.devices"
-    elif isinstance(part, Leader):
-        yield "window" if part.score == "full" else "", "it belongs to score='running'"
-        yield "" if part.global_pull else "global_every", "global_pull is 0"
-    elif isinstance(part, (ResNet, DenseNet, DenseNet121)) and part.norm == "batch":
-        yield "groups", "it belongs to norm='group'"
-    elif isinstance(part, MomentumCorrection) and part.masking and _dense(part.compressor):
-        yield "momentum", "masking resets it for all numbers that are sent, and this compressor sends all"
-
-
-def _only_gossips(rule: Any) -> bool:
-    built_in = type(rule).__module__.startswith("raysim.")
-    return built_in and hasattr(rule, "topology") and not getattr(rule, "period", None)
-
-
-def _dense(compressor: Any) -> bool:
-    if isinstance(compressor, (TopK, RandomK)):
-        return compressor.fraction == 1
-    return isinstance(compressor, (Natural, Sign, StochasticSign, DPSign, PowerSGD))
+def _messages(simulation: Experiment, method: Trait) -> Iterator[str]:
+    """Yield the conflicts or the warnings of all parts."""
+    for part in _parts(simulation):
+        if isinstance(part, RuleTraits) and part is not simulation.rule:
+            continue  # a rule that holds another may use only some of it, and answers for both
+        messages = trait(part, method)(simulation) or ()
+        yield from [messages] if isinstance(messages, str) else messages
 
 
 def _parts(value: Any) -> Iterator[Plugin]:
@@ -276,11 +210,16 @@ def _parts(value: Any) -> Iterator[Plugin]:
             yield from _parts(inner)
 
 
-def _warn(part: Plugin, names: str, reason: str) -> None:
+def _warn(part: Plugin, names: list[str], reason: str) -> None:
     """Warn of those of these fields that do not have their default."""
     for field in fields_of(type(part)):
-        if field.name in names.split() and (value := getattr(part, field.name)) != field.default:
-            cure = "Write 1." if field.name in ("steps", "epochs") else "Leave it out."
+        if field.name not in names:
+            continue
+        value = getattr(part, field.name)
+        default = field.default_factory() if callable(field.default_factory) else field.default
+        if value != default:
+            is_required = isinstance(part, Local) and field.name in ("steps", "epochs")
+            cure = "Write 1." if is_required else "Leave it out."
             warnings.warn(
                 f"{type(part).__name__}.{field.name} is {shown(value)}, which has no effect: {reason}. {cure}",
                 stacklevel=3,

@@ -100,6 +100,9 @@ class Compressor(Transform):
     quantises: ClassVar[bool] = False
     """True if its message has every number of a row, in fewer bits."""
 
+    sends_every_number: ClassVar[bool] = False
+    """True if it leaves no number of a row out, not even by rounding it to zero."""
+
     @property
     def dense(self) -> bool:
         """True if a ring can add messages piece by piece: it quantises, or wraps a ``compressor`` that does."""

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import re
 import warnings
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Annotated
+from typing import Annotated, Any
 
 import numpy as np
 from pydantic import Field
 
 from raysim.clock.kinds import Availability, Distribution, Drawn, Seconds, SecondsDrawn
 from raysim.core.plugin import ConfigError, Plugin, Positive, Probability
+from raysim.core.traits import trait
 
 AT, UNITS = "sim_seconds_at_", ((1e12, "Tbit"), (1e9, "Gbit"), (1e6, "Mbit"), (1e3, "kbit"), (1.0, "bit"))
 
@@ -167,6 +169,19 @@ class Devices(Plugin):
                 raise ConfigError(
                     f"{part} has no row for client {names_N[row_N.argmax()]!r}. Add a row for every client."
                 )
+
+    def unused_fields(self, experiment: Any) -> Iterator[tuple[str, str]]:
+        """Yield the settings of links that the rule does not use."""
+        rule = experiment.rule
+        clients = f"clients of {type(rule).__name__}"
+        if not rule.exchanges:
+            for name in ("up", "down", "latency", "server_up", "server_down", "collectives", "overlap"):
+                yield name, f"{clients} send and receive nothing"
+        elif trait(rule, "only_gossips", inherited=False):
+            for name in ("server_up", "overlap"):
+                yield name, f"{clients} send only to their neighbours"
+        elif trait(rule, "sends_after_training"):
+            yield "overlap", f"{clients} send only after their last step"
 
 
 def column_at(bandwidth: float) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from pydantic import Field as Limits
 from torch import Tensor
@@ -44,6 +44,7 @@ class DPSign(Compressor):
     """
 
     quantises = True
+    sends_every_number: ClassVar[bool] = True
     example_fields = ({"epsilon": 0.5, "delta": 0.001, "sensitivity": 0.1},)
 
     epsilon: Positive

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -12,6 +13,8 @@ from raysim.channel.encoding import Code
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor, contraction
 from raysim.core.plugin import BelowOne
+from raysim.core.traits import trait
+from raysim.experiment import Experiment
 
 
 @dataclass(frozen=True)
@@ -45,6 +48,11 @@ class MomentumCorrection(Compressor):
     compressor: Compressor
     momentum: BelowOne = 0.9
     masking: bool = True
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield ``momentum`` if every message resets all of it."""
+        if self.masking and trait(self.compressor, "sends_every_number"):
+            yield "momentum", "masking resets it for all numbers that are sent, and this compressor sends all"
 
     def cautions(self, shapes: list[torch.Size]) -> list[str]:
         """Warn if C is not a contraction."""

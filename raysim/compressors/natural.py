@@ -36,6 +36,7 @@ class Natural(Compressor):
 
     quantises = True
     unbiased: ClassVar[bool] = True
+    sends_every_number: ClassVar[bool] = True
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return signs and the exponents of floats."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 import torch
 from pydantic import Field as Limits
@@ -49,6 +49,8 @@ class PowerSGD(Compressor):
         min_compression: matrices are compressed if n m > min_compression r (n + m); at least 1. The authors' library
             uses 2.
     """
+
+    sends_every_number: ClassVar[bool] = True
 
     example_fields = ({}, {"rank": 2, "min_compression": 1.0})
 

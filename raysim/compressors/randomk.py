@@ -41,6 +41,11 @@ class RandomK(Compressor):
     scaled: bool = True
 
     @property
+    def sends_every_number(self) -> bool:  # type: ignore[override]  # it depends on a field
+        """True if it keeps the whole row."""
+        return self.fraction == 1
+
+    @property
     def unbiased(self) -> bool:  # pyright: ignore[reportIncompatibleVariableOverride]
         """True if numbers are scaled."""
         return self.scaled

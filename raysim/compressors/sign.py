@@ -39,6 +39,7 @@ class Sign(Compressor):
 
     quantises = True
     on_zero: ClassVar[Literal["abstain", "vote"] | None] = "abstain"
+    sends_every_number: ClassVar[bool] = True
     example_fields = ({}, {"scale": "row"}, {"scale": "none"})
 
     scale: Literal["layer", "row", "none"] = "layer"

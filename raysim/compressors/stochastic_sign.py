@@ -42,6 +42,7 @@ class StochasticSign(Compressor):
 
     quantises = True
     on_zero: ClassVar[Literal["abstain", "vote"] | None] = "vote"
+    sends_every_number: ClassVar[bool] = True
     example_fields = ({"bound": "max", "scaled": True}, {"bound": "max"}, {"bound": 0.5, "scaled": True})
 
     bound: Positive | Literal["max"]

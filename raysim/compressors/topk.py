@@ -46,6 +46,11 @@ class TopK(Compressor):
     fraction: Annotated[float, Limits(gt=0, le=1)]
     per_layer: bool = False
 
+    @property
+    def sends_every_number(self) -> bool:  # type: ignore[override]  # it depends on a field
+        """True if it keeps the whole row."""
+        return self.fraction == 1
+
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return the largest numbers of each row or layer and their positions, in increasing order."""
         code: Code = {}

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, ClassVar, TypeVar
 
 from raysim.core.plugin import ConfigError, Plugin, shown
+from raysim.core.traits import TRAITS
 
 P = TypeVar("P", bound=Plugin)
 
@@ -152,7 +153,7 @@ def _after_first(
 def _is_taken(name: Any, kind: type) -> bool:
     """Return whether a name cannot be a field: it is not an identifier, or YAML or a method uses it."""
     is_name = isinstance(name, str) and name.isidentifier() and not keyword.iskeyword(name)
-    return not is_name or name in ("name", "thing") or hasattr(kind, name)
+    return not is_name or name in ("name", "thing") or (hasattr(kind, name) and name not in TRAITS)
 
 
 def _no_field(thing: Callable[..., Any], name: Any) -> ConfigError:

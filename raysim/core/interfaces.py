@@ -44,6 +44,9 @@ __getattr__ = old_names.names(__name__, Rule="raysim.rule", Probe="raysim.evalua
 class Loss(Plugin):
     """A loss of each example, which must not depend on other examples in the batch (``of_batch`` is the exception)."""
 
+    reads_all_labels: ClassVar[bool] = False
+    """True if ``applied_to`` fits it to the labels of all clients, so that no ε holds for whole clients."""
+
     outputs_per_class: bool | None = True
     """True if models need an output for each class, False for each target column; None accepts both."""
 
@@ -166,6 +169,18 @@ class Dataset:
 class Data(Plugin):
     """A data set that ``load()`` reads or generates. The same fields always give the same arrays."""
 
+    defines_loss: ClassVar[bool] = False
+    """Its loss belongs to the problem, and is no guess from the targets."""
+
+    has_standard_labels: ClassVar[bool] = False
+    """Everyone numbers its classes alike, so that as a test set it fits data whose classes have no names."""
+
+    reads_table: ClassVar[bool] = False
+    """It has the fields and notes of ``Table``, by which further rows are encoded."""
+
+    vocabulary_from_path: ClassVar[bool] = False
+    """Its tokenizer may learn the vocabulary from the text at its field ``path``."""
+
     def load(self) -> Dataset:
         """Return the data set.
 
@@ -202,6 +217,15 @@ class Partition(Plugin):
 
 class Model(Plugin):
     """A model, which builds a network for a data set."""
+
+    adapts_model: ClassVar[bool] = False
+    """It adds adapters to the model in its field ``model``."""
+
+    from_tokenizer_folder: ClassVar[bool] = False
+    """Its network comes from the folder of the data's tokenizer, and can be saved as such a folder."""
+
+    stores_attention: ClassVar[bool] = False
+    """Each of its ``layers`` holds all attention scores of its ``heads`` in memory."""
 
     output: str | int | None = None
     """Key, attribute or position of the scores, if the network returns several things and the choice is not clear."""
@@ -249,13 +273,28 @@ class RuleTraits(Plugin):
     for β near 1. The flag holds for raysim's own rules, not for subclasses of them.
     """
     kept_rows: ClassVar[int] = 1
-    """Rows of state that each client keeps at most. It serves to plan the memory of sweeps and of large models."""
+    """Rows of state that each client keeps at most. Memory is planned with it, and so is the noise for a privacy budget."""
 
     averages: ClassVar[bool] = True
     """Running statistics of batch normalisation are averaged over clients, since no gradient changes them."""
 
     local_needs: ClassVar[Mapping[str, Any]] = {}
     """Fields of ``Local`` that the rule requires, as in YAML: ``{"steps": 1}`` for one gradient a round."""
+
+    needs_one_step_size: ClassVar[bool] = False
+    """The server reads the clients' step size, so that ``Local.layers`` cannot give layers their own."""
+
+    takes_plain_mean: ClassVar[bool] = False
+    """Without a ``server`` optimiser, the new model is the clients' mean. Subclasses do not inherit this."""
+
+    trains_alone: ClassVar[bool] = False
+    """Only its own training changes a client's model. Subclasses do not inherit this."""
+
+    only_gossips: ClassVar[bool] = False
+    """Clients send only to their neighbours, never to a server. Subclasses do not inherit this."""
+
+    sends_after_training: ClassVar[bool] = False
+    """Clients send only after their last step, so that ``Devices.overlap`` has no effect."""
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Raise ConfigError if the rule cannot run with these numbers of clients, or this local training."""
@@ -298,6 +337,9 @@ class Topology(Plugin):
 
     one_way: ClassVar[bool] = False
     """Only the columns of W sum to 1, so that plain averaging would favour some clients."""
+
+    drawn_as: ClassVar[str] = "springs"
+    """How figures place the clients: "circle", "grid", "torus", "star" or "springs"."""
 
     def fit(self, clients: int) -> None:
         """Raise ConfigError if there is no such graph for this number of clients."""

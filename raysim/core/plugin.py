@@ -19,6 +19,7 @@ from typing import Annotated, Any, ClassVar
 
 from pydantic import ConfigDict, Field, InstanceOf, TypeAdapter, ValidationError
 
+from raysim.core.traits import keep_fields_required
 from raysim.core.values import LEVELS, NotPlain, plain
 
 Positive = Annotated[float, Field(gt=0, allow_inf_nan=False)]
@@ -76,6 +77,7 @@ class Plugin:
     def __init_subclass__(cls, **options: Any) -> None:
         """Give subclasses the ``__repr__`` below, in place of the one that ``@dataclass`` would write."""
         super().__init_subclass__(**options)
+        keep_fields_required(cls)
         if "__repr__" not in vars(cls):
             cls.__repr__ = Plugin.__repr__
 
@@ -93,6 +95,21 @@ class Plugin:
 
     def check(self) -> None:
         """Raise ConfigError if fields are valid alone but not together."""
+
+    def conflicts_in(self, experiment: Any) -> Iterator[str]:
+        """Yield the reasons why it cannot run in this ``Simulation``. The first is raised as a ConfigError."""
+        yield from ()
+
+    def unused_fields(self, experiment: Any) -> Iterator[tuple[str, str]]:
+        """Yield the name of each field without effect in this ``Simulation``, and the reason.
+
+        A run warns of those that differ from their defaults.
+        """
+        yield from ()
+
+    def warnings_in(self, experiment: Any) -> Iterator[str]:
+        """Yield other warnings about its use in this ``Simulation``, for the start of a run."""
+        yield from ()
 
 
 def _deeper(plugin: Plugin, levels: int) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -33,6 +34,8 @@ class ComponentDecoupled(Data):
     Paper: Liu, Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
     https://arxiv.org/abs/1810.13395
     """
+
+    defines_loss: ClassVar[bool] = True
 
     scales: tuple[Positive, ...] = (1.0, 2**-4.5)
     examples: Count = 10_000

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -35,6 +36,8 @@ class GaussianRegression(Data):
     Paper: none; least squares. The spectrum (1, 2^-9) is a toy problem of Liu, Belkin, Accelerating SGD with momentum
     for over-parameterized learning, 2018 (ICLR 2020), https://arxiv.org/abs/1810.13395
     """
+
+    defines_loss: ClassVar[bool] = True
 
     eigenvalues: tuple[Positive, ...] = (1.0, 2**-9)
     examples: Count = 10_000

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 import torch
 from pydantic import Field
@@ -42,6 +42,8 @@ class Quadratic(Data):
 
     Paper: none. Linear least squares.
     """
+
+    defines_loss: ClassVar[bool] = True
 
     clients: Count = 10
     dimension: Count = 10

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -33,6 +34,8 @@ class Teacher(Data):
     Paper: Zhou, Ge, Jin, A Local Convergence Theory for Mildly Over-Parameterized Two-Layer Neural Network,
     2021, https://arxiv.org/abs/2102.02410
     """
+
+    defines_loss: ClassVar[bool] = True
 
     dimension: Count = 20
     width: Count = 5

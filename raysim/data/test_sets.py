@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import torch
@@ -13,6 +13,7 @@ import torch
 from raysim.core.interfaces import Data, DataError, Dataset, Loss, NamedSet
 from raysim.core.losses import HIDDEN
 from raysim.core.plugin import ConfigError, shown
+from raysim.core.traits import trait
 from raysim.data import loading
 from raysim.data.client_sets import is_set
 from raysim.data.convert import as_float32, as_numbers
@@ -20,10 +21,8 @@ from raysim.data.images import as_bytes, channels_first, standardised
 from raysim.data.npz import arrays_in
 from raysim.data.several_inputs import as_inputs, packed
 from raysim.data.tables.tabular_data import Table
-from raysim.data.text import Text
-from raysim.data.tokenizers import Bytes, Pretrained, Tokenizer
+from raysim.data.tokenizers import Tokenizer
 from raysim.data.torch_dataset import TorchDataset
-from raysim.data.vision import CIFAR10, CIFAR100, MNIST, FashionMNIST
 from raysim.engine import global_generators, memory
 from raysim.engine.file_array import AnyArray, FileArray
 from raysim.evaluation.class_names import class_names, class_numbers, has_classes
@@ -33,7 +32,6 @@ from raysim.files.on_driver import on_driver
 from raysim.network.packed_inputs import unpack
 
 Pair = tuple[AnyArray, np.ndarray]
-_NUMBERED = (MNIST, FashionMNIST, CIFAR10, CIFAR100)  # everyone numbers their classes alike
 _FEW = 16  # examples that show whether inputs are still the bytes that their notes describe
 
 
@@ -83,10 +81,10 @@ def _of_source(asked: TestSet, data: Data, like: Dataset) -> Pair:
     pandas = sys.modules.get("pandas")
     is_frame = pandas is not None and isinstance(asked.x, pandas.DataFrame) and asked.y is None
     is_archive = asked.path is not None and asked.path.lower().endswith(".npz")
-    if isinstance(data, Table) and (is_frame or (asked.path is not None and not is_archive)):
+    if trait(data, "reads_table") and (is_frame or (asked.path is not None and not is_archive)):
         from raysim.data.tables.test_rows import encoded  # imports pyarrow, which takes a while
 
-        return encoded(asked.x if asked.path is None else asked.path, data, like)
+        return encoded(asked.x if asked.path is None else asked.path, cast("Table", data), like)
     if _is_table(like):
         raise _no_rows()
     if asked.path is not None and is_archive:
@@ -138,7 +136,7 @@ def _of_data(other: Data, data: Data, like: Dataset) -> Pair:
             "sets."
         )
     names = class_names(theirs) if has_classes(theirs) else []
-    if isinstance(other, _NUMBERED) and all(map(str.isdecimal, class_names(like))):
+    if trait(other, "has_standard_labels") and all(map(str.isdecimal, class_names(like))):
         names = []
     return _inputs(x, like), _targets(np.array(names)[theirs.y_test] if names else theirs.y_test, like)
 
@@ -154,13 +152,13 @@ def _no_rows() -> ConfigError:
     )
 
 
-def _vocabulary(data: Data, dataset: Dataset) -> object:
+def _vocabulary(data: Any, dataset: Dataset) -> object:
     """Return what determines the numbers of tokens; None if the data came as numbers."""
     tokenizer = getattr(data, "tokenizer", None)
-    if isinstance(tokenizer, (Bytes, Pretrained)):
+    if trait(tokenizer, "has_fixed_vocabulary"):
         return tokenizer
     tokens = dataset.notes.get("tokens")
-    return (data.path, tokenizer, tokens) if isinstance(data, Text) else tokens
+    return (data.path, tokenizer, tokens) if trait(data, "vocabulary_from_path") else tokens
 
 
 def _bytes(dataset: Dataset) -> Mapping[str, list[float]] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gzip
 import zlib
 from dataclasses import dataclass
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 import numpy as np
 from pydantic import Field
@@ -50,6 +50,8 @@ class Text(Data):
     from Decentralized Data, 2017, https://arxiv.org/abs/1602.05629 (their Shakespeare task; this splits one
     file)
     """
+
+    vocabulary_from_path: ClassVar[bool] = True
 
     path: PathText
     length: Count = 80

@@ -9,7 +9,7 @@ import zlib
 from dataclasses import dataclass
 from pathlib import Path
 from pickle import UnpicklingError
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 
@@ -56,6 +56,8 @@ class MNIST(Data):
     https://doi.org/10.1109/5.726791
     """
 
+    has_standard_labels: ClassVar[bool] = True
+
     root: PathText = "data"
     download: bool = False
     augment: tuple[Augmentation, ...] = ()
@@ -84,6 +86,8 @@ class FashionMNIST(Data):
     Algorithms, 2017, https://arxiv.org/abs/1708.07747
     """
 
+    has_standard_labels: ClassVar[bool] = True
+
     root: PathText = "data"
     download: bool = False
     augment: tuple[Augmentation, ...] = ()
@@ -111,6 +115,8 @@ class CIFAR10(Data):
     https://www.cs.toronto.edu/~kriz/cifar.html
     """
 
+    has_standard_labels: ClassVar[bool] = True
+
     root: PathText = "data"
     download: bool = False
     augment: bool | tuple[Augmentation, ...] = False
@@ -137,6 +143,8 @@ class CIFAR100(Data):
     Paper: Krizhevsky, Learning Multiple Layers of Features from Tiny Images, 2009,
     https://www.cs.toronto.edu/~kriz/cifar.html
     """
+
+    has_standard_labels: ClassVar[bool] = True
 
     root: PathText = "data"
     download: bool = False

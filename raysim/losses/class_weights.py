@@ -57,6 +57,11 @@ class ClassWeights(Loss):
                 "let the network return its scores."
             )
 
+    @property
+    def reads_all_labels(self) -> bool:  # type: ignore[override]  # it depends on a field
+        """True if the weights come from the counts of labels."""
+        return self.weights == "balanced"
+
     def per_example(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the weighted loss [B] for labels ``y`` [B]."""
         weight_B = self._weight(y)  # first, because a user's loss may write to the labels

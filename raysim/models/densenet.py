@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -11,6 +12,7 @@ from torch import nn
 from raysim import vision
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.plugin import ConfigError, Count
+from raysim.experiment import Experiment
 from raysim.models.norms import check_groups, normalised, stem
 from raysim.models.shapes import image
 
@@ -37,6 +39,11 @@ class DenseNet121(Model):
     def check(self) -> None:
         """Require groups that divide 32, as all layers have multiples of 32 channels."""
         check_groups("DenseNet121", self.norm, self.groups, channels=32)
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield ``groups`` under batch normalisation."""
+        if self.norm == "batch":
+            yield "groups", "it belongs to norm='group'"
 
     def build(self, data: Dataset) -> nn.Module:
         """Build torchvision's layers as a chain, as its own forward function changes its input in place."""
@@ -73,6 +80,11 @@ class DenseNet(Model):
             widths += [channels + i * self.growth for i in range(layers + 1)]
             channels = widths[-1] // 2
         check_groups("DenseNet", self.norm, self.groups, math.gcd(*widths))
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield ``groups`` under batch normalisation."""
+        if self.norm == "batch":
+            yield "groups", "it belongs to norm='group'"
 
     def build(self, data: Dataset) -> nn.Module:
         """Build torchvision's layers as a chain."""

@@ -6,7 +6,7 @@ import math
 import warnings
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor, nn
@@ -45,6 +45,8 @@ class LoRA(Model):
         trained: names of parameters to train fully, with wildcards, for instance those of a new head. For a network of
             transformers, a warning names the frozen layers that its checkpoint lacks.
     """
+
+    adapts_model: ClassVar[bool] = True
 
     example_fields = (
         {"model": {"name": "MLP", "hidden": [16]}, "rank": 2},

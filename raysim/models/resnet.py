@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
@@ -10,6 +11,7 @@ from torch import nn
 from raysim import vision
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.plugin import Count
+from raysim.experiment import Experiment
 from raysim.models.norms import check_groups, normalised, stem
 from raysim.models.shapes import image
 
@@ -46,6 +48,11 @@ class ResNet(Model):
     def check(self) -> None:
         """Require groups that divide the first layer's channels, of which all layers have multiples."""
         check_groups("ResNet", self.norm, self.groups, channels=16 if self.depth in NARROW else 64)
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield ``groups`` under batch normalisation."""
+        if self.norm == "batch":
+            yield "groups", "it belongs to norm='group'"
 
     def build(self, data: Dataset) -> nn.Module:
         """Build torchvision's network with another first layer and normalisation."""

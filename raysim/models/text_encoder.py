@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import torch
 from torch import nn
@@ -31,6 +31,8 @@ class TextEncoder(Model):
         dropout: probability for all dropout of the network, in place of its own. Without dropout, a CPU computes texts
             of similar length together and skips most of the padding.
     """
+
+    from_tokenizer_folder: ClassVar[bool] = True
 
     dropout: BelowOne = 0.0
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Literal
+from typing import ClassVar, Literal
 
 import torch
 from torch import Tensor, nn
@@ -38,6 +38,8 @@ class Transformer(Model):
             up to the length of the data's sequences.
         dropout: dropout probability for each block's residual branch.
     """
+
+    stores_attention: ClassVar[bool] = True
 
     width: Count = 64
     layers: Layers = 2

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Annotated, ClassVar
 
@@ -12,8 +13,9 @@ from torch import Tensor
 from raysim.core.interfaces import Optimizer, Rows
 from raysim.core.norms import rescaled
 from raysim.core.optimizer import StepLoss
-from raysim.core.plugin import ConfigError, Count, Positive, Rate
+from raysim.core.plugin import ConfigError, Count, Positive, Rate, Schedule, shown
 from raysim.engine.arithmetic import add, some
+from raysim.experiment import Experiment
 
 SMALL = 1e-8  # shorter gradients are ignored, as in the authors' code
 LAST = 1e-6  # step size if no trial was accepted, as in the authors' code
@@ -73,6 +75,16 @@ class Armijo(Optimizer):
     max_step: Positive | None = None
     tries: Count = 100
     scale: Annotated[float, Field(gt=0, le=1)] = 1.0
+
+    def warnings_in(self, experiment: Experiment) -> Iterator[str]:
+        """Warn of a schedule that only the first step reads."""
+        local = experiment.local
+        continues = local.optimizer is self and local.keep_state and self.growth is not None
+        if continues and isinstance(self.lr, Schedule):
+            yield (
+                f"Local.optimizer.lr is {shown(self.lr)}, which has no effect after a client's first step: with "
+                "Local.keep_state each step starts from the last. Use a number."
+            )
 
     def init(self, x_CP: Tensor) -> Rows:
         """Return zeros for the previous step size and the number of evaluations."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Annotated, ClassVar
 
@@ -13,8 +14,9 @@ from torch import Tensor
 from raysim.core.interfaces import Optimizer, Rows
 from raysim.core.norms import rescaled
 from raysim.core.optimizer import StepLoss
-from raysim.core.plugin import Positive, Rate, shown
+from raysim.core.plugin import Positive, Rate, Schedule, shown
 from raysim.engine.arithmetic import add
+from raysim.experiment import Experiment
 from raysim.optimizers.armijo import SMALL, no_loss, too_small
 
 
@@ -55,6 +57,16 @@ class PolyakStep(Optimizer):
     c: Positive = 0.5
     minimum: Annotated[float, Field(allow_inf_nan=False)] = 0.0
     growth: Annotated[float, Field(ge=1, allow_inf_nan=False)] | None = None
+
+    def warnings_in(self, experiment: Experiment) -> Iterator[str]:
+        """Warn of a schedule that only the first step reads."""
+        local = experiment.local
+        continues = local.optimizer is self and local.keep_state and self.growth is not None
+        if continues and isinstance(self.lr, Schedule):
+            yield (
+                f"Local.optimizer.lr is {shown(self.lr)}, which has no effect after a client's first step: with "
+                "Local.keep_state each step starts from the last. Use a number."
+            )
 
     def init(self, x_CP: Tensor) -> Rows:
         """Return the initial state, which has no previous step size."""

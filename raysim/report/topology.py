@@ -8,17 +8,8 @@ import numpy as np
 from scipy.sparse import csr_array
 
 from raysim.core.interfaces import Topology
+from raysim.core.traits import trait
 from raysim.report.plots import COLOURS, literal
-from raysim.topologies import (
-    Complete,
-    Grid,
-    OnePeerExponential,
-    OneSidedRing,
-    Ring,
-    Star,
-    StaticExponential,
-    Torus,
-)
 from raysim.topologies.grid import sides
 from raysim.topologies.spectrum import beta, period
 
@@ -32,7 +23,6 @@ _ARROWS = 32  # maximum clients for arrowheads on directed edges
 _SPRINGS = 300  # maximum clients for a spring layout of a graph with no known shape
 _EDGES = 20_000  # maximum edges to draw; larger graphs are sampled
 _CELLS = 400  # maximum matrix rows to draw individually
-_CIRCLES = (Ring, OneSidedRing, StaticExponential, OnePeerExponential, Complete)
 
 
 def draw_topology(topology: Topology, clients: int) -> Figure:
@@ -106,12 +96,13 @@ def _draw_graph(axes: Axes, topology: Topology, clients: int, rounds: int) -> No
 
 def _places(topology: Topology, clients: int) -> np.ndarray:
     """Return the position of each client, [N, 2]."""
-    if isinstance(topology, (Grid, Torus)):
+    shape = trait(topology, "drawn_as")
+    if shape in ("grid", "torus"):
         row, column = np.divmod(np.arange(clients), sides(clients)[1])
         return np.stack([column, -row], axis=1).astype(np.float64)
-    if isinstance(topology, Star):
+    if shape == "star":
         return np.concatenate([np.zeros((1, 2)), _circle(clients - 1)])
-    if isinstance(topology, _CIRCLES) or clients > _SPRINGS or clients < 3:
+    if shape == "circle" or clients > _SPRINGS or clients < 3:
         return _circle(clients)
     import networkx as nx
 
@@ -139,7 +130,7 @@ def edges_of(W: csr_array) -> np.ndarray:
 def _segments(topology: Topology, place_N2: np.ndarray, edge_E2: np.ndarray) -> np.ndarray:
     """Return the ends of each edge, [E, 2, 2]; an edge around a torus leaves on one side and enters on the other."""
     line = place_N2[edge_E2]
-    if not isinstance(topology, Torus):
+    if trait(topology, "drawn_as") != "torus":
         return line
     along = line[:, 1] - line[:, 0]
     around = np.abs(along).max(1) > 1

@@ -39,6 +39,7 @@ class ADPSGD(Asynchronous):
 
     everyone: ClassVar[bool] = True
     whole_models: ClassVar[bool] = True
+    only_gossips: ClassVar[bool] = True
     example_fields = ({"topology": "Ring"},)
 
     topology: Topology

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
@@ -20,6 +20,7 @@ from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import is_plain
+from raysim.experiment import Experiment
 from raysim.rules.averaging import Weighted, Weighting
 
 
@@ -74,6 +75,7 @@ class GradAlign(_Aligning):
     averages: ClassVar[bool] = False
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
+    needs_one_step_size: ClassVar[bool] = True
     example_fields = ({"beta": 0.1},)
     local_needs: ClassVar[Mapping[str, Any]] = {"steps": 1}
 
@@ -182,6 +184,14 @@ class SequentialGradAlign(_Aligning):
             raise ConfigError(
                 f"SequentialGradAlign steps along displaced gradients, for which {local.optimizer} finds no "
                 "step: its line search needs the true gradient of the loss. Use SGD or Adam as Local.optimizer."
+            )
+
+    def conflicts_in(self, experiment: Experiment) -> Iterator[str]:
+        """Refuse clipped gradients."""
+        if experiment.local.clip_norm is not None:
+            yield (
+                "SequentialGradAlign compares each step's gradient with the mean of full gradients, which "
+                "Local.clip_norm does not limit. Leave clip_norm out, or use FedGA."
             )
 
     def round(self, clients: Clients, server: Server) -> Server:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
@@ -14,6 +14,7 @@ from raysim.clock.kinds import SECOND, SecondsOrZero
 from raysim.core.local import Local
 from raysim.core.plugin import BelowOne, ConfigError, Count, NonNegative, Rate, at_round
 from raysim.core.server import Server
+from raysim.experiment import Experiment
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.diloco import outer_step
 
@@ -79,6 +80,22 @@ class AsyncDiLoCo(Asynchronous):
             raise ConfigError(
                 "AsyncDiLoCo.dynamic sets each worker's local steps from its speed, but Local has "
                 f"epochs={local.epochs}. Set steps instead, to the number for the fastest worker."
+            )
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield the settings of dynamic steps and of the buffer, if there are none."""
+        if not self.dynamic:
+            yield "least", "it belongs to dynamic=True"
+        if self.buffer == 1:
+            yield "round_is", "a buffer of 1 is one arrival"
+
+    def warnings_in(self, experiment: Experiment) -> Iterator[str]:
+        """Warn if it does not say what a round is, since releases of raysim differ in that."""
+        if self.buffer > 1 and self.round_is is None:
+            yield (
+                f"AsyncDiLoCo has buffer={self.buffer} and no round_is, so a round is one arrival. In some earlier "
+                f"releases it was a full buffer, and the same rounds trained {self.buffer} times as much. For new "
+                "runs, set round_is='arrival' or round_is='buffer'."
             )
 
     @property

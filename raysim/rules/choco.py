@@ -50,6 +50,7 @@ class ChocoSGD(Rule):
     kept_rows: ClassVar[int] = 6
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
+    only_gossips: ClassVar[bool] = True
     example_fields = (
         {"topology": "Ring", "compressor": {"name": "TopK", "fraction": 0.1}, "consensus": 0.3},
     )

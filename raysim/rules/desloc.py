@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
@@ -15,6 +15,7 @@ from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
+from raysim.experiment import Experiment
 from raysim.rule import Rule
 from raysim.rules.averaging import local_update
 
@@ -75,6 +76,14 @@ class DESLOC(Rule):
                     f"DESLOC.{field} is {getattr(self, field)}, but {local.optimizer!r} has no {field} moment. Use "
                     f"Adam or AdamW, or {field}=None."
                 )
+
+    def conflicts_in(self, experiment: Experiment) -> Iterator[str]:
+        """Refuse layers that stay with the clients."""
+        if experiment.keep:
+            yield (
+                "DESLOC averages the moments of all layers, but those in Simulation.keep stay with the clients. Use "
+                "Averaging with Local.keep_state, or leave keep out."
+            )
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: workers receive x, and send their update with the moments that are due."""

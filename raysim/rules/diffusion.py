@@ -49,6 +49,7 @@ class ExactDiffusion(Rule):
     kept_rows: ClassVar[int] = 4
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
+    only_gossips: ClassVar[bool] = True
     example_fields = ({"topology": "Ring"},)
     local_needs: ClassVar[Mapping[str, Any]] = {"steps": 1}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Literal
 
@@ -15,6 +16,7 @@ from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.table import Table
 from raysim.engine.terms import proximal
+from raysim.experiment import Experiment
 from raysim.rules.asynchronous import Asynchronous
 from raysim.rules.averaging import local_update
 
@@ -49,6 +51,14 @@ class FedAsync(Asynchronous):
     a: Positive = 0.5
     b: NonNegative = 4.0
     rho: NonNegative = 0.0
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield the constants of other weightings."""
+        reason = f"weighting is {self.weighting!r}"
+        if self.weighting == "constant":
+            yield "a", reason
+        if self.weighting != "hinge":
+            yield "b", reason
 
     def weight(self, d: int) -> float:
         """α s(d), the weight of a model."""

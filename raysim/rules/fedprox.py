@@ -39,6 +39,7 @@ class FedProx(Weighted):
 
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
+    takes_plain_mean: ClassVar[bool] = True
     example_fields = ({"mu": 0.1},)
 
     mu: NonNegative

@@ -50,6 +50,7 @@ class Gossip(Rule):
     kept_rows: ClassVar[int] = 3
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
+    sends_after_training: ClassVar[bool] = True
     example_fields = (
         {"topology": "Ring", "period": 3},
         {"topology": "StaticExponential", "order": "combine-then-adapt"},
@@ -71,6 +72,11 @@ class Gossip(Rule):
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Check that the topology supports this many clients."""
         self.topology.fit(clients)
+
+    @property
+    def only_gossips(self) -> bool:  # type: ignore[override]  # it depends on a field
+        """True without global averaging."""
+        return self.period is None
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Train, and send one row to each neighbour; with global averaging, one row to the server and back."""
@@ -115,6 +121,7 @@ class GossipAGA(Rule):
     kept_rows: ClassVar[int] = 2
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
+    sends_after_training: ClassVar[bool] = True
     example_fields = ({"topology": "Ring", "period": 2},)
 
     topology: Topology

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
@@ -22,6 +23,7 @@ from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.local_training import weighted_sum
 from raysim.engine.table import Table
+from raysim.experiment import Experiment
 from raysim.rule import ClientGroups, Rule
 from raysim.rules.averaging import Weighting, local_update
 
@@ -104,6 +106,12 @@ class Hierarchical(Rule):
             raise ConfigError(
                 f"Hierarchical.groups is {self.groups}, but there are only {clients} clients. Use at most {clients}."
             )
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield the links, if no time is simulated."""
+        if not experiment.devices:
+            for name in ("up", "down", "latency"):
+                yield name, "no time is simulated without Simulation.devices"
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Clients receive their group's model and send their update; at the end of a period, so do the groups."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Annotated, ClassVar, Literal
 
@@ -16,6 +17,7 @@ from raysim.core.plugin import ConfigError, Count, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort, Table
 from raysim.engine.terms import Pull, Term, proximal
+from raysim.experiment import Experiment
 from raysim.rule import Rule
 from raysim.rules.local_checks import training_loss
 from raysim.rules.own import begin, observed_mean, own
@@ -103,6 +105,21 @@ class Leader(Rule):
                 "Leader.score is 'running', a mean of training losses, but Local.steps is 0. Use at least one local "
                 "step, or score='full'."
             )
+
+    def conflicts_in(self, experiment: Experiment) -> Iterator[str]:
+        """Refuse DP-SGD."""
+        if experiment.local.privacy is not None:
+            yield (
+                "Leader chooses its leaders by their losses, which Local.privacy does not protect. Use EASGD, which "
+                "pulls clients towards their mean."
+            )
+
+    def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
+        """Yield the settings of a score or a pull that is not used."""
+        if self.score == "full":
+            yield "window", "it belongs to score='running'"
+        if not self.global_pull:
+            yield "global_every", "global_pull is 0"
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Clients send a score and leaders their model; clients receive their leader, and the global one if used."""

@@ -29,6 +29,7 @@ class LocalOnly(Rule):
     own_models: ClassVar[bool] = True
     exchanges: ClassVar[int] = 0
     stacks: ClassVar[bool] = True
+    trains_alone: ClassVar[bool] = True
 
     def round(self, clients: Clients, server: Server) -> Server:
         """The cohort trains; nothing is sent."""

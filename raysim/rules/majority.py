@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
@@ -16,10 +16,11 @@ from raysim.channel.encoding import FLOAT
 from raysim.channel.transforms import Compressor
 from raysim.core import streams
 from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, Rate, at_round
+from raysim.core.plugin import ConfigError, Rate, Schedule, at_round, shown
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import is_plain
+from raysim.experiment import Experiment
 from raysim.rule import Rule
 from raysim.rules.local_checks import require_one_gradient
 
@@ -105,6 +106,15 @@ class MajorityVote(Rule):
             raise ConfigError(
                 "MajorityVote takes steps of size MajorityVote.lr along a vote on gradients, and would ignore "
                 f"what {local.optimizer!r} does to them. Use SGD(lr=...) without weight decay as Local.optimizer."
+            )
+
+    def warnings_in(self, experiment: Experiment) -> Iterator[str]:
+        """Warn of a schedule for the clients' step size."""
+        lr = experiment.local.optimizer.lr
+        if isinstance(lr, Schedule):
+            yield (
+                f"Local.optimizer.lr is {shown(lr)}, which has no effect: the step size is MajorityVote.lr. Put the "
+                "schedule there."
             )
 
     def round(self, clients: Clients, server: Server) -> Server:

@@ -48,6 +48,7 @@ class NoLoCo(Rule):
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
     averages: ClassVar[bool] = False
+    only_gossips: ClassVar[bool] = True
 
     lr: Rate = 0.7
     momentum: BelowOne = 0.5

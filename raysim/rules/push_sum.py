@@ -39,6 +39,7 @@ class StochasticGradientPush(Rule):
     everyone: ClassVar[bool] = True
     pushes: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 4
+    only_gossips: ClassVar[bool] = True
     example_fields = ({"topology": "OnePeerExponential"}, {"topology": "RandomPush"})
 
     topology: Topology

@@ -7,16 +7,12 @@ from dataclasses import replace
 from raysim.core.layers import Group
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, schedules_in, shown
+from raysim.core.traits import trait
 from raysim.engine.cohort import ONE_STEP_SIZE
 from raysim.engine.formulas import needs_loss
 from raysim.experiment import Experiment
 from raysim.rule import Rule
-from raysim.rules.alignment import GradAlign, SequentialGradAlign
 from raysim.rules.asynchronous import Asynchronous
-from raysim.rules.averaging import Averaging
-from raysim.rules.fedprox import FedProx
-from raysim.rules.local_only import LocalOnly
-from raysim.rules.slowmo import SlowMo
 
 
 def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
@@ -26,11 +22,6 @@ def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
         ConfigError: the message names the fields to change.
     """
     rule, local = simulation.rule, simulation.local
-    if local.clip_norm is not None and isinstance(rule, SequentialGradAlign):
-        raise ConfigError(
-            "SequentialGradAlign compares each step's gradient with the mean of full gradients, which Local.clip_norm "
-            "does not limit. Leave clip_norm out, or use FedGA."
-        )
     for path, schedule in schedules_in(simulation):  # type: ignore[arg-type]  # it is a plug-in
         if schedule.by_step:
             _fit_steps(f"{path} is {shown(schedule)}", path.startswith("local."), rule, local)
@@ -44,7 +35,7 @@ def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
     """Require that a round replaces each client's model by the plain mean of all, or not at all."""
     rule, devices = simulation.rule, simulation.devices
     others = {
-        f"the rule {type(rule).__name__}": type(rule) not in (Averaging, FedProx),
+        f"the rule {type(rule).__name__}": not trait(rule, "takes_plain_mean", inherited=False),
         "a server optimiser": getattr(rule, "server", None),
         "Simulation.cohort": not everyone,
         "Simulation.waiting": simulation.waiting,
@@ -53,7 +44,7 @@ def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
         "Simulation.downlink": simulation.downlink,
     }
     cause = next((name for name, given in others.items() if given), None)
-    if cause and type(rule) is not LocalOnly:
+    if cause and not trait(rule, "trains_alone", inherited=False):
         raise ConfigError(
             f"With Local.keep_state, {type(simulation.local.optimizer).__name__} continues from round to round in a "
             "way that needs the plain mean of all clients' models, as under Averaging, and would go wrong with "
@@ -86,8 +77,7 @@ def _fit_layers(rule: Rule, local: Local, clients: int, cohort: int) -> None:
             optimizer, factor = Group.of(local.optimizer, [entry])
         except ConfigError:  # it may be meant for another entry's optimiser; the network's names decide
             continue
-        # These two read the step size at the server.
-        if isinstance(rule, (SlowMo, GradAlign)) and (factor != 1 or optimizer.lr != local.optimizer.lr):
+        if trait(rule, "needs_one_step_size") and (factor != 1 or optimizer.lr != local.optimizer.lr):
             raise ConfigError(ONE_STEP_SIZE.format(type(rule).__name__))
         try:
             rule.fit(clients, cohort, replace(local, optimizer=optimizer, layers=()))

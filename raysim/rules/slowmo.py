@@ -39,6 +39,7 @@ class SlowMo(Weighted):
 
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
+    needs_one_step_size: ClassVar[bool] = True
 
     alpha: Positive = 1.0
     beta: BelowOne = 0.5

@@ -39,6 +39,7 @@ class GradientTracking(Rule):
 
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
+    only_gossips: ClassVar[bool] = True
     example_fields = ({"topology": "Ring"},)
     local_needs: ClassVar[Mapping[str, Any]] = {"steps": 1}
 

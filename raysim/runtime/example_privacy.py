@@ -28,7 +28,6 @@ from raysim.privacy.accounting import accounting
 from raysim.privacy.examples import Accountant, PLDAccountant, epsilon, least_noise, pld_epsilon
 from raysim.privacy.planned import Releases
 from raysim.rule import Rule
-from raysim.rules import Leader
 from raysim.rules.asynchronous import Asynchronous
 
 NOISE = "example_noise_multiplier"
@@ -40,14 +39,10 @@ def with_example_noise(simulation: Experiment, sizes_N: np.ndarray) -> Local:
     """Return an experiment's local training, with the noise that the budget of ``Local.privacy`` needs.
 
     Raises:
-        ConfigError: the rule reads losses, a package is missing, or no noise meets the budget.
+        ConfigError: a package is missing, or no noise meets the budget.
     """
-    local, rule, privacy = simulation.local, simulation.rule, simulation.local.privacy
-    if privacy is not None and isinstance(rule, Leader):
-        raise ConfigError(
-            "Leader chooses its leaders by their losses, which Local.privacy does not protect. Use EASGD, which pulls "
-            "clients towards their mean."
-        )
+    local = simulation.local
+    privacy = local.privacy
     if privacy is not None and privacy.accountant == "pld" and accounting() is None:
         raise ConfigError(
             "DPSGD.accountant 'pld' needs the package dp-accounting. Install it: pip install 'raysim[privacy]'"

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from raysim.core.losses import HIDDEN, CrossEntropy, MarkedCrossEntropy, SquaredError, Standardized
-from raysim.data import ComponentDecoupled, GaussianRegression, Quadratic, Teacher
+from raysim.core.traits import trait
 from raysim.network.tensors import as_tensor
 from raysim.runtime.torch_check import is_users
 
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from raysim.runtime.prepare import Prepared
     from raysim.simulation import Simulation
 
-_LEAST_SQUARES = (ComponentDecoupled, GaussianRegression, Quadratic, Teacher)
 _LOSSES = ("loss", "perplexity")
 _EXAMPLES = 2  # the outputs of a language model are large
 
@@ -31,7 +30,7 @@ class Doubt(NamedTuple):
 
 def is_guessed(simulation: Simulation) -> bool:
     """Return whether clients train with a function, and neither the experiment nor its data name a loss."""
-    if simulation.local.train is None or isinstance(simulation.data, _LEAST_SQUARES):
+    if simulation.local.train is None or trait(simulation.data, "defines_loss"):
         return False
     return simulation.loss is None and getattr(simulation.data, "loss", None) is None
 

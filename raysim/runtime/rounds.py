@@ -19,6 +19,7 @@ from raysim.clock.kinds import SECOND, NoMoreRounds
 from raysim.clock.round_clock import RoundClock
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.traits import trait
 from raysim.engine.round_plan import RoundPlan, Tasks
 from raysim.evaluation.client_names import client_names
 from raysim.privacy.planned import secret_size
@@ -27,7 +28,7 @@ from raysim.runtime.example_privacy import ExampleSpending
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.secret_cohort import EmptyCohort, SecretCohort
 from raysim.runtime.unprotected_settings import claimed
-from raysim.selection import Poisson, Uniform, history
+from raysim.selection import Uniform, history
 from raysim.selection.chosen import Roll, cohort_of
 from raysim.selection.fitting import needs_everyone
 from raysim.selection.pool import Pool, Protected
@@ -140,7 +141,7 @@ class Rounds:
         there = candidates.still_there(ids)
         if not self.enough(int(there.sum())):
             there[:] = False
-            if len(ids) or type(self.ready.simulation.selection) is not Poisson:
+            if len(ids) or not trait(self.ready.simulation.selection, "may_choose_nobody", inherited=False):
                 warnings.warn(TOO_FEW, stacklevel=2)
                 candidates.idle(reach.arrival())  # or all later rounds would find the same clients offline
         return ids[there], None if weight is None else weight[there]

@@ -10,11 +10,11 @@ import numpy as np
 from raysim.channel.abstaining import with_abstention
 from raysim.channel.transforms import Compressor, Transform
 from raysim.channel.watched import EPSILON, EXAMPLE_EPSILON
+from raysim.core.traits import trait
 from raysim.data import loading
 from raysim.data.partitions.partitioner import OwnPartitioner, Partitioner
 from raysim.engine.formulas import passes_vary
 from raysim.engine.global_generators import has_own_code
-from raysim.losses import ClassWeights
 from raysim.privacy import AdaptiveClip, GaussianMechanism
 from raysim.report.headline import meant
 
@@ -115,7 +115,7 @@ def _passes_decide(simulation: Simulation) -> bool:
 
 
 def _counts_labels(loss: object) -> bool:
-    if isinstance(loss, ClassWeights) and loss.weights == "balanced":
+    if trait(loss, "reads_all_labels"):
         return True
     inner = getattr(loss, "loss", None)
     return inner is not None and _counts_labels(inner)

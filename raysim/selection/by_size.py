@@ -26,6 +26,7 @@ class BySize(Selection):
     """
 
     remembers: ClassVar[bool] = False
+    work_follows_cohort: ClassVar[bool] = True
 
     def choose(self, pool: Pool) -> dict[int, int]:
         """Return how often each client was drawn."""

@@ -6,11 +6,7 @@ from raysim.clock.devices import Devices
 from raysim.core.interfaces import RuleTraits
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
-from raysim.selection.by_size import BySize
-from raysim.selection.oort import Oort
-from raysim.selection.poisson import Poisson
-from raysim.selection.power_of_choice import PowerOfChoice
-from raysim.selection.round_robin import RoundRobin
+from raysim.core.traits import trait
 from raysim.selection.selection import Selection
 from raysim.selection.uniform import Uniform
 
@@ -28,7 +24,7 @@ def needs_everyone(rule: RuleTraits, local: Local, devices: Devices | None) -> s
 
 def follows_cohort(selection: Selection) -> bool:
     """Return whether the clients' work is known to be in proportion to ``Simulation.cohort``."""
-    return type(selection) in (Uniform, BySize, Poisson, RoundRobin, Oort)
+    return trait(selection, "work_follows_cohort", inherited=False)
 
 
 def fit_selection(selection: Selection, rule: RuleTraits, local: Local, devices: Devices | None) -> None:
@@ -53,18 +49,11 @@ def fit_selection(selection: Selection, rule: RuleTraits, local: Local, devices:
 
 
 def cautions(selection: Selection, devices: Devices | None, clients: int, cohort: int) -> list[str]:
-    """Return warnings of a selection, or fields of it, that have no effect."""
+    """Return a warning if a selection has no effect."""
     name = type(selection).__name__
-    if cohort == clients and type(selection) in (Oort, Poisson, PowerOfChoice, RoundRobin):
+    if cohort == clients and trait(selection, "needs_smaller_cohort", inherited=False):
         return [
             f"Simulation.selection {name} has nothing to choose, since the cohort is all {clients} clients. Set a "
             "smaller Simulation.cohort."
         ]
-    if not isinstance(selection, Oort) or devices:
-        return []
-    return [
-        f"Oort.{field} is {getattr(selection, field)}, which has no effect: without Simulation.devices clients take no "
-        "time. Leave it out."
-        for field in ("seconds", "penalty", "window")
-        if getattr(selection, field) != getattr(Oort, field)
-    ]
+    return []

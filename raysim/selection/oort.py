@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 import warnings
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Any, ClassVar
 
 import numpy as np
 from pydantic import Field
@@ -61,6 +62,9 @@ class Oort(Selection):
         clip: cap is this quantile of the utilities above 0 of all available clients, so that outliers do not dominate.
     """
 
+    work_follows_cohort: ClassVar[bool] = True
+    needs_smaller_cohort: ClassVar[bool] = True
+
     example_fields = ({}, {"seconds": 1.0, "window": 1, "exploration": 0.5, "decay": 0.5})
 
     seconds: Seconds | None = None
@@ -71,6 +75,12 @@ class Oort(Selection):
     least: Probability = 0.2
     cutoff: Share = 0.95
     clip: Share = 0.95
+
+    def unused_fields(self, experiment: Any) -> Iterator[tuple[str, str]]:
+        """Yield the settings for slow clients, if no time is simulated."""
+        if not experiment.devices:
+            for name in ("seconds", "penalty", "window"):
+                yield name, "without Simulation.devices clients take no time"
 
     def choose(self, pool: Pool) -> np.ndarray:
         """Return the clients that are exploited, and those that are explored."""

@@ -26,6 +26,9 @@ class Poisson(Selection):
     """
 
     remembers: ClassVar[bool] = False
+    work_follows_cohort: ClassVar[bool] = True
+    needs_smaller_cohort: ClassVar[bool] = True
+    may_choose_nobody: ClassVar[bool] = True
 
     def choose(self, pool: Pool) -> np.ndarray:
         """Draw among all clients, and keep those that are available."""

@@ -31,6 +31,7 @@ class PowerOfChoice(Selection):
     """
 
     remembers: ClassVar[bool] = False
+    needs_smaller_cohort: ClassVar[bool] = True
     example_fields = ({"candidates": 8},)
 
     candidates: Count

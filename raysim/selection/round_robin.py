@@ -21,6 +21,8 @@ class RoundRobin(Selection):
     """
 
     remembers: ClassVar[bool] = False
+    work_follows_cohort: ClassVar[bool] = True
+    needs_smaller_cohort: ClassVar[bool] = True
 
     def choose(self, pool: Pool) -> np.ndarray:
         """Return the next available clients."""

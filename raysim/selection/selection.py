@@ -17,6 +17,15 @@ class Selection(Plugin):
     remembers: ClassVar[bool] = True
     """The server keeps each client's history for it, in 25 bytes that are copied in every round."""
 
+    work_follows_cohort: ClassVar[bool] = False
+    """The clients' work is in proportion to ``Simulation.cohort``. Subclasses do not inherit this."""
+
+    needs_smaller_cohort: ClassVar[bool] = False
+    """It has no effect if the cohort is all clients. Subclasses do not inherit this."""
+
+    may_choose_nobody: ClassVar[bool] = False
+    """An empty cohort is part of the method, and needs no warning. Subclasses do not inherit this."""
+
     def choose(self, pool: Pool) -> Iterable[int] | Iterable[str]:
         """Return available clients, each once, in any order. There may be more or fewer than ``pool.size``.
 

@@ -20,6 +20,7 @@ class Uniform(Selection):
     """
 
     remembers: ClassVar[bool] = False
+    work_follows_cohort: ClassVar[bool] = True
 
     def choose(self, pool: Pool) -> np.ndarray:
         """Draw the cohort."""

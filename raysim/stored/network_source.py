@@ -16,10 +16,11 @@ from torch import nn
 
 from raysim.core.interfaces import DataError, Dataset, Model
 from raysim.core.plugin import ConfigError
-from raysim.data import Table, Text, loading
+from raysim.core.traits import trait
+from raysim.data import Text, loading
 from raysim.evaluation.client_names import client_names
 from raysim.files.folder_names import expanded
-from raysim.models import Custom, LoRA
+from raysim.models import Custom
 from raysim.models.custom import OwnNetwork
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
@@ -74,7 +75,7 @@ class NetworkSource:
     def base_model(self) -> Model | None:
         """Return the model, or the one that ``LoRA`` adapts; None if it is not at hand."""
         model = self.part_if_there("model")
-        return model.model if isinstance(model, LoRA) else model
+        return model.model if trait(model, "adapts_model") else model
 
     # ---- the network -------------------------------------------------------------------------------------------------
 
@@ -189,7 +190,8 @@ class NetworkSource:
     def _examples(self) -> Examples | None:
         """The form of the run's examples; None if only the data have it."""
         data = self.part_if_there("data")
-        if type(data) is Table and "features" in self._notes:  # new texts may be longer than the run's
+        # New texts may be longer than the run's. A subclass may encode its rows in another way.
+        if trait(data, "reads_table", inherited=False) and "features" in self._notes:
             from raysim.data.tables.encoding import examples  # imports pyarrow, which takes a while
 
             loss = None if self._simulation is None else self._simulation.loss
@@ -203,7 +205,7 @@ class NetworkSource:
         if self._place is None:
             return None
         model = self.part_if_there("model")
-        if isinstance(data, Text) and _is_built_in(model) and not isinstance(model, LoRA):
+        if isinstance(data, Text) and _is_built_in(model) and not trait(model, "adapts_model"):
             return earlier_outline.of_text(data, self._vocabulary(data))
         return earlier_outline.of_images(data)
 

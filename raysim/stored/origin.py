@@ -36,6 +36,7 @@ from raysim.core.callable_parts import Called, code_of
 from raysim.core.interfaces import Data, Dataset, Model, Partition
 from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name, shown
+from raysim.core.traits import trait
 from raysim.data.loading import load
 from raysim.engine import kernels
 from raysim.engine.file_array import AnyArray, FileArray
@@ -45,7 +46,6 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.test_set import TestSet
 from raysim.files import file_paths
 from raysim.files.file_paths import existing
-from raysim.models import TextEncoder
 from raysim.network import torch_generator
 from raysim.network.copying import deep_copy
 from raysim.network.errors import tensors_in
@@ -211,7 +211,7 @@ def data_paths(simulation: Simulation) -> list[str]:
     """Return the paths of the files whose content a run records by digests, as given and absolute."""
     readers = (getattr(simulation, name) for name in READERS)
     paths = [path for part in readers if part is not None for path in file_paths.paths(part)]
-    if isinstance(getattr(simulation.model, "model", simulation.model), TextEncoder):
+    if trait(getattr(simulation.model, "model", simulation.model), "from_tokenizer_folder"):
         # The tokenizer's folder then also holds the network, which no digest of the data covers.
         network = getattr(getattr(simulation.data, "tokenizer", None), "folder", None)
         paths = [path for path in paths if path != network]

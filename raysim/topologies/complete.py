@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 from scipy.sparse import csr_array
@@ -24,6 +25,8 @@ class Complete(Topology):
 
     Paper: none. W = 11ᵀ/n is the definition of averaging.
     """
+
+    drawn_as: ClassVar[str] = "circle"
 
     def fit(self, clients: int) -> None:
         """Refuse matrices that would fill the memory."""

@@ -22,6 +22,8 @@ class StaticExponential(Topology):
     2021, https://arxiv.org/abs/2110.13363; weights as in BlueFog.
     """
 
+    drawn_as: ClassVar[str] = "circle"
+
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
         return _static(clients)
@@ -40,6 +42,7 @@ class OnePeerExponential(Topology):
     """
 
     varies: ClassVar[bool] = True
+    drawn_as: ClassVar[str] = "circle"
 
     def period(self, clients: int) -> int:
         """Return the number of rounds after which the matrices repeat."""

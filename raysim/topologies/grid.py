@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 from scipy.sparse import csr_array
@@ -24,6 +25,8 @@ class Grid(Topology):
     https://arxiv.org/abs/2105.09080; weights as in BlueFog's MeshGrid2DGraph.
     """
 
+    drawn_as: ClassVar[str] = "grid"
+
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
         return _grid(clients)
@@ -40,6 +43,8 @@ class Torus(Topology):
     Decentralized Stochastic Optimization and Gossip Algorithms with Compressed Communication, 2019,
     https://arxiv.org/abs/1902.00340.
     """
+
+    drawn_as: ClassVar[str] = "torus"
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""

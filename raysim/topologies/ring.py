@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from scipy.sparse import csr_array
 
@@ -22,6 +23,8 @@ class Ring(Topology):
     as in BlueFog.
     """
 
+    drawn_as: ClassVar[str] = "circle"
+
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""
         return _ring(clients)
@@ -35,6 +38,8 @@ class OneSidedRing(Topology):
 
     Paper: none known; it is the one-directional ring of BlueFog.
     """
+
+    drawn_as: ClassVar[str] = "circle"
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 from scipy.sparse import csr_array
@@ -20,6 +21,8 @@ class Star(Topology):
 
     Paper: none known; weights as in BlueFog.
     """
+
+    drawn_as: ClassVar[str] = "star"
 
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W, which is the same in every round."""

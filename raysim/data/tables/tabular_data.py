@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, ClassVar, Literal
 
 import numpy as np
 
@@ -89,6 +89,8 @@ class Table(Data):
         tokenizer: for the text: Pretrained, Words, Characters, Bytes, or an object from transformers or tokenizers.
         length: maximum tokens of a text. Longer ones lose their end; the notes count them.
     """
+
+    reads_table: ClassVar[bool] = True
 
     path: Source
     y: str

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 import numpy as np
 from pydantic import BeforeValidator
@@ -38,6 +38,8 @@ class Pretrained(Tokenizer):
     Paper: Wolf et al., Transformers: State-of-the-Art Natural Language Processing, 2020,
     https://arxiv.org/abs/1910.03771
     """
+
+    has_fixed_vocabulary: ClassVar[bool] = True
 
     hub: str | None = None
     folder: PathText | None = None

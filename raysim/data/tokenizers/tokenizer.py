@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 
@@ -40,6 +40,9 @@ class Vocabulary(NamedTuple):
 
 class Tokenizer(Plugin):
     """Converts texts to tokens."""
+
+    has_fixed_vocabulary: ClassVar[bool] = False
+    """The numbers of its tokens do not depend on the text."""
 
     def fit(self, texts: Sequence[str]) -> Vocabulary:
         """Return the vocabulary, which may depend on the training texts.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import ClassVar
 
 import numpy as np
 
@@ -24,6 +25,8 @@ class Bytes(Tokenizer):
     Paper: Xue et al., ByT5: Towards a Token-Free Future with Pre-trained Byte-to-Byte Models, 2021,
     https://arxiv.org/abs/2105.13626
     """
+
+    has_fixed_vocabulary: ClassVar[bool] = True
 
     mask: bool = False
 
