@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import warnings
 from contextlib import suppress
+from typing import Any
 
 import numpy as np
 import torch
@@ -13,9 +14,9 @@ from raysim.core import streams, vectors
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.local import Local
 from raysim.core.losses import CrossEntropy
+from raysim.core.traits import trait
 from raysim.engine import memory
 from raysim.engine.network_size import Size
-from raysim.models.transformer import Transformer
 from raysim.network import torch_generator
 from raysim.network.function import NetworkFunction, layer_outputs
 from raysim.network.proof import few_examples
@@ -64,9 +65,9 @@ def require_trials(model: Model, module: nn.Module, dataset: Dataset) -> None:
         memory.require(what, float(number) * each, "Use a smaller length.")
 
 
-def _attention(model: Model, dataset: Dataset) -> int:
+def _attention(model: Any, dataset: Dataset) -> int:
     """Return the attention scores that a block writes out for one window. No layer's output shows them."""
-    return model.heads * dataset.x_train.shape[1] ** 2 if isinstance(model, Transformer) else 0
+    return model.heads * dataset.x_train.shape[1] ** 2 if trait(model, "stores_attention") else 0
 
 
 def largest_batch(local: Local, sizes_N: np.ndarray) -> int:
@@ -80,7 +81,7 @@ def step_bytes(activations: float, dataset: Dataset, batch: int) -> float:
     return batch * (4 * activations + 3 * memory.bytes_of_outputs(dataset))
 
 
-def least_step(model: Model, module: nn.Module, dataset: Dataset, local: Local, batch: int) -> float:
+def least_step(model: Any, module: nn.Module, dataset: Dataset, local: Local, batch: int) -> float:
     """Return bytes that a step is sure to take: half of the estimate, with the activations that are sure to be kept."""
     if not _is_large(dataset, local, batch) or local.batch_size is None:  # full gradients come in pieces
         return 0.0
@@ -93,7 +94,7 @@ def least_step(model: Model, module: nn.Module, dataset: Dataset, local: Local, 
         token = torch.zeros(1, 1, dtype=torch.int64)
         with suppress(RuntimeError, TypeError), torch.no_grad(), torch_generator.seeded(streams.key("size")):
             activations = dataset.y_train.shape[1] * (gates + layer_outputs(module, lambda: module(token)))
-    attention = model.layers * _attention(model, dataset) if isinstance(model, Transformer) else 0
+    attention = model.layers * _attention(model, dataset) if trait(model, "stores_attention") else 0
     return step_bytes(activations, dataset, batch) / 2 + 4.0 * batch * attention
 
 

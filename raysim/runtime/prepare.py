@@ -226,7 +226,7 @@ def prepare(
         *channel.cautions(),
         *idle_rounds(sim, shards, resumed=bool(known)),
         *planned.cautions(sim, shards.number),
-        *fitting.cautions(sim.selection, sim.devices, shards.number, sim.cohort_size(shards.number)),
+        *fitting.cautions(sim.selection, shards.number, sim.cohort_size(shards.number)),
     ):
         warnings.warn(caution, stacklevel=2)
     device, unused, cohort = device_of(sim.placement), "", sim.cohort_size(shards.number)

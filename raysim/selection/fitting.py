@@ -48,7 +48,7 @@ def fit_selection(selection: Selection, rule: RuleTraits, local: Local, devices:
         )
 
 
-def cautions(selection: Selection, devices: Devices | None, clients: int, cohort: int) -> list[str]:
+def cautions(selection: Selection, clients: int, cohort: int) -> list[str]:
     """Return a warning if a selection has no effect."""
     name = type(selection).__name__
     if cohort == clients and trait(selection, "needs_smaller_cohort", inherited=False):
