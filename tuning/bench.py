@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import argparse
 import tempfile
-import time
 import warnings
 from collections.abc import Callable
 from dataclasses import replace
 
 import numpy as np
 
+from raysim.bench.measuring import Stopwatch
 from raysim.bench.workloads import WORKLOADS, simulation
 from raysim.core.local import Local
 from raysim.data import Digits
@@ -72,9 +72,9 @@ def trivial(**options: object) -> Callable[[str], Sweep]:
 def timed(name: str, run: Callable[[str], Sweep]) -> str:
     """Time a sweep, including the start of Ray if it needs one."""
     with tempfile.TemporaryDirectory() as folder:
-        began = time.perf_counter()
+        stopwatch = Stopwatch()
         finished = run(f"{folder}/sweep")
-        seconds = time.perf_counter() - began
+        seconds = stopwatch.seconds()
     return f"{name}: {len(finished.runs)} trials in {seconds:.1f} s"
 
 

@@ -1,18 +1,18 @@
-"""A decoder of 30 million parameters, beside a loop by hand: ``python -m raysim.bench.decoder``. Linux only.
+"""A decoder of 30 million parameters, beside a loop by hand: ``raysim bench decoder``. Linux only.
 
 Both train the same network with AdamW and clipping, on one thread, and evaluate it at the start and at the end. Each
-measurement has a fresh process; memory is measured as in ``large.py``. The corpus is a shard of random tokens under
-many names, so that it takes little disk.
+measurement has a fresh process. The corpus is a shard of random tokens under many names, so that it takes little
+disk.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
+import itertools
 import os
 import statistics
 import tempfile
-import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,7 +20,8 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from raysim.bench.large import by_raysim, measure
+from raysim.bench.large import by_raysim
+from raysim.bench.measuring import call_in_process, seconds_of
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.losses import CrossEntropy
@@ -59,35 +60,31 @@ class ByHand:
     def __init__(self, case: str, corpus: Path) -> None:
         like, diloco = np.zeros((1, LENGTH), np.int64), case == "diloco"
         self.net = MODEL.build(Dataset(like, like, like, like, CrossEntropy(), VOCABULARY))
-        self.own, self.shards = list(self.net.parameters()), sorted(corpus.glob("train_*"))
+        self.parameters, self.shards = list(self.net.parameters()), sorted(corpus.glob("train_*"))
         (self.workers, self.steps), self.test = CASES[case], corpus / "val.bin"
         self.inner = [
-            torch.optim.AdamW(self.own, LR, (0.9, 0.95), weight_decay=DECAY, fused=True)
+            torch.optim.AdamW(self.parameters, LR, (0.9, 0.95), weight_decay=DECAY, fused=True)
             for _ in range(self.workers if diloco else 1)
         ]
-        self.shared = [p.detach().clone() for p in self.own] if diloco else []
+        self.shared = [p.detach().clone() for p in self.parameters] if diloco else []
         self.outer = torch.optim.SGD(self.shared, 0.7, 0.9, nesterov=True) if diloco else None
         self.sums = list(map(torch.zeros_like, self.shared))
 
     def run(self, rounds: int) -> dict[str, Any]:
         """Return the seconds of each round, and the last test loss."""
         self._evaluate()
-        seconds = []
-        for _ in range(rounds):
-            begin = time.perf_counter()
-            if self.outer:
-                self._diloco(self.outer)
-            else:
-                self._train(self.inner[0], self.workers)
-            seconds.append(time.perf_counter() - begin)
+        if self.outer:
+            seconds = [seconds_of(self._diloco, self.outer) for _ in range(rounds)]
+        else:
+            seconds = [seconds_of(self._train, self.inner[0], self.workers) for _ in range(rounds)]
         return {"seconds": seconds, "loss": self._evaluate()}
 
     def _diloco(self, outer: torch.optim.Optimizer) -> None:
         for optimizer in self.inner:
-            for p, start in zip(self.own, self.shared, strict=True):
+            for p, start in zip(self.parameters, self.shared, strict=True):
                 p.data.copy_(start)
             self._train(optimizer, 1)
-            for total, p, start in zip(self.sums, self.own, self.shared, strict=True):
+            for total, p, start in zip(self.sums, self.parameters, self.shared, strict=True):
                 start.grad = total.add_(p.data.sub_(start), alpha=-1 / self.workers)
         outer.step()
         outer.zero_grad(set_to_none=False)
@@ -97,13 +94,13 @@ class ByHand:
             for shard in torch.randint(len(self.shards), (batches,)).tolist():
                 starts = torch.randint(SHARD - LENGTH, (BATCH,)).numpy()
                 (self._loss(self.shards[shard], starts) / batches).backward()
-            nn.utils.clip_grad_norm_(self.own, CLIP)
+            nn.utils.clip_grad_norm_(self.parameters, CLIP)
             optimizer.step()
             optimizer.zero_grad()
 
     @torch.no_grad()
     def _evaluate(self) -> float:
-        for p, start in zip(self.own, self.shared, strict=False):
+        for p, start in zip(self.parameters, self.shared, strict=False):
             p.copy_(start)
         starts = LENGTH * np.arange(TESTED).reshape(-1, BATCH)
         return statistics.mean(self._loss(self.test, some).item() for some in starts)
@@ -139,37 +136,36 @@ def simulation(case: str, corpus: Path, rounds: int) -> Simulation:
     )
 
 
-def main() -> None:
+def measure(case: str, way: str, corpus: str, rounds: int, no_folder: bool) -> dict[str, Any]:
+    """Train in this process; ``way`` is "hand" or "raysim"."""
+    if way == "hand":
+        return ByHand(case, Path(corpus)).run(rounds)
+    return by_raysim(simulation(case, Path(corpus), rounds), no_folder)
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
     """Print a table."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("raysim bench decoder", description=__doc__)
     parser.add_argument("cases", nargs="*", help=f"of {', '.join(CASES)}; by default all")
     parser.add_argument("--ways", nargs="+", choices=["hand", "raysim"], default=["hand", "raysim"])
     parser.add_argument("--shards", nargs="+", type=int, default=[100], help=f"of {SHARD:,} tokens each")
     parser.add_argument("--rounds", type=int, default=4, help="at least 2")
     parser.add_argument("--no-folder", action="store_true", help="write no run folder, and so no checkpoint")
-    parser.add_argument("--corpus", type=Path, help=argparse.SUPPRESS)
-    args = parser.parse_args()
+    args = parser.parse_args(arguments)
     if set(args.cases) - set(CASES) or args.rounds < 2 or min(args.shards) < 1:
         parser.error(f"name cases of {', '.join(CASES)}, at least 2 rounds and at least 1 shard")
-    if args.corpus:
-        one, rounds, hand = (args.cases[0], args.corpus), args.rounds, args.ways == ["hand"]
-        with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
-            place = None if args.no_folder else Path(folder, "run")
-            found = ByHand(*one).run(rounds) if hand else by_raysim(simulation(*one, rounds), place)
-        print(json.dumps(found))  # noqa: T201
-        return
     print("| case | tokens of the corpus | run | peak GB | tokens a second |")  # noqa: T201
     print("| --- | ---: | --- | ---: | ---: |")  # noqa: T201
     for shards in args.shards:
         with tempfile.TemporaryDirectory(prefix="raysim-") as corpus:
             write_corpus(Path(corpus), shards)
-            options = [f"--corpus={corpus}", f"--rounds={args.rounds}", *["--no-folder"] * args.no_folder]
-            for case, way in ((case, way) for case in args.cases or CASES for way in args.ways):
-                found = measure([case, f"--ways={way}", *options], "raysim.bench.decoder")
+            options = (corpus, args.rounds, args.no_folder)
+            for case, way in itertools.product(args.cases or CASES, args.ways):
+                found, peak = call_in_process("raysim.bench.decoder", "measure", case, way, *options)
                 workers, steps = CASES[case]
                 # The first round creates the state.
                 rate = workers * steps * BATCH * LENGTH / statistics.median(found["seconds"][1:])
-                line = f"| {case} | {shards * SHARD:,} | {way} | {found['peak'] / 1e9:.3f} | {rate:.0f} |"
+                line = f"| {case} | {shards * SHARD:,} | {way} | {peak.total / 1e9:.3f} | {rate:.0f} |"
                 print(line, flush=True)  # noqa: T201
 
 

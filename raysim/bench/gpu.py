@@ -9,13 +9,8 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-import signal
 import statistics
-import subprocess
 import sys
-import tempfile
-import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -24,6 +19,7 @@ from typing import Any
 import torch
 from torch.profiler import ProfilerActivity, profile
 
+from raysim.bench.measuring import Row, Stopwatch, run_python
 from raysim.bench.networks import NETWORKS
 from raysim.bench.reference import Loop, Stacked
 from raysim.bench.workloads import WORKLOADS, Workload, simulation
@@ -51,8 +47,6 @@ CUDA = torch.cuda.is_available()
 DEVICE, SECONDS = ("cuda", 4.0) if CUDA else ("cpu", 0.2)
 """Where to measure, and how long each time."""
 
-Row = dict[str, Any]
-
 
 def workload(name: str) -> Workload:
     """Return a workload with sizes for this device."""
@@ -72,21 +66,22 @@ def rate_by_hand(kind: type[Loop], w: Workload) -> Row:
     with gpu_arithmetic(torch.device(DEVICE), Arithmetic(deterministic=False)):
         loop, cohort, seconds = kind(w, DEVICE), list(range(w.cohort)), []
         while len(seconds) <= WARM or sum(seconds[WARM:]) < SECONDS:
-            begin = time.perf_counter()
+            stopwatch = Stopwatch()
             loop.round(cohort)
             wait()
-            seconds.append(time.perf_counter() - begin)
+            seconds.append(stopwatch.seconds())
     return {"updates_per_s": w.cohort / statistics.median(seconds[WARM:])}
 
 
 def rate(w: Workload, form: str = "auto", actors: int = 0) -> Row:
     """Measure raysim, in this process or with actors that share the GPU."""
     marks: list[float] = []
+    stopwatch = Stopwatch()
 
     def watch(event: Event) -> object:
         if isinstance(event, RoundDone):
             wait()
-            marks.append(time.perf_counter())
+            marks.append(stopwatch.seconds())
             return STOP if len(marks) > WARM + 1 and marks[-1] - marks[WARM] > SECONDS else None
         return None
 
@@ -122,14 +117,15 @@ def profiled(w: Workload) -> Row:
     """Return where a round's time goes: launches, waits and copies, and the operations that take longest."""
     activities = [ProfilerActivity.CPU, *([ProfilerActivity.CUDA] if CUDA else [])]
     profiler, marks = profile(activities=activities), []
+    stopwatch = Stopwatch()
 
     def watch(event: Event) -> object:
         if isinstance(event, RoundDone):
             wait()
-            marks.append(time.perf_counter())
+            marks.append(stopwatch.seconds())
             if len(marks) == WARM:
                 profiler.start()
-                marks[-1] = time.perf_counter()
+                marks[-1] = stopwatch.seconds()
             elif len(marks) == WARM + PROFILED:
                 profiler.stop()
                 return STOP
@@ -185,13 +181,11 @@ def gpu_tests() -> Row:
     files = [str(p) for p in sorted(folder.rglob("test_*.py")) if "mark.gpu" in p.read_text()]
     if not files:
         return {"result": "no tests here"}
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-m", "gpu", "-p", "no:cacheprovider", *files],
-        capture_output=True, text=True, cwd=folder.parent,
-    )  # fmt: skip
-    lines = done.stdout.strip().splitlines()
+    command = ["-m", "pytest", "-q", "-m", "gpu", "-p", "no:cacheprovider", *files]
+    done = run_python(command, folder=folder.parent)
+    lines = [line for line in done.lines if line]
     failed = [line for line in lines if line.startswith(("FAILED", "ERROR"))]
-    return {"result": " ".join([lines[-1] if lines else done.stderr.strip()[-200:], *failed])}
+    return {"result": " ".join([lines[-1] if lines else done.errors.strip()[-200:], *failed])}
 
 
 def measure(part: str) -> None:
@@ -210,25 +204,15 @@ def measure(part: str) -> None:
 
 def in_process(part: str, limit: float) -> list[Row]:
     """Measure a part in a process of its own, and return the rows that it finished in time."""
-    command = [sys.executable, "-W", "ignore", "-m", "raysim.bench.gpu", "--alone", part]
-    begin, failed = time.perf_counter(), None
-    with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as errors:
-        # Files rather than pipes, and a session to end: Ray's processes would keep pipes open.
-        process = subprocess.Popen(command, stdout=out, stderr=errors, start_new_session=True)
-        try:
-            if process.wait(limit):
-                errors.seek(0)
-                failed = (errors.read().strip().splitlines() or ["no message"])[-1][:200]
-        except subprocess.TimeoutExpired:
-            failed = f"not finished after {limit:.0f} seconds"
-        finally:
-            if process.poll() is None:
-                os.killpg(process.pid, signal.SIGKILL)
-                process.wait()
-        out.seek(0)
-        rows = [json.loads(line) for line in out if line.startswith("{")]
-    rows += [{"part": part, "system": "", "failed": failed}] if failed else []
-    return [{**row, "part_s": time.perf_counter() - begin} for row in rows]
+    stopwatch = Stopwatch()
+    measured = run_python(["-W", "ignore", "-m", "raysim.bench.gpu", "--alone", part], limit=limit)
+    rows = measured.rows()
+    if measured.exit_code is None:
+        rows.append({"part": part, "system": "", "failed": f"not finished after {limit:.0f} seconds"})
+    elif measured.exit_code:
+        errors = measured.errors.strip().splitlines() or ["no message"]
+        rows.append({"part": part, "system": "", "failed": errors[-1][:200]})
+    return [{**row, "part_s": stopwatch.seconds()} for row in rows]
 
 
 def markdown(rows: list[Row]) -> str:
@@ -274,9 +258,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if unknown := [part for part in args.parts if part not in PARTS]:
         parser.error(f"there is no part {unknown[0]!r}: choose from {', '.join(PARTS)}")
     rows: list[Row] = []
-    end, machine = time.perf_counter() + TOTAL, kernels(DEVICE)
+    stopwatch = Stopwatch()
+    machine = kernels(DEVICE)
     for part in args.parts or PARTS:
-        left = end - time.perf_counter()
+        left = TOTAL - stopwatch.seconds()
         more = (
             in_process(part, min(PARTS[part], left))
             if left > 1

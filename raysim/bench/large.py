@@ -1,29 +1,25 @@
-"""Memory and speed on large models, beside a loop by hand: ``python -m raysim.bench.large``. Linux only.
+"""Memory and speed on large models, beside a loop by hand: ``raysim bench large``. Linux only.
 
-Every measurement has a fresh process, and every process that trains has one thread. The memory of a run is that of all
-its processes at the same moment, with shared memory and the code of libraries counted once. It includes Ray's own
-processes, which train nothing; their part is also listed.
+Every measurement has a fresh process, and every process that trains has one thread. The memory of a run includes Ray's
+own processes, which train nothing; their part is also listed.
 """
 
 from __future__ import annotations
 
 import argparse
-import contextlib
 import functools
 import itertools
-import json
-import os
 import statistics
-import subprocess
-import sys
 import tempfile
-import time
-from collections.abc import Iterator
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
+
+from raysim.bench.measuring import HAS_COUNTERS, Memory, RoundTimer, Stopwatch, call_in_process
+from raysim.report.events import Event, Ready
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -35,8 +31,6 @@ RULES = {
     "fedavg": "Averaging, with SGD",
     "fedadam": "Averaging, with SGD, and Adam at the server",
 }
-OURS = (b"raysim.bench.", b"ray::ClientActor", b"ray::CoordinatorActor")
-"""Words in the command lines of the processes that are not Ray's own."""
 
 
 class Case(NamedTuple):
@@ -90,39 +84,36 @@ def examples(case: Case, batches: int) -> tuple[Tensor, Tensor]:
     return tokens[:, :-1].contiguous(), tokens[:, 1:].contiguous()
 
 
-# ---- the runs, each in a process of its own --------------------------------------------------------------------
-
-
 def by_hand(case: Case, rule: str, rounds: int) -> dict[str, Any]:
     """Train with ``torch.optim``: one network that the workers use in turn, and an optimiser for each."""
     net = network(case.llama)
-    own = list(net.parameters())
-    shared = [p.detach().clone() for p in own]
+    parameters = list(net.parameters())
+    shared = [p.detach().clone() for p in parameters]
     if rule == "diloco":
-        inner = [torch.optim.AdamW(own, betas=(0.9, 0.95), **ADAMW) for _ in range(case.workers)]  # type: ignore[arg-type]
+        inner = [torch.optim.AdamW(parameters, betas=(0.9, 0.95), **ADAMW) for _ in range(case.workers)]  # type: ignore[arg-type]
         outer = torch.optim.SGD(shared, lr=0.7, momentum=0.9, nesterov=True)
     else:
-        inner = [torch.optim.SGD(own, lr=0.01)] * case.workers
+        inner = [torch.optim.SGD(parameters, lr=0.01)] * case.workers
         outer = torch.optim.SGD(shared, lr=1.0) if rule == "fedavg" else torch.optim.Adam(shared, lr=1e-4)
     batches = list(zip(*(t.split(case.batch) for t in examples(case, case.workers * STEPS)), strict=True))
     sums, seconds = [torch.zeros_like(p) for p in shared], []
     for _ in range(rounds):
-        begin = time.perf_counter()
+        stopwatch = Stopwatch()
         for worker, optimizer in enumerate(inner):
-            for p, start in zip(own, shared, strict=True):
+            for p, start in zip(parameters, shared, strict=True):
                 p.data.copy_(start)
             for x, y in batches[worker * STEPS : (worker + 1) * STEPS]:
                 optimizer.zero_grad()
                 out = net(x).logits if case.llama else net(x)
                 nn.functional.cross_entropy(out.flatten(0, -2), y.flatten()).backward()
                 optimizer.step()
-            for total, p, start in zip(sums, own, shared, strict=True):
+            for total, p, start in zip(sums, parameters, shared, strict=True):
                 total.add_(p.data.sub_(start), alpha=-1 / case.workers)
         for start, total in zip(shared, sums, strict=True):
             start.grad = total
         outer.step()
         outer.zero_grad(set_to_none=False)
-        seconds.append(time.perf_counter() - begin)
+        seconds.append(stopwatch.seconds())
     return {"seconds": seconds}
 
 
@@ -155,116 +146,57 @@ def simulation(case: Case, rule: str, rounds: int, actors: int, form: Any = "aut
     )
 
 
-def by_raysim(sim: Simulation, folder: Path | None) -> dict[str, Any]:
+def by_raysim(sim: Simulation, no_folder: bool) -> dict[str, Any]:
     """Run an experiment as a user does; return the seconds of each round, the form and the predicted memory."""
-    from raysim.report.events import Ready, RoundDone
+    timer = RoundTimer()
+    found: dict[str, Any] = {"seconds": timer.seconds}
 
-    events: list[Any] = []
-    result = sim.run(folder, on_event=events.append)
-    ready = next(event for event in events if isinstance(event, Ready))
-    ends = [0.0, *(event.seconds for event in events if isinstance(event, RoundDone))]
-    return {
-        "seconds": [b - a for a, b in itertools.pairwise(ends)],
-        "form": ready.form,
-        "predicted": ready.memory,
-        "loss": float(result.metrics["loss"].iloc[-1]),
-    }
+    def watch(event: Event) -> None:
+        timer(event)
+        if isinstance(event, Ready):
+            found.update(form=event.form, predicted=event.memory)
 
-
-# ---- measuring -------------------------------------------------------------------------------------------------
+    with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
+        sim.run(None if no_folder else Path(folder, "run"), on_event=watch)
+    return found
 
 
-def _descendants(pid: int) -> Iterator[int]:
-    yield pid
-    for file in Path(f"/proc/{pid}/task").glob("*/children"):
-        with contextlib.suppress(OSError):
-            for child in file.read_text().split():
-                yield from _descendants(int(child))
+def measure(name: str, way: str, rule: str, rounds: int, form: str, no_folder: bool) -> dict[str, Any]:
+    """Train a model in this process; ``way`` is "hand" or a number of actors."""
+    if way == "hand":
+        return by_hand(CASES[name], rule, rounds)
+    return by_raysim(simulation(CASES[name], rule, rounds, int(way), form), no_folder)
 
 
-def _shared_files(pid: int) -> Iterator[Path]:
-    """Yield the open files that are memory: Ray's object store, and raysim's lines to actors."""
-    for file in Path(f"/proc/{pid}/fd").glob("*"):
-        with contextlib.suppress(OSError):
-            if os.readlink(file).startswith(("/dev/shm/", "/memfd:")):
-                yield file
-
-
-def _memory(pids: list[int], files: list[Path]) -> tuple[int, int]:
-    """Return the bytes of some processes together, and of Ray's own among them.
-
-    These counters take no time to read. The proportional set size would stop each process while its pages are counted.
-    """
-    private, of_ray, code, shared = 0, 0, 0, {}
-    for pid in pids:
-        with contextlib.suppress(OSError, IndexError):  # it has ended
-            status, command = (Path(f"/proc/{pid}/{name}").read_bytes() for name in ("status", "cmdline"))
-            own, mapped = (1024 * int(status.split(n)[1].split()[0]) for n in (b"RssAnon:", b"RssFile:"))
-            private, code = private + own, max(code, mapped)
-            of_ray += 0 if any(word in command for word in OURS) else own
-    for file in files:
-        with contextlib.suppress(OSError):
-            found = file.stat()
-            shared[found.st_dev, found.st_ino] = 512 * found.st_blocks
-    return private + code + sum(shared.values()), of_ray
-
-
-def measure(words: list[str], module: str = "raysim.bench.large") -> dict[str, Any]:
-    """Make one run in a new process, and return its figures with its peak memory, sampled 50 times a second."""
-    environment = os.environ | {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
-    command = [sys.executable, "-m", module, *words]
-    peak, pids, files = (0, 0), [], []
-    with tempfile.TemporaryFile("w+") as out, subprocess.Popen(command, stdout=out, env=environment) as run:
-        for sample in itertools.count():
-            if run.poll() is not None:
-                break
-            if not sample % 50:
-                with contextlib.suppress(OSError):
-                    pids = list(_descendants(run.pid))
-                    files = [file for pid in pids for file in _shared_files(pid)]
-            peak = max(peak, _memory(pids, files))
-            time.sleep(0.02)
-        if run.returncode:
-            raise SystemExit(f"The run {' '.join(words)} failed with exit code {run.returncode}.")
-        out.seek(0)
-        return json.loads(out.readlines()[-1]) | {"peak": peak[0], "ray": peak[1]}
-
-
-def _line(name: str, way: str, found: dict[str, Any]) -> str:
-    who = "loop by hand" if way == "hand" else f"raysim, {way} actors" if int(way) else "raysim, in process"
-    sizes = (f"{found[key] / 1e9:.2f}" if found.get(key) else "" for key in ("peak", "ray", "predicted"))
+def _line(name: str, way: str, found: dict[str, Any], peak: Memory) -> str:
+    who = {"hand": "loop by hand", "0": "raysim, in process"}.get(way, f"raysim, {way} actors")
+    sizes = (f"{size / 1e9:.2f}" if size else "" for size in (peak.total, peak.ray, found.get("predicted")))
     seconds = statistics.median(found["seconds"][1:])  # the first round creates the state
     return f"| {name} | {who} | {found.get('form', '')} | {' | '.join(sizes)} | {seconds:.2f} |"
 
 
-def main() -> None:
+def main(arguments: Sequence[str] | None = None) -> None:
     """Print a table."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("raysim bench large", description=__doc__)
     parser.add_argument("models", nargs="*", help=f"of {', '.join(CASES)}; by default the first two")
     parser.add_argument("--rule", choices=RULES, default="diloco", help=str(RULES))
     parser.add_argument("--ways", nargs="+", default=["hand", "0", "2"], help="hand, or a number of actors")
     parser.add_argument("--rounds", type=int, default=4, help="at least 2")
     parser.add_argument("--form", default="auto")
     parser.add_argument("--no-folder", action="store_true", help="write no run folder, and so no checkpoint")
-    parser.add_argument("--one", help=argparse.SUPPRESS)
-    args = parser.parse_args()
+    args = parser.parse_args(arguments)
     if set(args.models) - set(CASES) or args.rounds < 2:
         parser.error(f"name models of {', '.join(CASES)}, and at least 2 rounds")
-    if not Path("/proc/thread-self/children").exists():
-        parser.error("this system does not list the children of a process in /proc")
-    if args.one == "hand":
-        print(json.dumps(by_hand(CASES[args.models[0]], args.rule, args.rounds)))  # noqa: T201
-    elif args.one:
-        sim = simulation(CASES[args.models[0]], args.rule, args.rounds, int(args.one), args.form)
-        with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
-            print(json.dumps(by_raysim(sim, None if args.no_folder else Path(folder, "run"))))  # noqa: T201
-    else:
-        options = [f"--{name}={getattr(args, name)}" for name in ("rule", "rounds", "form")]
-        options += ["--no-folder"] * args.no_folder
-        print("| model | run | form | peak GB | of it Ray's own | predicted GB | seconds a round |")  # noqa: T201
-        print("| --- | --- | --- | ---: | ---: | ---: | ---: |")  # noqa: T201
-        for name, way in itertools.product(args.models or list(CASES)[:2], args.ways):
-            print(_line(name, way, measure([name, f"--one={way}", *options])), flush=True)  # noqa: T201
+    if not all(way == "hand" or way.isdecimal() for way in args.ways):
+        parser.error("each of --ways is hand, or a number of actors")
+    if not HAS_COUNTERS:
+        parser.error("the memory of several processes can be measured only on Linux")
+    print("| model | run | form | peak GB | of it Ray's own | predicted GB | seconds a round |")  # noqa: T201
+    print("| --- | --- | --- | ---: | ---: | ---: | ---: |")  # noqa: T201
+    options = (args.rule, args.rounds, args.form, args.no_folder)
+    for name, way in itertools.product(args.models or list(CASES)[:2], args.ways):
+        found, peak = call_in_process("raysim.bench.large", "measure", name, way, *options)
+        print(_line(name, way, found, peak), flush=True)  # noqa: T201
 
 
 if __name__ == "__main__":

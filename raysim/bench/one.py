@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import argparse
 import json
-import time
 from dataclasses import replace
 from typing import Any
 
 import torch
 
 from raysim.bench import machine, paired, reference
+from raysim.bench.measuring import Stopwatch, memory
 from raysim.bench.networks import NETWORKS
 from raysim.bench.workloads import WORKLOADS, simulation
 from raysim.report.events import Event, RoundDone
@@ -32,27 +32,27 @@ def measure(
     """Measure a workload: client updates per second, milliseconds per round, memory and start-up time."""
     w = {**WORKLOADS, **NETWORKS}[name]
     w = replace(w, rounds=rounds or w.rounds)
-    began = time.perf_counter()
+    stopwatch = Stopwatch()
     marks: list[tuple[int, float]] = []
-    memory = [0.0]
+    megabytes = [0.0]
 
     def watch(event: Event) -> None:  # called between rounds, and not counted in their seconds
         if isinstance(event, RoundDone):
             marks.append((event.client_updates, event.seconds))
             if len(marks) in (WARM, WARM + w.rounds):
-                memory.append(machine.memory_mb())
+                megabytes.append(memory().total / 2**20)
 
     sim = simulation(w, actors, form, block, WARM)
     sim = sim.replaced(placement=replace(sim.placement, threads=threads))
     if actors:
         placement_groups.connect(sim.placement)
     outcome = conduct(sim, log=EventLog(watch))
-    total = time.perf_counter() - began
+    total = stopwatch.seconds()
     (u0, s0), (u1, s1) = marks[WARM - 1], marks[-1]
     return {
         "workload": name, "actors": actors, "threads": threads, "form": outcome.form, "block": outcome.block,
         "updates_per_s": (u1 - u0) / (s1 - s0), "round_ms": 1000 * (s1 - s0) / w.rounds,
-        "peak_mb": max(memory), "startup_s": total - s1, "loss": outcome.rows[-1]["loss"],
+        "peak_mb": max(megabytes), "startup_s": total - s1, "loss": outcome.rows[-1]["loss"],
     }  # fmt: skip
 
 

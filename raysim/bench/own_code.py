@@ -1,4 +1,4 @@
-"""A training function under raysim, beside the same function in a loop by hand: ``python -m raysim.bench.own_code``.
+"""A training function under raysim, beside the same function in a loop by hand: ``raysim bench own_code``.
 
 The function has mixup, AdamW with groups, OneCycle and clipping. The loop gives it a ``DataLoader`` over a
 ``TensorDataset``, and averages ``state_dict``s. Every process that trains has one thread.
@@ -6,25 +6,22 @@ The function has mixup, AdamW with groups, OneCycle and clipping. The loop gives
 
 from __future__ import annotations
 
-import itertools
-import statistics
-import time
-from collections.abc import Callable
+import argparse
+from collections.abc import Callable, Sequence
 from typing import Any
 
-import numpy as np
 import torch
 from torch import nn
 from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
+from raysim.bench.measuring import RoundTimer, seconds_of
 from raysim.core import streams
 from raysim.core.local import Local
 from raysim.core.placement import Placement
 from raysim.data import Arrays
 from raysim.data.partitions import IID
 from raysim.engine.threads import threads
-from raysim.report.events import Event, RoundDone
 from raysim.simulation import Simulation
 
 CLIENTS, BATCH, ROUNDS, WARM = 16, 32, 9, 2
@@ -70,9 +67,8 @@ def train(model: nn.Module, loader: DataLoader) -> float:
     return total / len(loader)
 
 
-def round_by_hand(model: nn.Module, loaders: list[DataLoader]) -> float:
-    """Run a round of FedAvg, and return its seconds."""
-    begin = time.perf_counter()
+def round_by_hand(model: nn.Module, loaders: list[DataLoader]) -> None:
+    """Run a round of FedAvg."""
     server = {name: value.clone() for name, value in model.state_dict().items()}
     mean = {name: torch.zeros_like(value) for name, value in server.items()}
     for loader in loaders:
@@ -81,7 +77,6 @@ def round_by_hand(model: nn.Module, loaders: list[DataLoader]) -> float:
         for name, value in model.state_dict().items():
             mean[name].add_(value, alpha=1 / len(loaders))
     model.load_state_dict(mean)
-    return time.perf_counter() - begin
 
 
 def measure(network: Callable[[], nn.Module], examples: int) -> dict[str, float]:
@@ -99,35 +94,22 @@ def measure(network: Callable[[], nn.Module], examples: int) -> dict[str, float]
         rounds=ROUNDS,
         evaluate_every=ROUNDS,
     )
-    by_hand: list[float] = []
-    turn = lambda: by_hand.append(round_by_hand(model, loaders))
+    here = RoundTimer(lambda: seconds_of(round_by_hand, model, loaders), warm=WARM)
     with threads(1):
-        here = _rounds(sim.replaced(placement=Placement(threads=1, device="cpu")), turn)
+        sim.replaced(placement=Placement(threads=1, device="cpu")).run(None, on_event=here)
     # Actors do not wait for this process, so the loop cannot take turns with them.
-    on_two = _rounds(sim.replaced(placement=Placement(actors=2, cpus_per_actor=0.5)), lambda: None)
-    loop = statistics.median(by_hand[WARM:])
+    on_two = RoundTimer(warm=WARM)
+    sim.replaced(placement=Placement(actors=2, cpus_per_actor=0.5)).run(None, on_event=on_two)
     return {
-        "ms a client": 1000 * loop / CLIENTS,
-        "in process": float(np.median(np.divide(by_hand, here)[WARM:])),
-        "two actors": loop / statistics.median(on_two[WARM:]),
+        "ms a client": 1000 * here.reference_median() / CLIENTS,
+        "in process": here.speedup(),
+        "two actors": here.reference_median() / on_two.median(),
     }
 
 
-def _rounds(sim: Simulation, between: Callable[[], None]) -> list[float]:
-    """Return the seconds of each round of a run."""
-    totals = [0.0]
-
-    def watch(event: Event) -> None:
-        if isinstance(event, RoundDone):
-            totals.append(event.seconds)
-            between()
-
-    sim.run(None, on_event=watch)
-    return [b - a for a, b in itertools.pairwise(totals)]
-
-
-def main() -> None:
+def main(arguments: Sequence[str] | None = None) -> None:
     """Print a line for each case."""
+    argparse.ArgumentParser("raysim bench own_code", description=__doc__).parse_args(arguments)
     for name, case in CASES.items():
         figures = ", ".join(f"{what} {value:.2f}" for what, value in measure(*case).items())
         print(f"{name}: {figures}", flush=True)  # noqa: T201

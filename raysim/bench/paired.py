@@ -5,12 +5,9 @@ The loop has a process of its own, since raysim changes how its process allocate
 
 from __future__ import annotations
 
-import itertools
-import multiprocessing
 import statistics
-import time
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Executor, ProcessPoolExecutor
+from concurrent.futures import Executor
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -18,12 +15,12 @@ from typing import Any
 import numpy as np
 import torch
 
+from raysim.bench.measuring import RoundTimer, reference_process, seconds_of
 from raysim.bench.networks import NETWORKS
 from raysim.bench.reference import Loop
 from raysim.bench.workloads import WORKLOADS, Workload, simulation
 from raysim.engine.allocator import reusing_memory
 from raysim.engine.threads import threads
-from raysim.report.events import Event, RoundDone
 from raysim.runtime.conduct import conduct, coordinator_of
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.events import EventLog
@@ -59,29 +56,22 @@ def pairs(workloads: Iterable[Callable[[], Workload]], form: str = "auto") -> It
         workloads: each creates a workload, and can be pickled.
         form: raysim's execution form.
     """
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
+    with reference_process() as process:
         for workload in workloads:
             yield _in_turn(workload, form, process)
 
 
 def _in_turn(workload: Callable[[], Workload], form: str, process: Executor) -> dict[str, Any]:
-    w, totals, by_hand = workload(), [0.0], list[float]()
+    w = workload()
     begin_P = process.submit(_start, workload).result()
-
-    def watch(event: Event) -> None:  # called between rounds, and not counted in their seconds
-        if isinstance(event, RoundDone):
-            totals.append(event.seconds)
-            by_hand.append(process.submit(_round).result())
-
+    timer = RoundTimer(lambda: process.submit(_round).result(), warm=WARM)
     sim = simulation(w, 0, form, None, WARM)
-    outcome = conduct(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(watch))
+    outcome = conduct(sim.replaced(placement=replace(sim.placement, threads=1)), log=EventLog(timer))
     end_P = process.submit(_parameters).result()
-    by_raysim = [b - a for a, b in itertools.pairwise(totals)]
-    rates = [w.cohort / statistics.median(seconds[WARM:]) for seconds in (by_hand, by_raysim)]
-    ratio = statistics.median(a / b for a, b in zip(by_hand[WARM:], by_raysim[WARM:], strict=True))
     return {
-        "by_hand_per_s": rates[0], "updates_per_s": rates[1], "ratio": ratio, "form": outcome.form,
-        "block": outcome.block, "by_hand_s": by_hand, "raysim_s": by_raysim,
+        "by_hand_per_s": w.cohort / timer.reference_median(), "updates_per_s": w.cohort / timer.median(),
+        "ratio": timer.speedup(), "form": outcome.form, "block": outcome.block,
+        "by_hand_s": timer.reference_seconds[0], "raysim_s": timer.seconds,
         "difference": float(np.linalg.norm(outcome.server.x_P.numpy() - end_P) / np.linalg.norm(end_P - begin_P)),
     }  # fmt: skip
 
@@ -125,9 +115,7 @@ def _start(workload: Callable[[], Workload]) -> np.ndarray:
 
 def _round() -> float:
     """Run a round of the loop, and return its seconds."""
-    begin = time.perf_counter()
-    _loop.round(list(range(_loop.w.cohort)))
-    return time.perf_counter() - begin
+    return seconds_of(_loop.round, list(range(_loop.w.cohort)))
 
 
 def _parameters() -> np.ndarray:

@@ -1,4 +1,4 @@
-"""DP-SGD under raysim, beside Opacus in a loop over clients: ``python -m raysim.bench.private``. It needs Opacus.
+"""DP-SGD under raysim, beside Opacus in a loop over clients: ``raysim bench private``. It needs Opacus.
 
 For each network it prints how far the two updates of a round without noise are apart, the ε of both, and their speed
 on one thread. Opacus is timed in its two modes, "hooks" and "ghost". Its batches are cut from tensors, since its
@@ -7,12 +7,13 @@ on one thread. Opacus is timed in its two modes, "hooks" and "ghost". Its batche
 
 from __future__ import annotations
 
+import argparse
 import copy
-import importlib
-import time
+import importlib.util
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -20,6 +21,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils.data import DataLoader, TensorDataset
 
+from raysim.bench.measuring import RoundTimer, seconds_of
 from raysim.bench.own_code import convolutional, perceptron
 from raysim.core import streams
 from raysim.core.dpsgd import DPSGD
@@ -29,7 +31,6 @@ from raysim.data import Arrays
 from raysim.data.partitions import IID
 from raysim.engine.threads import threads
 from raysim.optimizers import SGD
-from raysim.report.events import Event, RoundDone
 from raysim.simulation import Simulation
 
 CLIENTS, EXAMPLES, BATCH, STEPS, ROUNDS, WARM = 4, 1024, 64, 5, 12, 2
@@ -91,9 +92,10 @@ class ByOpacus:
         self.private, self.optimizer = made[:2]
         self.criterion = made[2] if mode == "ghost" else nn.CrossEntropyLoss()
 
-    def round(self) -> float:
-        """Run a round, and return its seconds."""
-        begin, parameters = time.perf_counter(), [p.data for p in self.model.parameters()]
+    @torch.enable_grad()
+    def round(self) -> None:
+        """Run a round."""
+        parameters = [p.data for p in self.model.parameters()]
         server, mean = [p.clone() for p in parameters], [torch.zeros_like(p) for p in parameters]
         for x, y in self.shares:
             torch._foreach_copy_(parameters, server)
@@ -104,7 +106,6 @@ class ByOpacus:
                 self.optimizer.step()
             torch._foreach_add_(mean, parameters, alpha=1 / len(self.shares))
         torch._foreach_copy_(parameters, mean)
-        return time.perf_counter() - begin
 
     def epsilon(self) -> float:
         """Return the ε of one client. The engine has counted the steps of all."""
@@ -152,26 +153,21 @@ def measure(name: str) -> str:
     """Return a line of figures. raysim and Opacus take turns, round by round."""
     sim, model, shares = _experiment(name, EXAMPLES)
     loops = {mode: ByOpacus(model, shares, mode, BATCH, SIGMA) for mode in MODES}
-    totals, seconds = [0.0], {mode: list[float]() for mode in MODES}
-
-    def turn(event: Event) -> None:
-        if isinstance(event, RoundDone):
-            totals.append(event.seconds)
-            for mode, loop in loops.items():
-                with torch.enable_grad():
-                    seconds[mode].append(loop.round())
-
-    spent = sim.run(None, on_event=turn).metrics["example_epsilon"].iloc[-1]
-    ours = np.diff(totals)[WARM:]
-    ratios = (f"{np.median(seconds[mode][WARM:] / ours):.1f} x {mode}" for mode in MODES)
+    timer = RoundTimer(*(partial(seconds_of, loop.round) for loop in loops.values()), warm=WARM)
+    spent = sim.run(None, on_event=timer).metrics["example_epsilon"].iloc[-1]
+    ratios = (f"{timer.speedup(number):.1f} x {mode}" for number, mode in enumerate(MODES))
     return (
         f"{name}: {distance(name)}; epsilon {spent:.6f} and {loops['hooks'].epsilon():.6f}; "
-        f"{1000 * np.median(ours) / (CLIENTS * STEPS):.2f} ms a step, the speed of {', '.join(ratios)}"
+        f"{1000 * timer.median() / (CLIENTS * STEPS):.2f} ms a step, the speed of {', '.join(ratios)}"
     )
 
 
-def main() -> None:
+def main(arguments: Sequence[str] | None = None) -> None:
     """Print a line for each network."""
+    parser = argparse.ArgumentParser("raysim bench private", description=__doc__)
+    parser.parse_args(arguments)
+    if not importlib.util.find_spec("opacus"):
+        parser.error("this benchmark needs Opacus: pip install opacus")
     warnings.filterwarnings("ignore", "Secure RNG|Full backward hook")
     with threads(1):
         for name in CASES:

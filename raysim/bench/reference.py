@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -13,6 +12,7 @@ from torch import Tensor, nn
 from torch.func import functional_call, grad, vmap
 from torch.nn import functional as F
 
+from raysim.bench.measuring import Stopwatch
 from raysim.bench.workloads import LR, Workload, arrays
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
@@ -158,14 +158,15 @@ def zeros_like(tensors: list[Tensor]) -> list[Tensor]:
 
 def rate(w: Workload, rounds: int, warm: int = 1) -> float:
     """Return the loop's client updates per second."""
-    loop, begin = Loop(w), 0.0
+    loop = Loop(w)
+    stopwatch = Stopwatch()
     for r in range(warm + rounds):
         if r == warm:
-            begin = time.perf_counter()
+            stopwatch = Stopwatch()
         size = (w.clients, w.cohort)
         loop.round(
             np.arange(w.clients).tolist()
             if size[0] == size[1]
             else streams.choice(streams.key(0, r, "cohort"), *size).tolist()
         )
-    return rounds * w.cohort / (time.perf_counter() - begin)
+    return rounds * w.cohort / stopwatch.seconds()

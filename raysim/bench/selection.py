@@ -1,18 +1,14 @@
-"""Time and memory of each selection, and of two levels: ``python -m raysim.bench.selection 10000 100000``."""
+"""Time and memory of each selection, and of two levels: ``raysim bench selection 10000 100000``."""
 
 from __future__ import annotations
 
 import argparse
-import multiprocessing
-import resource
 import statistics
-import sys
-import time
-from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Any
 
+from raysim.bench.measuring import Stopwatch, call_in_process
 from raysim.clock.devices import Devices
 from raysim.core.local import Local
 from raysim.core.placement import Placement
@@ -43,13 +39,16 @@ LEVELS |= {
 }
 
 
-def measure(fields: dict[str, Any], clients: int, sessions: bool) -> tuple[float, float, float]:
-    """Return the median milliseconds of a round, by the wall clock and on the CPU, and the peak memory in MB."""
-    done: list[tuple[float, float]] = []
+def measure(name: str, clients: int, sessions: bool) -> dict[str, float]:
+    """Return the median milliseconds of a round of a case, by the wall clock and on the CPU."""
+    fields = (CASES | LEVELS)[name](clients)
+    stopwatch = Stopwatch()
+    ends: dict[str, list[float]] = {"wall": [], "cpu": []}
 
     def watch(event: Event) -> None:
         if isinstance(event, RoundDone):
-            done.append((time.perf_counter(), time.process_time()))
+            ends["wall"].append(stopwatch.seconds())
+            ends["cpu"].append(stopwatch.cpu_seconds())
 
     Simulation(
         data=Logistic(clients=clients, dimension=10, examples=10, test=100),
@@ -62,24 +61,24 @@ def measure(fields: dict[str, Any], clients: int, sessions: bool) -> tuple[float
         execution=Execution(form="inplace"),
         placement=Placement(device="cpu", threads=1),
     ).replaced(**fields).run(None, on_event=watch)
-    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
-    wall, cpu = (1000 * statistics.median(b[i] - a[i] for a, b in pairwise(done)) for i in (0, 1))
-    return wall, cpu, peak / 1e6
+    return {clock: 1000 * statistics.median(b - a for a, b in pairwise(ends[clock])) for clock in ends}
 
 
-def main() -> None:
+def main(arguments: Sequence[str] | None = None) -> None:
     """Measure each case with each number of clients, each in a new process."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser("raysim bench selection", description=__doc__)
     parser.add_argument("clients", type=int, nargs="+")
     parser.add_argument("--sessions", action="store_true", help="half of the clients are offline at any time")
     parser.add_argument("--levels", action="store_true", help="measure Hierarchical instead of selections")
-    args = parser.parse_args()
-    for name, case in (LEVELS if args.levels else CASES).items():
+    args = parser.parse_args(arguments)
+    for name in LEVELS if args.levels else CASES:
         cells = []
         for clients in args.clients:
-            with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
-                wall, cpu, mb = process.submit(measure, case(clients), clients, args.sessions).result()
-            cells.append(f"{clients:,} clients: {wall:5.1f} ms a round ({cpu:.1f} on the CPU), {mb:4.0f} MB")
+            ms, peak = call_in_process("raysim.bench.selection", "measure", name, clients, args.sessions)
+            cells.append(
+                f"{clients:,} clients: {ms['wall']:5.1f} ms a round ({ms['cpu']:.1f} on the CPU), "
+                f"{peak.total / 1e6:4.0f} MB"
+            )
         print(f"{name:18}", *cells, sep="   ", flush=True)  # noqa: T201
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import statistics
 import sys
-import time
 from collections import Counter
 from typing import Any
 
@@ -17,6 +16,7 @@ import torch
 from torch import Size, Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from raysim.bench.measuring import Stopwatch
 from raysim.core import vectors
 from raysim.core.cores import cores
 from raysim.core.local import Local
@@ -62,10 +62,10 @@ def timed(optimizer: Optimizer, shapes: Shapes, steppers: list[Stepper], steps: 
     seconds: list[list[float]] = [[] for _ in steppers]
     for _ in range(steps):
         for stepper, taken in zip(steppers, seconds, strict=True):
-            begin = time.perf_counter()
+            stopwatch = Stopwatch()
             with stepper.in_use():
                 after = server.step(optimizer, grad_P)
-            taken.append(time.perf_counter() - begin)
+            taken.append(stopwatch.seconds())
             if not torch.equal(after.x_P, expected_P):
                 raise RuntimeError(f"The bits of {type(optimizer).__name__} depend on the threads.")
             del after  # the next step reuses its memory, as in a run

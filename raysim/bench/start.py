@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pandas as pd
 
+from raysim.bench.measuring import run_python
 from raysim.core import streams
 
 TINY = {
@@ -24,11 +21,10 @@ TINY = {
     "cohort": 20,
     "rounds": 1,
 }
-# ru_maxrss would begin at the size of the parent process.
-PEAK = "pathlib.Path('/proc/self/status').read_text().split('VmHWM:')[1].split()[0]"
-REPORT = f"print('reached', time.time(), {PEAK})"
+REPORT = "print('{}', flush=True)"
+"""An empty result, at which the measurement ends."""
 RUN = f"""
-import pathlib, sys, time, raysim
+import sys, raysim
 from raysim.report.events import RoundDone
 raysim.Simulation.from_yaml(sys.argv[1]).run(on_event=lambda event: isinstance(event, RoundDone) and {REPORT})
 """
@@ -36,11 +32,11 @@ raysim.Simulation.from_yaml(sys.argv[1]).run(on_event=lambda event: isinstance(e
 
 def measure(program: str, experiment: dict[str, Any], folder: Path) -> tuple[float, float]:
     """Return seconds from the start of a process until it reports, and its peak memory until then in MB (Linux)."""
-    begin, environment = time.time(), {**os.environ, "RAYSIM_DATA_CACHE": str(folder / "cache")}
-    command = [sys.executable, "-c", program, json.dumps(experiment)]
-    printed = subprocess.check_output(command, cwd=folder, env=environment, text=True)
-    end, peak = printed.partition("reached")[2].split()[:2]
-    return float(end) - begin, int(peak) / 1024
+    command = ["-c", program, json.dumps(experiment)]
+    variables = {"RAYSIM_DATA_CACHE": str(folder / "cache")}
+    measured = run_python(command, variables=variables, folder=folder, with_memory=True)
+    measured.result()  # raises if it failed
+    return measured.seconds, measured.peak.total / 2**20
 
 
 def on_disk(folder: Path, rows: int, classes: int) -> dict[str, Any]:
@@ -67,7 +63,7 @@ def in_csv(folder: Path, rows: int) -> dict[str, Any]:
 
 def cases(folder: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
     """Yield the name, program and experiment of each measurement."""
-    yield "import torch alone", f"import pathlib, time, torch; {REPORT}", {}
+    yield "import torch alone", f"import torch; {REPORT}", {}
     yield "digits, in process", RUN, TINY
     yield "digits, 2 actors", RUN, TINY | {"placement": {"actors": 2}}
     table = in_csv(folder, 500_000)
@@ -79,7 +75,7 @@ def cases(folder: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
 
 def main() -> None:
     """Print a table."""
-    print("| experiment | seconds | peak MB of the main process |\n| --- | ---: | ---: |")  # noqa: T201
+    print("| experiment | seconds | peak MB of all processes |\n| --- | ---: | ---: |")  # noqa: T201
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
         for name, program, experiment in cases(Path(folder)):
             seconds, memory = measure(program, experiment, Path(folder))

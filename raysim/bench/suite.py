@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import json
-import os
 import re
 import statistics
-import subprocess
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
 from raysim.bench import paired
 from raysim.bench.drawn import drawn
+from raysim.bench.measuring import ONE_THREAD, run_python
 from raysim.bench.networks import NETWORKS
 from raysim.bench.workloads import WORKLOADS, Workload
 from raysim.core.plugin import ConfigError
@@ -41,13 +38,8 @@ ALONE = (
 
 def one(*arguments: object) -> dict[str, Any]:
     """Run ``raysim.bench.one`` and return its result."""
-    command = [sys.executable, "-W", "ignore", "-m", "raysim.bench.one", *map(str, arguments)]
-    environment = {**os.environ, "OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1"}
-    done = subprocess.run(command, capture_output=True, text=True, env=environment)
-    lines = [line for line in done.stdout.splitlines() if line.startswith("{")]
-    if done.returncode or not lines:
-        raise RuntimeError(f"`{' '.join(command[3:])}` failed: {done.stderr.strip()[-2000:]}")
-    return json.loads(lines[-1])
+    command = ["-W", "ignore", "-m", "raysim.bench.one", *map(str, arguments)]
+    return run_python(command, variables=ONE_THREAD).result()
 
 
 def suite(names: list[str], actors: int, tell: Tell) -> Iterator[dict[str, Any]]:

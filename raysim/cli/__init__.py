@@ -21,7 +21,7 @@ import typer
 
 from raysim.cli.browser import report, serve
 from raysim.cli.jobs import fetch, logs, runs, status, stop, submit
-from raysim.cli.machine import bench, describe, doctor
+from raysim.cli.machine import BenchCommand, bench, describe, doctor
 from raysim.cli.new import new
 from raysim.cli.papers import papers
 from raysim.cli.plan import plan
@@ -68,7 +68,7 @@ def _options(
 
 
 for command in COMMANDS:
-    app.command()(command)
+    app.command(cls=BenchCommand if command is bench else None)(command)
 
 
 def _plain_warning(message: Any, *_: Any, **__: Any) -> str:

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
+from typer.core import TyperCommand
 
 from raysim.cli.common import config_error, expanded, read
 from raysim.cli.files import target
@@ -80,6 +81,20 @@ def doctor(
         raise typer.Exit(1)
 
 
+BENCHMARKS = ("decoder", "large", "own_code", "private", "selection")
+"""Modules of ``raysim.bench`` that have their own options."""
+
+
+class BenchCommand(TyperCommand):
+    """``raysim bench``, which leaves all words after the name of a benchmark to that benchmark."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words after ``bench``."""
+        if args and args[0] in BENCHMARKS:
+            args = ["--", *args]
+        return super().parse_args(ctx, args)
+
+
 def bench(
     workloads: Annotated[
         list[str] | None,
@@ -106,14 +121,25 @@ def bench(
     The table compares them with a hand-written PyTorch loop and the machine's sgemm rate. ``raysim bench networks``
     trains 21 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
     perceptrons and small convolutional networks that it draws from seeds, and prints the lowest and the median ratio.
+
+    Five more benchmarks have their own options, which ``raysim bench NAME --help`` lists: ``decoder`` (a language
+    model), ``large`` (memory of large models), ``own_code`` (a training function), ``private`` (DP-SGD beside Opacus)
+    and ``selection`` (selections among many clients).
     """
+    import importlib
     import json
+
+    names = list(workloads or [])
+    first = names[0] if names else ""
+    if first in BENCHMARKS:
+        if actors != 2 or blocks or json_file or form != "auto" or unusual:
+            raise ConfigError(f"The benchmark {first} has its own options. Write them after its name.")
+        importlib.import_module(f"raysim.bench.{first}").main(names[1:])
+        return
 
     from raysim.bench import suite
     from raysim.engine.execution import Execution
 
-    names = list(workloads or [])
-    first = names[0] if names else ""
     if first != "drawn" and (form != "auto" or unusual):
         raise ConfigError(
             "--form and --unusual are for drawn networks. Write `raysim bench drawn` before them."

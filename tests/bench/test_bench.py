@@ -3,8 +3,6 @@
 import contextlib
 import dataclasses
 import json
-import multiprocessing
-from concurrent.futures import ProcessPoolExecutor
 from types import SimpleNamespace
 
 import numpy as np
@@ -12,7 +10,7 @@ import pytest
 import torch
 
 from raysim import ConfigError
-from raysim.bench import gpu, machine, one, paired, reference, suite
+from raysim.bench import gpu, machine, measuring, one, paired, reference, suite
 from raysim.bench.networks import NETWORKS
 from raysim.bench.workloads import WORKLOADS, Workload, mlp, simulation
 
@@ -88,16 +86,16 @@ def test_failures_are_shown():
 
 
 def test_memory_of_a_process_tree_is_seen():
-    before = machine.memory_mb()
+    before = measuring.memory().total
     block = torch.ones(30_000_000)
-    assert 100 < machine.memory_mb() - before < 200
+    assert 100 < (measuring.memory().total - before) / 2**20 < 200
     del block
 
 
 @pytest.fixture(scope="module")
 def process():
     """One for the loops of all networks, since it takes seconds to import torch."""
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as started:
+    with measuring.reference_process() as started:
         yield started
 
 
@@ -105,7 +103,7 @@ def process():
 @pytest.mark.parametrize("name", ["lenet-cifar", "resnet8-batch", "gpt-lora"])
 def test_networks_reach_the_weights_of_the_loop(name, process, monkeypatch):
     """One round of two clients with few examples, in turn with the loop."""
-    monkeypatch.setattr(paired, "ProcessPoolExecutor", lambda *_: contextlib.nullcontext(process))
+    monkeypatch.setattr(paired, "reference_process", lambda: contextlib.nullcontext(process))
     found = paired.pair(name, cohort=2, per_client=3, batch=2, rounds=1)
     assert found["difference"] < 1e-3
     assert found["ratio"] > 0

@@ -20,7 +20,10 @@ def test_both_end_in_the_same_weights(case, tmp_path, monkeypatch):
     with torch.random.fork_rng(devices=[]):
         loop = decoder.ByHand(case, tmp_path)
         initial = list(sim.initial_model().parameters())
-        for p, start in (*zip(loop.own, initial, strict=True), *zip(loop.shared, initial, strict=False)):
+        for p, start in (
+            *zip(loop.parameters, initial, strict=True),
+            *zip(loop.shared, initial, strict=False),
+        ):
             p.data.copy_(start)
         loss = loop.run(2)["loss"]
     result = sim.run(None)
