@@ -59,7 +59,7 @@ settings.register_profile("seeded", derandomize=True, deadline=None)
 settings.load_profile("seeded")
 
 
-pytest_plugins = ["tests.sampling"]
+pytest_plugins = ["tests.sampling", "tests.first_tier"]
 collect_ignore = ["gpu"]  # unless it is named: see its conftest.py
 
 
@@ -74,14 +74,7 @@ def pytest_configure(config):
         config.addinivalue_line("filterwarnings", f"ignore:.* no effect.? {reason}:UserWarning")
 
 
-def pytest_ignore_collect(collection_path, config):
-    """With ``-m slow``, import only files that have slow tests."""
-    if config.option.markexpr == "slow" and collection_path.match("test_*.py"):
-        return "mark.slow" not in collection_path.read_text() or None
-    return None
-
-
-FIRST = ("test_fused.py", "test_pairs.py", "test_fused_images.py", "test_fused_tokens.py")
+LONGEST = ("test_fused.py", "test_pairs.py", "test_fused_images.py", "test_fused_tokens.py")
 """One process compiles Numba's loops while the other has the longest file; both would wait for the same lock."""
 
 
@@ -97,8 +90,8 @@ def pytest_collection_modifyitems(items):
         uses_ray = "ray_session" in item.fixturenames or item.get_closest_marker("ray")
         if uses_ray and not item.get_closest_marker("slow"):
             on_ray.add(item.path)
-    rank = {name: number for number, name in enumerate(FIRST)}
-    place = lambda path: (rank.get(path.name, len(FIRST)), path in on_ray, -longest[path])
+    rank = {name: number for number, name in enumerate(LONGEST)}
+    place = lambda path: (rank.get(path.name, len(LONGEST)), path in on_ray, -longest[path])
     items.sort(key=lambda item: place(item.path))
 
 

@@ -13,14 +13,17 @@ def blocks(language):
     return [block.code for block in docs.blocks(README, language)]
 
 
-def test_ci_runs_both_test_commands():
+def test_ci_runs_all_test_commands():
     install, tests = (block.strip() for block in blocks("sh")[:2])
     assert "raysim run examples/quickstart.yaml" in install
-    quick, rest = tests.splitlines()
-    assert quick.endswith(f"&& {rest.removesuffix(' -m slow')}")
+    first, quick, slow = tests.splitlines()
+    pytest = slow.removesuffix(" -m slow")
+    assert first.endswith(f"&& {pytest} -m first")
+    assert quick == f'{pytest} -m "not first and not slow"'
     ci = (ROOT / ".ci" / "run").read_text()
     assert "&& .venv/bin/pytest" in ci  # which it takes from the page
-    assert rest in ci
+    assert quick in ci
+    assert slow in ci
 
 
 def test_the_python_example(tmp_path, monkeypatch):
