@@ -40,7 +40,7 @@ NAMES = {
     "objectives": "adversarial",
     "optimizers": "armijo constants refusals sam schedules updates",
     "own_code": "flower rules",
-    "predict": "dry_run machines plan",
+    "planning": "dry_run machines plan",
     "privacy": "clip mechanism refusals",
     "probes": "fit numbers replay",
     "promise": "earlier_runs moved_readers plain_parts surface version",

@@ -194,7 +194,8 @@ def test_a_round_that_is_done_again_finds_the_same_clients(rule, monkeypatch):
     assert same(once, again)
 
 
-def test_a_picture_of_rounds_that_never_end_is_refused():
+def test_a_picture_of_rounds_that_never_end_is_refused(monkeypatch):
+    monkeypatch.setattr("raysim.clock.flight.HOPELESS", 20)  # the next test reaches the real limit
     there = rs.Devices(step_seconds=10, availability=d.Sessions(on=20, off=20))
     with pytest.raises(rs.ConfigError, match="tasks all failed"):
         timeline(few(r.FedBuff(buffer=2), devices=there))

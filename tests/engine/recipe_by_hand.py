@@ -105,7 +105,8 @@ def orthogonal(m):
     """Newton-Schulz steps towards the nearest orthogonal matrices, [..., rows, columns]."""
     m = m / (torch.linalg.matrix_norm(m, keepdim=True) + 1e-7)
     for _ in range(5):
-        m = 1.5 * m - 0.5 * m @ m.mT @ m
+        cubed = m @ (m.mT @ m) if m.shape[-2] > m.shape[-1] else m @ m.mT @ m  # by the smaller square
+        m = 1.5 * m - 0.5 * cubed
     return m
 
 
