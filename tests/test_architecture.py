@@ -1,9 +1,12 @@
-"""The shape of the code: no circle of imports but through ``Simulation.run``, and private names stay in their file."""
+"""The shape of the code: imports run one way, private names stay in their file, and parts speak for themselves."""
 
 import ast
 from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
+
+from raysim import spec
+from raysim.core.traits import TRAITS
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted(p for folder in ("raysim", "tuning") for p in (ROOT / folder).rglob("*.py"))
@@ -40,6 +43,7 @@ def module(path):
 MODULES = {module(path): path for path in SOURCES}
 
 
+@cache
 def imported(path):
     """Modules of ours that a file imports, wherever it does, also for types alone."""
     found = set()
@@ -116,3 +120,106 @@ def test_private_names_stay_in_their_file():
                 if owner not in {"self", "cls", *THEIRS} and node.attr not in own:
                     offenders.append(f"{path.relative_to(ROOT)}:{node.lineno}: {ast.unparse(node)}")
     assert not offenders
+
+
+# ---- parts state their own needs, so that users' parts get the same checks -------------------------------------------
+
+TESTED_BY_CLASS = {
+    # What earlier releases did with their own classes.
+    "raysim/runtime/folder/*corrections.py": "*",
+    "raysim/runtime/folder/round_meaning.py": "AsyncDiLoCo",
+    "raysim/*/earlier_*.py": "*",
+    "raysim/stored/network_source.py": "Text",
+    # An ε is proved for this very code.
+    "raysim/privacy/*": "AdaptiveClip GaussianMechanism Poisson",
+    "raysim/runtime/unprotected_settings.py": "AdaptiveClip GaussianMechanism",
+    "raysim/runtime/watched_rule.py": "FedExP",
+    "raysim/stopping.py": "GaussianMechanism",
+    # Other code or a theorem stands in for the part, which would ignore the changes in a copy.
+    "raysim/bench/*": "Adam SGD",
+    "raysim/runtime/rounds.py": "Uniform",
+    "raysim/selection/fitting.py": "Uniform",
+    "tuning/population/*": "Uniform",
+    "tuning/regimes/*": "Averaging MaSS SGD Uniform",
+    # The engine's own losses, and the wrappers of users' code.
+    "*": "CrossEntropy SquaredError Custom OwnLoss OwnMetric TorchDataset",
+}
+"""The built-in parts whose class a file may test for. All else belongs in a trait or a method of the part."""
+
+PART_HOMES = {(name, cls.__module__) for kind in spec.kinds() for name, cls in spec.classes(kind).items()}
+
+
+@cache
+def homes_below(package):
+    return [(name, home) for name, home in PART_HOMES if f"{home}.".startswith(package)]
+
+
+def parts_named(root):
+    """The built-in parts that each name in a file stands for: imported ones, and constants that list them."""
+    names = {}
+    for node in ast.walk(root):
+        for alias in node.names if isinstance(node, (ast.Import, ast.ImportFrom)) else ():
+            source = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            bound = alias.asname or alias.name
+            for name, home in homes_below(source):
+                if name == alias.name:
+                    names[bound] = {name}
+                elif f"{home}.".startswith(f"{source}{alias.name}."):
+                    names[f"{bound}.{name}"] = {name}
+    for node in root.body:
+        if isinstance(node, ast.Assign) and isinstance(node.value, (ast.Tuple, ast.Set, ast.List, ast.BinOp)):
+            names[ast.unparse(node.targets[0])] = parts_in(node.value, names)
+    return names
+
+
+def parts_in(expression, names):
+    nodes = [node for node in ast.walk(expression) if isinstance(node, (ast.Name, ast.Attribute))]
+    return {part for node in nodes for part in names.get(ast.unparse(node), ())}
+
+
+def class_tests(root):
+    """Line and parts of each test for the class of a built-in part from another file."""
+    names = parts_named(root)
+    for node in ast.walk(root) if any(names.values()) else ():
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") in ("isinstance", "issubclass"):
+            classes = node.args[1]
+        elif isinstance(node, ast.MatchClass):
+            classes = node.cls
+        elif isinstance(node, ast.Compare) and "type(" in ast.unparse(node):
+            classes = node
+        else:
+            continue
+        if parts := parts_in(classes, names):
+            yield node.lineno, parts
+
+
+def test_no_other_file_tests_for_the_class_of_a_built_in_part():
+    offenders = []
+    for path in SOURCES:
+        allowed = " ".join(names for files, names in TESTED_BY_CLASS.items() if path.match(files)).split()
+        for line, parts in class_tests(tree(path)):
+            if "*" not in allowed and not parts <= set(allowed):
+                offenders.append(f"{path.relative_to(ROOT)}:{line}: {sorted(parts)}")
+    assert not offenders, offenders
+
+
+def test_each_way_to_test_for_a_class_is_found():
+    head = "from raysim import rules\nfrom raysim.rules import Leader as L\nSOME = (L, int)\n"
+    for test in (
+        "isinstance(r, L)",
+        "type(r) is rules.Leader",
+        "type(r) in SOME",
+        "match r:\n case L(): pass",
+    ):
+        assert [parts for _, parts in class_tests(ast.parse(head + test))] == [{"Leader"}]
+
+
+def test_the_common_checks_import_no_built_in_part():
+    for name in ("raysim.rule_fit", "raysim.rules.recipe_checks"):
+        assert not any(parts_named(tree(MODULES[name])).values())
+
+
+def test_traits_that_users_may_have_as_fields_are_not_read_as_attributes():
+    for path in SOURCES:
+        read = {node.attr for node in ast.walk(tree(path)) if isinstance(node, ast.Attribute)}
+        assert not read & TRAITS, path

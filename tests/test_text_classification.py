@@ -25,6 +25,7 @@ from raysim.experiment_file import read_file
 from raysim.models import LoRA, TextEncoder
 from raysim.network.packed_inputs import unpack
 from raysim.proposal import texts
+from tests.test_part_copies import copied
 
 N = 120
 MOODS = ["awful", "fine", "great"]
@@ -147,6 +148,13 @@ def test_saved_numbers_are_in_the_unit_of_the_column(family, adapters, tmp_path)
     ours = result.predict(pd.DataFrame({"text": NEW}))["predicted label"]
     assert ours.between(50, 200).all()
     np.testing.assert_allclose(outside("saved", NEW, function_to_apply="none")["score"], ours, rtol=1e-5)
+
+
+def test_copies_of_the_models_save_the_same_folder(encoder):
+    original = experiment(table(encoder), rounds=1)
+    original.run(None).save("original")
+    original.replaced(model=copied(original.model)).run(None).save("copy")
+    assert Path("copy/model.safetensors").read_bytes() == Path("original/model.safetensors").read_bytes()
 
 
 def test_texts_of_a_hugging_face_data_set(encoder):

@@ -273,7 +273,7 @@ class RuleTraits(Plugin):
     for β near 1. The flag holds for raysim's own rules, not for subclasses of them.
     """
     kept_rows: ClassVar[int] = 1
-    """Rows of state that each client keeps at most. Memory is planned with it, and so is the noise for a privacy budget."""
+    """Rows of state that each client keeps at most. Memory and the noise for a privacy budget are planned with it."""
 
     averages: ClassVar[bool] = True
     """Running statistics of batch normalisation are averaged over clients, since no gradient changes them."""
