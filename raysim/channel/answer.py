@@ -70,11 +70,13 @@ def _by_group(parts: Parts, cohort: Cohort, group_C: np.ndarray) -> Parts:
     order = np.argsort(group_C, kind="stable")
     group_K, sizes_K = np.unique(group_C, return_counts=True)
     at = slice(None) if (np.diff(group_C) >= 0).all() else torch.from_numpy(order).to(cohort.device)
-    pieces = lambda value_C: value_C.to(cohort.device)[at].split(sizes_K.tolist())
-    weights = pieces(_weights(cohort, "mean"))
-    return torch.from_numpy(group_K), *(
-        torch.stack(list(map(weighted_sum, pieces(p), weights))) for p in parts
-    )
+
+    def split(value_C: Tensor) -> Parts:
+        return value_C.to(cohort.device)[at].split(sizes_K.tolist())
+
+    weights = split(_weights(cohort, "mean"))
+    sums = [torch.stack(list(map(weighted_sum, split(part), weights))) for part in parts]
+    return torch.from_numpy(group_K), *sums
 
 
 def run_block(
@@ -91,11 +93,11 @@ def run_block(
     exchange = _with_watched_function(exchange, cohort)
     group_C = None if exchange.group_N is None else exchange.group_N[cohort.ids_C]
     one_sum = group_C is None or (group_C == group_C[0]).all()
-    if (
-        exchange.sums and cohort.layout.plain and one_sum
-    ):  # nothing changes single rows, so they need not exist
+    if exchange.sums and cohort.layout.plain and one_sum:
+        # Nothing changes single rows, so they need not exist.
         parts = (_summed_by_function(cohort, exchange),)
-        parts = parts if group_C is None else (torch.from_numpy(group_C[:1]), parts[0].unsqueeze(0))
+        if group_C is not None:
+            parts = (torch.from_numpy(group_C[:1]), parts[0].unsqueeze(0))
     elif exchange.reduce == "none":
         cohort.delivered(exchange.function(cohort, *exchange.shared))
     else:
@@ -110,7 +112,9 @@ def run_block(
             reduce(parts, cohort, exchange.reduce) if group_C is None else _by_group(parts, cohort, group_C)
         )
     cohort.state.commit()  # last, so that clients can begin again if memory runs out
-    return BlockResult(parts, moved, cohort.bits_C if bits_C is None else bits_C, cohort.reports, cohort.work)
+    if bits_C is None:
+        bits_C = cohort.bits_C
+    return BlockResult(parts, moved, bits_C, cohort.reports, cohort.work)
 
 
 def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
@@ -193,14 +197,15 @@ def answer(host: Host, exchange: Exchange) -> Partial:
         host.held = {ticket: nodes for ticket, nodes in host.held.items() if ticket in exchange.hold.wanted}
     plan, values = exchange.plan, exchange.values
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
-    own = host.own_code or global_generators.has_own_code(code)  # it must draw the same numbers on any host
+    # Users' code must draw the same numbers on any host.
+    needs_seed = host.own_code or global_generators.has_own_code(code)
     kind, sums = kind_of(exchange), _Sums(exchange)
 
     def compute(begin: int, end: int) -> BlockResult:
         cohort = Cohort(
             host, plan, begin, end, request.measure, request.statistics_S, exchange=request.number
         )
-        if not own:
+        if not needs_seed:
             return _explained(cohort, request)
         round = plan.round if plan.tasks.round_C is None else int(plan.tasks.round_C[begin])
         with global_generators.seeded(host.seed, round, "block", *cohort.ids_C[:1].tolist(), request.number):
@@ -215,9 +220,9 @@ def answer(host: Host, exchange: Exchange) -> Partial:
         host.expect(plan.ids_C)
         moved = host.stacks.alone(lambda: [on_device(host.server.instead_of(v), host.device) for v in values])
         request = exchange if all(map(operator.is_, moved, values)) else exchange.with_values(moved)
-        most = stack_size(host, kind, plan, trial)
+        max_clients = stack_size(host, kind, plan, trial)
         for block, (begin, end) in enumerate(itertools.pairwise(plan.bounds.tolist()), plan.first):
-            sums.add(block, host.stacks.over(kind, begin, end, compute, most))
+            sums.add(block, host.stacks.over(kind, begin, end, compute, max_clients))
         partial = sums.partial(keeps=bool(host.rows.tensors))
         return _held(host, partial, exchange.hold.ticket) if exchange.hold else partial
 
@@ -275,20 +280,26 @@ class _Sums:
         if not self._begun:  # the first clients take the most steps
             self._partial.work, self._begun = result.work, True
         rows = self._reduce == "rows" or self._grouped
-        self._partial.width = sum(p[0].numel() if rows else p.numel() for p in result.parts[self._grouped :])
+        sent = result.parts[1:] if self._grouped else result.parts  # the first part numbers the groups
+        self._partial.width = sum(part[0].numel() if rows else part.numel() for part in sent)
         self._partial.moved = result.moved
         return result.parts
 
     def partial(self, keeps: bool) -> Partial:
         """Return the host's answer; ``keeps`` if its clients keep rows."""
-        array = lambda parts: (torch.cat(parts) if len(parts) > 1 else parts[0]).cpu().numpy().copy()
         partial = self._partial
         partial.nodes, partial.keeps = self._tree.nodes, keeps
         partial.reports = joined_reports(
-            [{name: array([v]) for name, v in part.items()} for part in self._reports]
+            [{name: _as_array([v]) for name, v in part.items()} for part in self._reports]
         )
-        partial.bits_C = array(self._bits) if self._bits else None
+        partial.bits_C = _as_array(self._bits) if self._bits else None
         return partial
+
+
+def _as_array(parts: list[Tensor]) -> np.ndarray:
+    """Return a copy of the tensors, one after the other."""
+    joined = torch.cat(parts) if len(parts) > 1 else parts[0]
+    return joined.cpu().numpy().copy()
 
 
 # ---- failures --------------------------------------------------------------------------------------------------
@@ -325,8 +336,9 @@ def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
         try:
             shared = tuple(_row(value, c, len(cohort)) for value in exchange.shared)
             run_block(alone, replace(exchange, shared=shared, sums=False))
-        except Exception as own:
-            who, error = f"client {i}", own
+        except Exception as client_error:
+            who = f"client {i}"
+            error = client_error
             break
     trace = "".join(traceback.format_exception(error, chain=False)).rstrip()
     return f"{type(error).__name__} for {who} in round {cohort.round}: {error}\n\n{trace}"
@@ -334,6 +346,6 @@ def _blame(cohort: Cohort, exchange: Exchange, error: Exception) -> str:
 
 def _row(value: Any, c: int, number: int) -> Any:
     """Client c's row of a tensor with a row for each client; any other value unchanged."""
-    return (
-        value[c : c + 1] if isinstance(value, Tensor) and value.dim() > 1 and len(value) == number else value
-    )
+    if isinstance(value, Tensor) and value.dim() > 1 and len(value) == number:
+        return value[c : c + 1]
+    return value

@@ -104,9 +104,10 @@ class Clients(Ledger):
         self._downlink = Downlink(channel, plan, self.total, state)
         late_C = plan.ids_C[:0] if late is None else late[0]
         self._uplink = Uplink(channel, plan, self.total, state, self, late_C)
-        self._bits_mixed = self._exchanges = 0
+        self._bits_mixed = 0
+        self._exchanges = 0
         self._on_ring = clock is not None and clock.times.devices.collectives
-        self._top = dict(state.groups)
+        self._group_state = dict(state.groups)
         if clock and channel.group_N is not None:
             clock.divide(channel.group_N[plan.ids_C], len(channel.sizes_G))
 
@@ -139,8 +140,10 @@ class Clients(Ledger):
             self.count([answer], sends and not self._on_ring)  # reports, work, and bits to the server
             sent: float | np.ndarray | Collective | None = None
             self._uplink.count(answer, sends)
-            if sends:
-                sent = self._passed(self._collective(answer, request)) if self._on_ring else sent_bits(answer)
+            if sends and self._on_ring:
+                sent = self._count_on_ring(self._collective(answer, request))
+            elif sends:
+                sent = sent_bits(answer)
             if self.clock:
                 self.clock.exchange(self.received - before, work, sent, self._drawn(answer), exchange.wait)
         return [answer]
@@ -175,11 +178,12 @@ class Clients(Ledger):
             return all_reduce(float(bits_C.max()), self.number)
         return all_gather(bits_C, self.ids)
 
-    def _passed(self, collective: Collective) -> Collective:
+    def _count_on_ring(self, collective: Collective) -> Collective:
         """Count the bits that pass the ring."""
         bits = round(float(collective.sent_C.sum()))
         self.bits_C += collective.sent_C
-        self.bits_up, self._bits_mixed = self.bits_up + bits, self._bits_mixed + bits
+        self.bits_up += bits
+        self._bits_mixed += bits
         return collective
 
     def _drawn(self, answer: Partial) -> tuple[np.ndarray, np.ndarray] | None:
@@ -192,20 +196,23 @@ class Clients(Ledger):
         """Return the request that hosts run: with the values as clients receive them, and the transforms of rows."""
         counted = not exchange.measure
         sends = sends and counted
-        apart = self.statistics if counted and exchange.group_N is None else None
+        statistics = self.statistics if counted and exchange.group_N is None else None
         named = (counted and self._channel.downlink) or (sends and (self._channel.uplink or compressor))
         name = self._names.of(exchange.function, self._downlink.copies) if named else ""
         shared = self._downlink.send(name, exchange.shared, free=not counted)
         watch = functools.partial(self._honest, exchange, shared)
         uplink = self._uplink.announce(compressor, self._downlink, watch) if sends else ()
+        record = None
+        if self.recording and sends:
+            record = "rows" if self._rows_fit else "norms"
         return replace(
             exchange,
             shared=shared,
-            statistics_S=apart.begun_S if apart else None,
+            statistics_S=statistics.begun_S if statistics else None,
             number=self._exchanges,
             name=name,
             uplink=uplink,
-            record=("rows" if self._rows_fit else "norms") if self.recording and sends else None,
+            record=record,
             sums=exchange.reduce in ("mean", "sum") and not uplink and sums_itself(exchange.function),
         )
 
@@ -215,9 +222,8 @@ class Clients(Ledger):
         """Weighted means of what clients are about to send, and of its squares. Nothing is counted as sent for it."""
         plan = replace(exchange.plan, weight_C=weight_C.astype(np.float64))
         values = (exchange.function, squares, *shared)
-        return ask(
-            self.fleet, Exchange(honest_rows, values, plan, "mean", True, number=self._exchanges)
-        ).parts
+        request = Exchange(honest_rows, values, plan, "mean", measure=True, number=self._exchanges)
+        return ask(self.fleet, request).parts
 
     # ---- what rules read and call ----------------------------------------------------------------------------
 
@@ -261,7 +267,7 @@ class Clients(Ledger):
         """The servers of the clients' groups, for exchanges on two levels."""
         if self._channel.group_N is None:
             raise ConfigError("Clients.groups needs groups. Give the rule the property two_level_groups.")
-        return Groups(self.exchange, self.plan, self._channel, self._uplink, self.clock, self._top)
+        return Groups(self.exchange, self.plan, self._channel, self._uplink, self.clock, self._group_state)
 
     @property
     def all_informed(self) -> bool:
@@ -365,9 +371,8 @@ class Clients(Ledger):
                 "OverSenders is for Clients.mean and Clients.sum. Give Clients.rows its inner compressor."
             )
         require_gatherable(self.number, width or self._P)
-        return _unwrap(
-            self.exchange(Exchange(function, shared, self.plan, "rows", measure), compressor)[0].parts
-        )
+        request = Exchange(function, shared, self.plan, "rows", measure)
+        return _unwrap(self.exchange(request, compressor)[0].parts)
 
     def run(self, function: Callable[..., Any], *shared: Any, look: bool = False) -> Any:
         """Run ``function`` on the clients, which change their own rows and send nothing.
@@ -419,7 +424,8 @@ class Clients(Ledger):
             self.clock.mixed(mixing, bits_C)
         bits = int(np.dot(mixing.messages(), bits_C))
         self.bits_C[np.argsort(self.ids)] += mixing.messages() * bits_C
-        self.bits_up, self._bits_mixed = self.bits_up + bits, self._bits_mixed + bits
+        self.bits_up += bits
+        self._bits_mixed += bits
 
     def best(
         self, score: Callable[..., Tensor], name: str, *shared: Any, groups: np.ndarray | None = None
@@ -448,7 +454,7 @@ class Clients(Ledger):
         rows_KP = self.fleet.fetch(name, ids)
         if self._on_ring and self.clock:
             bits_C = np.isin(self.ids, ids) * float(FLOAT * rows_KP.shape[1])
-            self.clock.exchange(0, Work(), self._passed(all_gather(bits_C, self.ids)))
+            self.clock.exchange(0, Work(), self._count_on_ring(all_gather(bits_C, self.ids)))
             return rows_KP
         self.bits_up += 32 * rows_KP.numel()
         self.bits_C[np.isin(self.ids, ids)] += 32 * rows_KP.shape[1]
@@ -495,14 +501,16 @@ class Clients(Ledger):
         self._uplink.settle(self.cohort_shows)
         if self.protects:
             self.ignore_diverged_clients()  # such a transform sends zeros for rows that are not finite
-        return self.skipped(self.statistics.settled(server) if self.statistics else server)
+        if self.statistics:
+            server = self.statistics.settled(server)
+        return self.skipped(server)
 
     def skipped(self, server: Server) -> Server:
         """The server with the state of channel and clock: all that changes if no client is counted."""
         if not self.number and not self.plan.expected:  # an empty secret sample still gets its noise
             self._uplink.settle_skipped()
         state = replace(
-            server.state, uplink=self._uplink.state, downlink=self._downlink.copies, groups=self._top
+            server.state, uplink=self._uplink.state, downlink=self._downlink.copies, groups=self._group_state
         )
         if self.clock:
             self.clock.end()

@@ -100,7 +100,7 @@ class Coordinator:
         self.evaluator = Evaluator(ready, fleet)
         self._guarantee = Guarantee(ready)
         self.server = Server(ready.initial())
-        self._length = tokens_per_example(ready.setup.dataset.y_train)
+        self._tokens_per_example = tokens_per_example(ready.setup.dataset.y_train)
         self.tally = self._new_tally()
         require_counted(self.simulation, self.tally.row())
         self.rows: list[dict[str, Any]] = []  # metrics of every evaluated round
@@ -109,15 +109,15 @@ class Coordinator:
         self.measured: dict[str, float] = {}  # what clients reported in the last round
         self.ending = Ending(ready.simulation)
         self.keeps_rows = False  # whether clients keep rows, which are lost with their hosts
-        self._lost = self._gone_back = 0
+        self._repeats = 0  # of the current round, after lost hosts
+        self._rollbacks = 0  # to the last checkpoint
         self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
         self._own_code = global_generators.has_own_code(ready.simulation)
-        waiting = Rounds if ready.times is None else TimedRounds
         self._rule = with_layers(ready.simulation.rule, ready.layout.shared_parameters)
-        self.rounds = (waiting if ready.simulation.rule.waits else AsynchronousRounds)(ready, fleet)
+        self.rounds = _rounds_for(ready, fleet)
 
     def _new_tally(self) -> Tally:
-        return Tally(examples_seen=0, tokens_seen=0 if self._length else None)
+        return Tally(examples_seen=0, tokens_seen=0 if self._tokens_per_example else None)
 
     def tell(self, event: Event) -> None:
         """Pass an event to all listeners."""
@@ -212,7 +212,8 @@ class Coordinator:
         except HostLost as error:
             self._repeat(error)
             return None
-        self._lost, self.keeps_rows = 0, self.keeps_rows or self.fleet.keeps_rows
+        self._repeats = 0
+        self.keeps_rows = self.keeps_rows or self.fleet.keeps_rows
         verdict = self.accept(done.after, done.clients, done.seconds)
         if verdict != "over budget":
             self.cohorts += done.recorded
@@ -242,11 +243,8 @@ class Coordinator:
         with self._seeded(server.round, "round"):
             after = self.step(server, clients)
         seconds = time.perf_counter() - begin
-        if (
-            self.simulation.local.is_own
-            and (clients.passed or clients.stepped)
-            and STEPS not in clients.reports
-        ):
+        took_gradients = clients.passed or clients.stepped
+        if self.simulation.local.is_own and took_gradients and STEPS not in clients.reports:
             raise ConfigError(NOT_ON_ROWS)
         if not server.round and clients.passed and not clients.stepped:
             warn_of_no_steps(self.simulation, self.ready.network.draws)
@@ -300,7 +298,8 @@ class Coordinator:
         """Decide whether a round counts, and if so continue from the server after it."""
         tally, measured = dataclasses.replace(self.tally), clients.measured()
         tally.add(clients, seconds)
-        tally.see(examples_seen(clients, self.simulation.local, self.ready.shards.sizes_N), self._length)
+        examples = examples_seen(clients, self.simulation.local, self.ready.shards.sizes_N)
+        tally.see(examples, self._tokens_per_example)
         if not self.ending.allows(measured | self._totals(after, tally)):
             return "over budget"
         self.tally = tally
@@ -379,8 +378,8 @@ class Coordinator:
         require_apart(self.simulation.evaluation, numbers, reported)
         row |= self._spent() | reported
         # Programs for earlier releases may report columns of their own under these two names.
-        own = row.keys() & {"examples_seen", "tokens_seen"}
-        row |= {name: total for name, total in self.tally.row().items() if name not in own}
+        taken = row.keys() & {"examples_seen", "tokens_seen"}
+        row |= {name: total for name, total in self.tally.row().items() if name not in taken}
         self.ending.see(row)
         if clients and clients.number and stops_of(self.simulation):
             self.ending.require_measured(row)
@@ -404,7 +403,7 @@ class Coordinator:
         if self.record.needs_checkpoint(self.server):
             with self._timer.writing():
                 self.tell(Saved(self.server.round, timed))
-            self._gone_back = 0
+            self._rollbacks = 0
 
     # ---- going back ------------------------------------------------------------------------------------------
 
@@ -436,8 +435,8 @@ class Coordinator:
 
     def _repeat(self, error: HostLost) -> None:
         """Repeat a round that lost a host, from the last checkpoint if clients' rows were lost with it."""
-        self._lost += 1
-        if self._lost > RETRIES or isinstance(error, NoHosts):
+        self._repeats += 1
+        if self._repeats > RETRIES or isinstance(error, NoHosts):
             if self.server.round and not self.keeps_rows and not self.fleet.keeps_rows:
                 self._checkpoint()  # the server has all of the run's state
             raise error
@@ -447,8 +446,8 @@ class Coordinator:
 
     def _go_back(self, error: HostLost) -> None:
         """Return to the last checkpoint after losing a host between rounds."""
-        self._gone_back += 1
-        if self._gone_back > RETRIES or isinstance(error, NoHosts):
+        self._rollbacks += 1
+        if self._rollbacks > RETRIES or isinstance(error, NoHosts):
             raise error
         self.tell(Warned(f"{error} Returning to the last checkpoint."))
         self.restore()
@@ -468,6 +467,14 @@ class Coordinator:
             self.restore()  # and repeat the rounds since then, up to this one
 
 
+def _rounds_for(ready: Prepared, fleet: RunFleet) -> Rounds:
+    if not ready.simulation.rule.waits:
+        return AsynchronousRounds(ready, fleet)
+    if ready.times is None:
+        return Rounds(ready, fleet)
+    return TimedRounds(ready, fleet)
+
+
 def server_after(rule: Rule, clients: Any, server: Server) -> Server:
     """Run a rule's round, and return the server after it.
 
@@ -483,11 +490,10 @@ def server_after(rule: Rule, clients: Any, server: Server) -> Server:
     got = after.x_or_deferred
     before = server.x_or_deferred
     if not isinstance(got, (Tensor, Deferred)) or got.shape != before.shape or got.dtype != before.dtype:
-        kind = (
-            f"{str(got.dtype).removeprefix('torch.')} {list(got.shape)}"
-            if isinstance(got, (Tensor, Deferred))
-            else shown(got)
-        )
+        if isinstance(got, (Tensor, Deferred)):
+            kind = f"{str(got.dtype).removeprefix('torch.')} {list(got.shape)}"
+        else:
+            kind = shown(got)
         raise ConfigError(
             f"{name} must return a server with parameters float32 [{len(server.x_P)}], got {kind}. Pass one vector of "
             "the model's length to server.at()."

@@ -53,11 +53,11 @@ class Evaluator:
     """
 
     def __init__(self, ready: Prepared, fleet: RunFleet) -> None:
-        self.ready, self.fleet, self.asked = ready, fleet, ready.simulation.evaluation
-        self.held, metrics = ready.shards.held, self.asked.metrics
+        self.ready, self.fleet, self.settings = ready, fleet, ready.simulation.evaluation
+        self.held, metrics = ready.shards.held, self.settings.metrics
         self.directions = {"loss": "min", "accuracy": "max"} | {m.column: m.better for m in metrics}
         self.models = _measured_models(ready)
-        if self.asked.statistics == "reestimated" and not ready.network.statistics:
+        if self.settings.statistics == "reestimated" and not ready.network.statistics:
             raise ConfigError(
                 "Evaluation.statistics is 'reestimated', but this network has no batch normalisation whose running "
                 "statistics move. Leave it out."
@@ -69,10 +69,10 @@ class Evaluator:
                     stacklevel=2,
                 )
         self.ids = _sample(ready)
-        self._told: set[str] = set()
+        self._warned: set[str] = set()
         guess = doubt(ready)
         self._left_out = guess.left_out
-        self._cautions = [text for text in (guess.warning, *stop_cautions(ready.simulation)) if text]
+        self._pending_warnings = [text for text in (guess.warning, *stop_cautions(ready.simulation)) if text]
 
     def with_layers(self, server: Server) -> Server:
         """The server with the mean of the clients' personal layers, which complete its model for evaluation."""
@@ -85,7 +85,7 @@ class Evaluator:
     def with_statistics(self, server: Server) -> Server:
         """The server with running statistics of all training examples, if ``Evaluation.statistics`` asks for them."""
         ready, network = self.ready, self.ready.network
-        if self.asked.statistics == "averaged" or not ready.statistics:
+        if self.settings.statistics == "averaged" or not ready.statistics:
             return server
         x_P = whole_model(server).clone()
         few = as_tensor(ready.setup.dataset.x_train[:FEW])
@@ -110,39 +110,41 @@ class Evaluator:
             server: the server with the model.
             ends: given the model's metrics, returns whether the run ends in this round.
         """
-        while self._cautions:
-            warnings.warn(self._cautions.pop(0), stacklevel=2)
+        while self._pending_warnings:
+            warnings.warn(self._pending_warnings.pop(0), stacklevel=2)
         x_P = whole_model(server)
         row = self._pooled(x_P, TEST)
         if VALIDATION in self.held:
             row |= {f"val_{name}": value for name, value in self._pooled(x_P, VALIDATION).items()}
         row |= self._on_named_sets(x_P)
-        every, before = self.asked.every or 1, server.round - self.ready.simulation.evaluate_every
+        every, before = self.settings.every or 1, server.round - self.ready.simulation.evaluate_every
         due = server.round // every > before // every or ends(row)
         if not due or not {CLIENTS_TEST, UNSEEN} & set(self.held):
             return row, None
         training = self._training_clients(server) if CLIENTS_TEST in self.held else []
         unseen = self.on_clients(x_P, UNSEEN) if UNSEEN in self.held else []
-        self._tell([*training, *unseen])
+        self._warn_once([*training, *unseen])
         training = [numbers for numbers in training if numbers.metric not in self._left_out]
         unseen = [numbers for numbers in unseen if numbers.metric not in self._left_out]
         for numbers in (*training, *_most_personal(training), *unseen):
             spread = numbers.part != VALIDATION or numbers.model == CLIENT
             row |= numbers.summary(self.directions[numbers.metric], spread)
-        return row, self._table(server.round, training, unseen) if training or unseen else None
+        if not training and not unseen:
+            return row, None
+        return row, self._table(server.round, training, unseen)
 
-    def _tell(self, numbers: list[ClientNumbers]) -> None:
+    def _warn_once(self, numbers: list[ClientNumbers]) -> None:
         """Warn once about undefined metrics, and once about each kind of model that diverges."""
-        if not self._told:
+        if not self._warned:
             tell_undefined(numbers)
         for model, count in diverged(numbers).items():
-            if model not in self._told:
+            if model not in self._warned:
                 warnings.warn(
                     f"The {model} models of {count} clients are no longer finite, which counts as an accuracy of 0. "
                     "Try a smaller step size.",
                     stacklevel=2,
                 )
-        self._told |= {"undefined", *diverged(numbers)}
+        self._warned |= {"undefined", *diverged(numbers)}
 
     # ---- the server's model ----------------------------------------------------------------------------------
 
@@ -170,9 +172,11 @@ class Evaluator:
         """Loss, accuracy and metrics of a model on a whole set."""
         data = self.ready.setup.dataset
         examples = int(self.held[part].sizes_N.sum()) if part in self.held else len(tested(data)[part])
-        if not needs_outputs(self.asked.metrics, data, examples):
+        if not needs_outputs(self.settings.metrics, data, examples):
             row = means(*self.fleet.evaluate(x_P, part))
-            derived: dict[str, Any] = {m.column: m.of_cross_entropy(row["loss"]) for m in self.asked.metrics}
+            derived: dict[str, Any] = {
+                m.column: m.of_cross_entropy(row["loss"]) for m in self.settings.metrics
+            }
             return row | derived
         scores, y = self.fleet.scores(x_P, part, True), torch.from_numpy(self._targets(part))
         assert scores.out_n is not None
@@ -180,7 +184,7 @@ class Evaluator:
         if scores.hits_n is not None:
             metrics["accuracy"] = float(scores.hits_n.mean(dtype=np.float64))
         out = torch.from_numpy(scores.out_n)
-        return metrics | {m.column: float(m.measure(out, y)) for m in self.asked.metrics}
+        return metrics | {m.column: float(m.measure(out, y)) for m in self.settings.metrics}
 
     def _targets(self, part: str) -> np.ndarray:
         data = self.ready.setup.dataset
@@ -191,9 +195,9 @@ class Evaluator:
 
     def on_clients(self, x_P: Tensor, part: str) -> list[ClientNumbers]:
         """Metrics of the server's model on each client's examples in a set."""
-        scores = self.fleet.scores(x_P, part, bool(self.asked.metrics))
-        y_n = self._targets(part) if self.asked.metrics else np.empty(0)
-        scores_by_client = by_client(scores, self.held[part], y_n, self.asked.metrics)
+        scores = self.fleet.scores(x_P, part, bool(self.settings.metrics))
+        y_n = self._targets(part) if self.settings.metrics else np.empty(0)
+        scores_by_client = by_client(scores, self.held[part], y_n, self.settings.metrics)
         chosen = slice(None) if part == UNSEEN else self.ids
         sizes_C = self.held[part].sizes_N[chosen]
         return of_model(
@@ -204,24 +208,24 @@ class Evaluator:
 
     def _training_clients(self, server: Server) -> list[ClientNumbers]:
         """Metrics of each model for the evaluated clients that train."""
-        x_P, theirs = whole_model(server), tuple(m for m in self.models if m != "server")
-        if (
-            isinstance(self.ready.setup.dataset.x_train, LazyArray)
-            and len(self.ids) < self.ready.shards.number
-        ):
+        x_P, personal = whole_model(server), tuple(m for m in self.models if m != "server")
+        is_lazy = isinstance(self.ready.setup.dataset.x_train, LazyArray)
+        if is_lazy and len(self.ids) < self.ready.shards.number:
             # Scores of whole sets would read the examples of all clients.
-            numbers = self._own_models(server, self.models)
-            return [n for n in numbers if not (theirs and n.model == "server" and n.part == VALIDATION)]
+            numbers = self._client_models(server, self.models)
+            return [n for n in numbers if not (personal and n.model == "server" and n.part == VALIDATION)]
         numbers = self.on_clients(x_P, CLIENTS_TEST) if "server" in self.models else []
-        if VALIDATION in self.held and not theirs:
+        if VALIDATION in self.held and not personal:
             numbers += self.on_clients(x_P, VALIDATION)
-        return numbers + (self._own_models(server, theirs) if theirs else [])
+        if personal:
+            numbers += self._client_models(server, personal)
+        return numbers
 
-    def _own_models(self, server: Server, models: tuple[str, ...]) -> list[ClientNumbers]:
+    def _client_models(self, server: Server, models: tuple[str, ...]) -> list[ClientNumbers]:
         """Metrics of models that clients keep or fine-tune."""
         ready, parts = self.ready, tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
         plan = ready.planned(self.ids, server.round)
-        shared = models, parts, self.asked.metrics, ready.simulation.rule, *server.parts()
+        shared = models, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
         reports = self._exchanged(Exchange(own_models.measured, shared, plan, "none", measure=True)).reports
         place, numbers = np.argsort(plan.ids_C), []
         for model, part in itertools.product(models, parts):
@@ -305,8 +309,8 @@ def _measured_models(ready: Prepared) -> tuple[str, ...]:
         ConfigError: none of the requested models exists.
     """
     rule, wanted = ready.simulation.rule, ready.simulation.evaluation
-    own = rule.own_models or has_personal_models(ready.simulation)
-    models = tuple(m for m in dict.fromkeys(wanted.models) if m != "own" or own)
+    has_personal = rule.own_models or has_personal_models(ready.simulation)
+    models = tuple(m for m in dict.fromkeys(wanted.models) if m != "own" or has_personal)
     if wanted.test and not models:
         raise ConfigError(
             f"Evaluation.models is {list(wanted.models)}, but {type(rule).__name__} leaves clients no models of their "

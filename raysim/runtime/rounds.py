@@ -58,12 +58,11 @@ class Rounds:
         self.ready, self.fleet, sim = ready, fleet, ready.simulation
         self.recording = sim.record is not None
         self._roll = Roll(ready.shards.number, lambda: client_names(ready.setup.dataset, ready.shards))
-        noised = any(getattr(t, "delta", None) for t in sim.uplink) and EPSILON not in claimed(sim)
-        self._private: Protected = "examples" if sim.local.privacy else "clients" if noised else None
+        self._protected = _protected(ready)
         self._spending = sim.local.privacy and ExampleSpending(sim, ready.setup.local, ready.shards.sizes_N)
         self._expected = secret_size(sim, ready.shards.number)
         self._pool: Pool | None = None  # of the round in progress
-        self._asked: Clients | None = None  # its candidates
+        self._candidates: Clients | None = None  # who reported their losses for it
         self._held_sums = HeldSums(fleet)
 
     def defer_model(self, clients: Clients | Arrivals) -> None:
@@ -89,21 +88,23 @@ class Rounds:
         """
         selection, reach = self.ready.simulation.selection, self.reach(server)
         if type(selection) is Uniform:  # it needs no pool and no checks, whose time small rounds would feel
-            return self.begun(self._plan(reach.uniform(), server.round, reach.everyone), server)
+            plan = self._plan(reach.uniform(), server.round, reach.everyone)
+            return self.begun(plan, server)
         candidates = Candidates(self.ready, self.fleet, server)
         pool = Pool(
-            reach, self._roll, server.state.selection, selection.remembers, candidates.losses, self._private
+            reach, self._roll, server.state.selection, selection.remembers, candidates.losses, self._protected
         )
         ids, weight = cohort_of(selection.choose(pool), self._roll, reach, type(selection).__name__)
-        ids, weight = self._able(ids, weight, reach, candidates)
-        plan = replace(self._plan(ids, server.round, False), expected=self._expected if reach.everyone else 0)
+        ids, weight = self._starting(ids, weight, reach, candidates)
+        plan = self._plan(ids, server.round, uniform=False)
+        plan = replace(plan, expected=self._expected if reach.everyone else 0)
         if weight is not None:
             plan = replace(plan, weight_C=weight[ids.searchsorted(plan.ids_C)])
-        self._pool, self._asked = pool, candidates.asked
+        self._pool, self._candidates = pool, candidates.asked
         try:
             clients = self.begun(plan, candidates.server)
         finally:
-            self._asked = None
+            self._candidates = None
         candidates.charge(clients)
         if pool.losses_read:
             clients.withdraw((EPSILON,), LOSSES_READ)
@@ -125,26 +126,28 @@ class Rounds:
             eligible_N = None
         elif needs_everyone(sim.rule, sim.local, sim.devices) or not self.enough(min(number, ready.cohort)):
             who = f"Only {number} of {ready.shards.number} clients" if number else "No client"
+            too_few = ", too few for this experiment" if number else ""
             raise NoMoreRounds(
-                f"{who} may still take part{', too few for this experiment' * bool(number)}: the run ends after round "
-                f"{server.round}."
+                f"{who} may still take part{too_few}: the run ends after round {server.round}."
             )
         return Reach(
             sim.seed, server.round, ready.shards, ready.cohort, ready.times, server.state.now, eligible_N
         )
 
-    def _able(
+    def _starting(
         self, ids: np.ndarray, weight: np.ndarray | None, reach: Reach, candidates: Candidates
     ) -> tuple[np.ndarray, np.ndarray | None]:
         """Return those of the chosen clients that begin to train, with their weights; none if they are too few."""
         candidates.supply(ids[candidates.still_there(ids)])
-        there = candidates.still_there(ids)
-        if not self.enough(int(there.sum())):
-            there[:] = False
+        online = candidates.still_there(ids)
+        if not self.enough(int(online.sum())):
+            online[:] = False
             if len(ids) or not trait(self.ready.simulation.selection, "may_choose_nobody", inherited=False):
                 warnings.warn(TOO_FEW, stacklevel=2)
                 candidates.idle(reach.arrival())  # or all later rounds would find the same clients offline
-        return ids[there], None if weight is None else weight[there]
+        if weight is not None:
+            weight = weight[online]
+        return ids[online], weight
 
     def enough(self, number: int) -> bool:
         """Return whether the rule can run a round with so many clients."""
@@ -223,9 +226,20 @@ class Rounds:
         clients = kind(
             self.fleet, plan, ready.P, ready.shards.number, ready.channel, server.state, clock, **options
         )
-        if self._asked:
-            clients.hold(self._asked)
+        if self._candidates:
+            clients.hold(self._candidates)
         return clients
+
+
+def _protected(ready: Prepared) -> Protected:
+    """Return for what the run claims privacy, unless the claim is an ε that can be withdrawn."""
+    sim = ready.simulation
+    if sim.local.privacy:
+        return "examples"
+    noised = any(getattr(transform, "delta", None) for transform in sim.uplink)
+    if noised and EPSILON not in claimed(sim):
+        return "clients"
+    return None
 
 
 def _outcome(clients: Clients) -> history.Outcome:
@@ -234,6 +248,5 @@ def _outcome(clients: Clients) -> history.Outcome:
     unknown = np.full(clients.number, np.nan)
     seconds_C = np.r_[clients.clock.taken_C if clients.clock else unknown, taken] / SECOND
     loss_C = np.r_[clients.reports.get("train_loss", unknown), np.full(len(late), np.nan)]
-    return history.Outcome(
-        np.r_[clients.ids, late], np.arange(len(loss_C)) >= clients.number, loss_C, seconds_C
-    )
+    is_late_C = np.arange(len(loss_C)) >= clients.number
+    return history.Outcome(np.r_[clients.ids, late], is_late_C, loss_C, seconds_C)
