@@ -58,7 +58,7 @@ class Rounds:
         self.ready, self.fleet, sim = ready, fleet, ready.simulation
         self.recording = sim.record is not None
         self._roll = Roll(ready.shards.number, lambda: client_names(ready.setup.dataset, ready.shards))
-        self._protected = _protected(ready)
+        self._protected: Protected = _protected(ready)
         self._spending = sim.local.privacy and ExampleSpending(sim, ready.setup.local, ready.shards.sizes_N)
         self._expected = secret_size(sim, ready.shards.number)
         self._pool: Pool | None = None  # of the round in progress
