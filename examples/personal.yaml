@@ -3,10 +3,8 @@
 #   raysim compare examples/personal.yaml                                                            personal.png
 #   raysim plot --clients runs/personal/Ditto-0             each client of one run, by its size and labels
 #
-# Each client is tested on its own examples. Training alone, clients average 85 %, but the worst tenth get 35 %. One
-# shared model gets 94 and 67 %. A few fine-tuning steps on each client raise that to 97 and 74 %, and Ditto's personal
-# models to 97 and 76 %. Layers and models that only the client trains (FedPer, APFL) have too few examples here: their
-# clients average 86 and 89 %.
+# Each client is tested on its own examples. Fine-tuning and Ditto's personal models do better than one shared model.
+# Layers and models that only the client trains (FedPer, APFL) have too few examples here. docs/examples.md has the numbers.
 
 data: Digits
 partition: {name: Dirichlet, clients: 50, alpha: 0.1, min_examples: 5}

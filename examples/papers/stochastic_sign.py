@@ -8,7 +8,7 @@ gradients start at -1, -1 and 5. Second, 20 clients with about one class each tr
 full gradients. Each method uses the better of two step sizes by the training loss. These two, and the scale of the
 stochastic signs, were tuned on a separate seed.
 
-Result: A hidden layer of 32 neurons narrows the gap between plain and stochastic signs to 18 points (one seed).
+Result: The gap between plain and stochastic signs is smaller in a network with a hidden layer.
 """
 
 import math

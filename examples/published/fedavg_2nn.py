@@ -1,17 +1,14 @@
 """Rounds that FedAvg needs to reach 97 % on MNIST with two hidden layers.
 
 McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learning of Deep Networks from Decentralized
-Data, 2017, https://arxiv.org/abs/1602.05629, table 1. The numbers come from copies of that table, which agree.
+Data, 2017, https://arxiv.org/abs/1602.05629, table 1, as quoted by others.
 
 Ten of 100 clients train in each round, for one epoch in batches of 10. They hold random images (IID), or two digits
 each. Both hidden layers have 200 neurons, and pixels are divided by 255. As in the paper, step sizes are a factor of
-10^(1/3) apart, the best one counts, and so does the first round that reaches 97 %. The other rows look for the cause
-of the difference.
+10^(1/3) apart, the best one counts, and so does the first round that reaches 97 %. The other rows vary the set-up.
 
-Result: Other initial weights change little, and rarer tests add 12 to 15 %. Only a smaller step size gives the
-published rounds: between 0.046 and 0.1 for IID, and below 0.046 for two digits. But the paper reports a search over
-step sizes, so the cause remains open. Summing the loss over the batch cannot be the cause: it multiplies the step
-size by 10, another point of the same grid. All runs take 19 minutes of one core.
+Result: Initial weights and rarer tests do not explain the difference. Only a smaller step size gives the published
+rounds, but the paper reports a search over step sizes. All runs take 19 minutes of one core.
 """
 
 from raysim.tuning.papers import Claim, Paper, curves, reached

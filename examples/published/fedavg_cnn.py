@@ -1,7 +1,7 @@
 """Rounds that FedAvg needs to reach 99 % on MNIST with a convolutional network.
 
 McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learning of Deep Networks from Decentralized
-Data, 2017, https://arxiv.org/abs/1602.05629, table 2. The number comes from a copy of that table.
+Data, 2017, https://arxiv.org/abs/1602.05629, table 2, as quoted by others.
 
 Ten of 100 clients with random images train in each round, for one epoch in batches of 10. This is the table's
 cheapest entry; the others take 2 to 400 times as many passes over the data. The step size, 0.215, is not tuned, and
