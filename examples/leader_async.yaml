@@ -4,7 +4,7 @@
 #
 # In its authors' code, leader SGD is asynchronous without stale models: fast workers take more steps between two
 # communications (local.work: equal time). That halves the time of a round, for averaging as for leaders. Asynchronous
-# EASGD is as fast, and ends a little higher; DOWNPOUR, which sums all workers' updates, needs steps thirty times
+# EASGD is about as fast, and ends a little higher; DOWNPOUR, which sums all workers' updates, needs steps thirty times
 # smaller and is last. As in examples/leader.yaml, leaders send little and learn less.
 #
 # Step size: for each variant the best of 0.01, 0.02, 0.03, 0.1, 0.2, 0.3 and 0.6 by the time to 95 % or, if none
