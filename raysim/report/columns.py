@@ -79,8 +79,7 @@ TOTALS = Group(
             "examples_seen",
             "training examples that all clients together have used. The batch of a local step counts once, however "
             "many gradients or models it serves. If a rule asks for the gradient or the loss on all of a client's "
-            "examples, these count once in that exchange. Clients that were late or failed add nothing. A run that an "
-            "earlier release began lacks the column.",
+            "examples, these count once in that exchange. Clients that were late or failed add nothing.",
             unit="examples",
             label="examples",
             better="min",
