@@ -41,13 +41,23 @@ class Term:
         """The term without the last ``columns`` parameters."""
         return self._each(lambda v: v[..., :-columns] if isinstance(v, Tensor) and v.shape[-1] > 1 else v)
 
+    def in_columns(self, first: int, width: int) -> Term:
+        """The term for some columns, for its gradient only."""
+
+        def part(value: Any) -> Any:
+            wide = isinstance(value, Tensor) and value.dim() and value.shape[-1] > 1
+            return value[..., first : first + width] if wide else value
+
+        return Term(part(self.scale), part(self.linear))
+
     def _each(self, cut: Callable[[Any], Any]) -> Term:
         return Term(cut(self.scale), cut(self.linear), tuple((cut(s), cut(z)) for s, z in self.centres))
 
     def __add__(self, other: Term) -> Term:
         """The sum of both terms."""
-        both = [t for t in (self.linear, other.linear) if t is not None]
-        linear = both[0] + both[1] if len(both) == 2 else (both or [None])[0]
+        linear = self.linear
+        if other.linear is not None:
+            linear = other.linear if linear is None else linear + other.linear
         return Term(self.scale + other.scale, linear, self.centres + other.centres)
 
     def value(self, y_CP: Tensor) -> Tensor:
@@ -59,10 +69,13 @@ class Term:
         """The term's value with all constants, [C], computed from y - z to keep all digits where y is close to z."""
         if not self.centres:
             return self.value(y_CP)
-        value_C, scale, linear = torch.zeros_like(y_CP[:, 0]), self.scale, self.linear
+        value_C = torch.zeros_like(y_CP[:, 0])
+        scale = self.scale
+        linear = self.linear
         for s, z in self.centres:
             value_C = value_C + 0.5 * _scaled(s, (y_CP - z).square())
-            scale, linear = scale - s, z * s if linear is None else linear + z * s
+            scale = scale - s
+            linear = z * s if linear is None else linear + z * s
         return value_C + Term(scale, linear).value(y_CP)
 
     def add_gradient(self, y_CP: Tensor, grad_CP: Tensor) -> None:
@@ -124,7 +137,7 @@ class Shift(Pull):
 
     Args:
         strength: ones until a client has moved, on the CPU, [C, 2]. A pull with several strengths is left to torch by
-            the compiled loops (``LocalStep.by_parameter``).
+            the compiled loops (see ``LocalStep.features``).
         towards: each client's move, [C, P].
     """
 
