@@ -276,7 +276,8 @@ class Attribute:
         self.new = new
 
     def __set_name__(self, owner: type, name: str) -> None:
-        self.old, self.owner = name, owner.__name__
+        self.old = name
+        self.owner = owner.__name__
 
     def __get__(self, thing: object, cls: type) -> Any:
         if thing is None:

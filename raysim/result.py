@@ -100,8 +100,14 @@ class Result:
     ) -> None:
         import pandas as pd  # imported late, because it takes half a second
 
-        self._simulation, self.status, self.x_P, self.folder = simulation, status, x_P, folder
-        self.seconds, self._module, self._shapes, self.reason = seconds, module, shapes or {}, reason
+        self._simulation = simulation
+        self.status = status
+        self.x_P = x_P
+        self.folder = folder
+        self.seconds = seconds
+        self._module = module
+        self._shapes = shapes or {}
+        self.reason = reason
         self.metrics = metrics_table(rows, simulation is not None and is_personal(simulation))
         self.data_notes = dict(data_notes or {})
         self._source = NetworkSource(simulation, folder, self.data_notes, len(x_P))
@@ -483,7 +489,8 @@ class Result:
         simulation = same_experiment.recorded_simulation(place, simulation, network)
         rows = reading.read_metrics(place)
         last, server = reading.read_last(place, status)
-        x_P, notes = whole_model(server), reading.read_data_notes(place)
+        x_P = whole_model(server)
+        notes = reading.read_data_notes(place)
         totals = {"round": server.round, **last["tally"]}
         if rows and rows[-1]["round"] > server.round:  # the run diverged, or is in progress
             totals = rows[-1]

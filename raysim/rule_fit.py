@@ -35,7 +35,8 @@ def check_rule(simulation: Experiment, clients: int) -> None:
     Raises:
         ConfigError: the rule cannot run; the message names the fields to change.
     """
-    rule, size = simulation.rule, simulation.cohort_size(clients)
+    rule = simulation.rule
+    size = simulation.cohort_size(clients)
     if rule.everyone and size < clients:
         raise ConfigError(
             f"The rule {type(rule).__name__} needs every client in every round, but Simulation.cohort is "
@@ -69,7 +70,9 @@ def check_rule(simulation: Experiment, clients: int) -> None:
 
 def _fit_own_code(simulation: Experiment) -> None:
     """Refuse rules that would never call the user's training code, and times that cannot be known."""
-    local, rule, name = simulation.local, simulation.rule, type(simulation.rule).__name__
+    local = simulation.local
+    rule = simulation.rule
+    name = type(simulation.rule).__name__
     code = "the function in Local.train" if local.train else "a torch optimiser"
     if local.is_own and rule.local_needs.get("steps") == 1:
         raise ConfigError(
@@ -87,7 +90,8 @@ def _fit_own_code(simulation: Experiment) -> None:
 
 
 def _fit_channel(simulation: Experiment, clients: int) -> None:
-    rule, downlink = simulation.rule, simulation.downlink
+    rule = simulation.rule
+    downlink = simulation.downlink
     sent = [t for t in simulation.uplink if not t.on_data]
     if not rule.exchanges and (sent or downlink):
         raise ConfigError(

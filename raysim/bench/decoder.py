@@ -58,10 +58,13 @@ class ByHand:
     """
 
     def __init__(self, case: str, corpus: Path) -> None:
-        like, diloco = np.zeros((1, LENGTH), np.int64), case == "diloco"
+        like = np.zeros((1, LENGTH), np.int64)
+        diloco = case == "diloco"
         self.net = MODEL.build(Dataset(like, like, like, like, CrossEntropy(), VOCABULARY))
-        self.parameters, self.shards = list(self.net.parameters()), sorted(corpus.glob("train_*"))
-        (self.workers, self.steps), self.test = CASES[case], corpus / "val.bin"
+        self.parameters = list(self.net.parameters())
+        self.shards = sorted(corpus.glob("train_*"))
+        self.workers, self.steps = CASES[case]
+        self.test = corpus / "val.bin"
         self.inner = [
             torch.optim.AdamW(self.parameters, LR, (0.9, 0.95), weight_decay=DECAY, fused=True)
             for _ in range(self.workers if diloco else 1)
@@ -122,7 +125,8 @@ def simulation(case: str, corpus: Path, rounds: int) -> Simulation:
     from raysim.rules import Averaging, DiLoCo
     from raysim.simulation import Simulation
 
-    (workers, steps), adamw = CASES[case], AdamW(lr=LR, beta2=0.95, weight_decay=DECAY)
+    workers, steps = CASES[case]
+    adamw = AdamW(lr=LR, beta2=0.95, weight_decay=DECAY)
     inner = SGD(lr=1.0) if case == "parallel" else adamw
     return Simulation(
         data=Corpus(str(corpus), VOCABULARY, LENGTH),

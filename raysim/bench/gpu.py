@@ -64,7 +64,9 @@ def workload(name: str) -> Workload:
 def rate_by_hand(kind: type[Loop], w: Workload) -> Row:
     """Measure a loop by hand, in float32 as raysim."""
     with gpu_arithmetic(torch.device(DEVICE), Arithmetic(deterministic=False)):
-        loop, cohort, seconds = kind(w, DEVICE), list(range(w.cohort)), []
+        loop = kind(w, DEVICE)
+        cohort = list(range(w.cohort))
+        seconds = []
         while len(seconds) <= WARM or sum(seconds[WARM:]) < SECONDS:
             stopwatch = Stopwatch()
             loop.round(cohort)
@@ -116,7 +118,8 @@ def wait() -> None:
 def profiled(w: Workload) -> Row:
     """Return where a round's time goes: launches, waits and copies, and the operations that take longest."""
     activities = [ProfilerActivity.CPU, *([ProfilerActivity.CUDA] if CUDA else [])]
-    profiler, marks = profile(activities=activities), []
+    profiler = profile(activities=activities)
+    marks = []
     stopwatch = Stopwatch()
 
     def watch(event: Event) -> object:
@@ -143,7 +146,8 @@ def shares(events: Iterable[Any], seconds: float) -> Row:
     number = lambda chosen: round(sum(e.count for e in chosen) / PROFILED)
     ms = lambda chosen, of: sum(getattr(e, of) for e in chosen) / PROFILED / 1000
     copies = [e for e in on_gpu if e.key.startswith("Memcpy")]
-    waits, of = named("Synchronize"), "self_device_time_total" if on_gpu else "self_cpu_time_total"
+    waits = named("Synchronize")
+    of = "self_device_time_total" if on_gpu else "self_cpu_time_total"
     longest = sorted(on_gpu or events, key=lambda e: -getattr(e, of))[:3]
     return {
         "round_ms": 1000 * seconds / PROFILED,

@@ -77,7 +77,8 @@ def network(llama: tuple[int, ...]) -> nn.Module:
 
 def examples(case: Case, batches: int) -> tuple[Tensor, Tensor]:
     """Return random inputs and targets."""
-    generator, n = torch.Generator().manual_seed(batches), batches * case.batch
+    generator = torch.Generator().manual_seed(batches)
+    n = batches * case.batch
     if not case.llama:
         return torch.randn(n, WIDTHS[0], generator=generator), torch.arange(n) % WIDTHS[-1]
     tokens = torch.randint(case.llama[0], (n, TOKENS + 1), generator=generator)
@@ -96,7 +97,8 @@ def by_hand(case: Case, rule: str, rounds: int) -> dict[str, Any]:
         inner = [torch.optim.SGD(parameters, lr=0.01)] * case.workers
         outer = torch.optim.SGD(shared, lr=1.0) if rule == "fedavg" else torch.optim.Adam(shared, lr=1e-4)
     batches = list(zip(*(t.split(case.batch) for t in examples(case, case.workers * STEPS)), strict=True))
-    sums, seconds = [torch.zeros_like(p) for p in shared], []
+    sums = [torch.zeros_like(p) for p in shared]
+    seconds = []
     for _ in range(rounds):
         stopwatch = Stopwatch()
         for worker, optimizer in enumerate(inner):
@@ -130,9 +132,11 @@ def simulation(case: Case, rule: str, rounds: int, actors: int, form: Any = "aut
     from raysim.rules import Averaging, DiLoCo
     from raysim.simulation import Simulation
 
-    sgd, adamw = SGD(lr=0.01), AdamW(beta2=0.95, **ADAMW)
+    sgd = SGD(lr=0.01)
+    adamw = AdamW(beta2=0.95, **ADAMW)
     server = Adam(lr=1e-4) if rule == "fedadam" else None
-    diloco, classes = rule == "diloco", case.llama[0] if case.llama else WIDTHS[-1]
+    diloco = rule == "diloco"
+    classes = case.llama[0] if case.llama else WIDTHS[-1]
     return Simulation(
         data=Arrays(*examples(case, case.workers * STEPS), *examples(case, 1), classes=classes),
         partition=IID(clients=case.workers),

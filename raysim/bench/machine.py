@@ -30,7 +30,8 @@ def flops(w: Workload) -> int:
     if w.steps == 0:
         return 0
     model = w.network()
-    x, y = torch.zeros(w.batch, *w.shape), torch.zeros(w.batch, dtype=torch.int64)
+    x = torch.zeros(w.batch, *w.shape)
+    y = torch.zeros(w.batch, dtype=torch.int64)
     with FlopCounterMode(display=False) as counter:
         torch.nn.functional.cross_entropy(model(x), y).backward()
     return counter.get_total_flops() * (w.per_client // w.batch)

@@ -48,7 +48,8 @@ def measure(
         placement_groups.connect(sim.placement)
     outcome = conduct(sim, log=EventLog(watch))
     total = stopwatch.seconds()
-    (u0, s0), (u1, s1) = marks[WARM - 1], marks[-1]
+    u0, s0 = marks[WARM - 1]
+    u1, s1 = marks[-1]
     return {
         "workload": name, "actors": actors, "threads": threads, "form": outcome.form, "block": outcome.block,
         "updates_per_s": (u1 - u0) / (s1 - s0), "round_ms": 1000 * (s1 - s0) / w.rounds,

@@ -55,7 +55,8 @@ def train(model: nn.Module, loader: DataLoader) -> float:
     scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 3e-3, total_steps=len(loader))
     total = 0.0
     for x, y in loader:
-        share, other = float(torch.distributions.Beta(0.4, 0.4).sample()), torch.randperm(len(x))
+        share = float(torch.distributions.Beta(0.4, 0.4).sample())
+        other = torch.randperm(len(x))
         out = model(x[other].lerp(x, share))
         loss = share * F.cross_entropy(out, y) + (1 - share) * F.cross_entropy(out, y[other])
         optimizer.zero_grad()
@@ -84,7 +85,8 @@ def measure(network: Callable[[], nn.Module], examples: int) -> dict[str, float]
     x = streams.normal(streams.key("own code"), CLIENTS * examples * 784).view(-1, 1, 28, 28)
     y = torch.arange(len(x)) % 10
     shares = zip(x.split(examples), y.split(examples), strict=True)
-    loaders, model = [DataLoader(TensorDataset(*share), BATCH, shuffle=True) for share in shares], network()
+    loaders = [DataLoader(TensorDataset(*share), BATCH, shuffle=True) for share in shares]
+    model = network()
     code: Any = train, network
     sim = Simulation(
         data=Arrays(x.numpy(), y.numpy(), x[:BATCH].numpy(), y[:BATCH].numpy()),

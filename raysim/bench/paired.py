@@ -93,7 +93,8 @@ def beside(name: str, other: str, turns: int = 300) -> dict[str, Any]:
 
 
 def _rate_of_turn(run: Coordinator) -> float:
-    updates, seconds = run.tally.client_updates, run.tally.seconds
+    updates = run.tally.client_updates
+    seconds = run.tally.seconds
     while run.tally.client_updates < updates + TURN:
         if (status := run.run(1).status) != "stopped":
             raise RuntimeError(f"The workload has {status} in round {run.server.round}. Use fewer rounds.")

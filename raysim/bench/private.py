@@ -45,7 +45,8 @@ def tabular() -> nn.Module:
 
 def strided() -> nn.Module:
     """Return a small network with two strided convolutions, as is usual for private training on MNIST."""
-    first, second = nn.Conv2d(1, 16, 8, 2, padding=3), nn.Conv2d(16, 32, 4, 2)
+    first = nn.Conv2d(1, 16, 8, 2, padding=3)
+    second = nn.Conv2d(16, 32, 4, 2)
     images = [first, nn.ReLU(), nn.MaxPool2d(2, 1), second, nn.ReLU(), nn.MaxPool2d(2, 1), nn.Flatten()]
     return nn.Sequential(*images, nn.Linear(512, 32), nn.ReLU(), nn.Linear(32, 10))
 
@@ -79,7 +80,9 @@ class ByOpacus:
     def __init__(
         self, model: nn.Module, shares: list[tuple[Tensor, Tensor]], mode: str, batch: int, sigma: float
     ) -> None:
-        self.model, self.shares, self.batch = copy.deepcopy(model), shares, batch
+        self.model = copy.deepcopy(model)
+        self.shares = shares
+        self.batch = batch
         self.engine = importlib.import_module("opacus").PrivacyEngine(accountant="rdp")
         made = self.engine.make_private(
             module=self.model,
@@ -96,7 +99,8 @@ class ByOpacus:
     def round(self) -> None:
         """Run a round."""
         parameters = [p.data for p in self.model.parameters()]
-        server, mean = [p.clone() for p in parameters], [torch.zeros_like(p) for p in parameters]
+        server = [p.clone() for p in parameters]
+        mean = [torch.zeros_like(p) for p in parameters]
         for x, y in self.shares:
             torch._foreach_copy_(parameters, server)
             for _ in range(STEPS):
@@ -116,7 +120,8 @@ class ByOpacus:
 
 def _experiment(name: str, examples: int) -> tuple[Simulation, nn.Module, list[tuple[Tensor, Tensor]]]:
     """Return an experiment on random data, its initial network, and the examples of each client."""
-    (network, shape), key = CASES[name], streams.key("private")
+    network, shape = CASES[name]
+    key = streams.key("private")
     size = (CLIENTS * examples, *shape)
     x = (streams.integers(key, 2000, *size) if network is embedding else streams.normal(key, *size)).numpy()
     y = np.arange(len(x)) % 10

@@ -77,9 +77,11 @@ def torch_optimizer(w: Workload) -> Callable[[list[Tensor]], torch.optim.Optimiz
     """
     own: Any = w.client_optimizer()
     if isinstance(own, SGD):
-        kind, fields = torch.optim.SGD, {"momentum": own.momentum, "nesterov": own.nesterov}
+        kind = torch.optim.SGD
+        fields = {"momentum": own.momentum, "nesterov": own.nesterov}
     elif isinstance(own, Adam):
-        kind, fields = torch.optim.Adam, {"betas": (own.beta1, own.beta2), "eps": own.eps}
+        kind = torch.optim.Adam
+        fields = {"betas": (own.beta1, own.beta2), "eps": own.eps}
     else:
         raise ConfigError(f"The loop by hand trains with SGD or Adam, not with {type(own).__name__}.")
     settings: dict[str, Any] = {"lr": own.lr, "weight_decay": own.weight_decay, **fields}
@@ -95,7 +97,8 @@ class Unrolled(nn.Module):
 
     def __init__(self, layer: nn.LSTM | nn.GRU) -> None:
         super().__init__()
-        self.lstm, self.weights = isinstance(layer, nn.LSTM), nn.ParameterList(layer.parameters())
+        self.lstm = isinstance(layer, nn.LSTM)
+        self.weights = nn.ParameterList(layer.parameters())
 
     def forward(self, x: Tensor) -> tuple[Tensor, None]:
         """Return the last layer's states, [B, length, hidden]."""
@@ -109,7 +112,8 @@ class Unrolled(nn.Module):
                     c = f.sigmoid() * c + i.sigmoid() * g.tanh()
                     h = o.sigmoid() * c.tanh()
                 else:
-                    (x_r, x_z, x_n), (h_r, h_z, h_n) = from_x.chunk(3, 1), F.linear(h, w_h, b_h).chunk(3, 1)
+                    x_r, x_z, x_n = from_x.chunk(3, 1)
+                    h_r, h_z, h_n = F.linear(h, w_h, b_h).chunk(3, 1)
                     new = (x_n + (x_r + h_r).sigmoid() * h_n).tanh()
                     h = new + (x_z + h_z).sigmoid() * (h - new)
                 states.append(h)
@@ -136,7 +140,8 @@ class Stacked(Loop):
 
     def round(self, cohort: list[int]) -> None:
         """Train a cohort and average its models."""
-        w, names = self.w, [name for name, p in self.model.named_parameters() if p.requires_grad]
+        w = self.w
+        names = [name for name, p in self.model.named_parameters() if p.requires_grad]
         gradient = vmap(grad(self.loss))
         with torch.no_grad():
             rows = [p.detach().expand(len(cohort), *p.shape).clone() for p in self.params]

@@ -138,7 +138,8 @@ def table_of_drawn(rows: list[dict[str, Any]]) -> str:
     lines += [
         f"| {row['seed']} | {row['ratio']:.2f} | {row['form']} | {row['description']} |" for row in rows
     ]
-    lowest, median = min(rows, key=lambda row: row["ratio"]), statistics.median(row["ratio"] for row in rows)
+    lowest = min(rows, key=lambda row: row["ratio"])
+    median = statistics.median(row["ratio"] for row in rows)
     lines += [f"| lowest | {lowest['ratio']:.2f} | {lowest['form']} | seed {lowest['seed']} |"]
     return "\n".join([*lines, f"| median | {median:.2f} | | |"])
 

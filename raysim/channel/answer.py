@@ -89,7 +89,9 @@ def run_block(
         exchange: the request, with its values on their device.
         reduce: reduces their rows; a stack of trials has a sum for each trial.
     """
-    parts, moved, bits_C = (), None, None
+    parts = ()
+    moved = None
+    bits_C = None
     exchange = _with_watched_function(exchange, cohort)
     group_C = None if exchange.group_N is None else exchange.group_N[cohort.ids_C]
     one_sum = group_C is None or (group_C == group_C[0]).all()
@@ -166,7 +168,8 @@ def _rows(result: Any, cohort: Cohort, exchange: Exchange) -> Parts:
     Raises:
         ConfigError: it is not a row for each client, nor a tuple of such.
     """
-    clients, any_type = len(cohort), exchange.reduce == "rows" and not exchange.uplink
+    clients = len(cohort)
+    any_type = exchange.reduce == "rows" and not exchange.uplink
     for part in parts_of(result):
         rows = isinstance(part, Tensor) and part.dim() > 1 and len(part) == clients
         if rows and (part.dtype == torch.float32 or any_type):
@@ -195,11 +198,13 @@ def answer(host: Host, exchange: Exchange) -> Partial:
         return Partial(host.held.pop(exchange.collect), keeps=bool(host.rows.tensors))
     if exchange.hold:
         host.held = {ticket: nodes for ticket, nodes in host.held.items() if ticket in exchange.hold.wanted}
-    plan, values = exchange.plan, exchange.values
+    plan = exchange.plan
+    values = exchange.values
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
     # Users' code must draw the same numbers on any host.
     needs_seed = host.own_code or global_generators.has_own_code(code)
-    kind, sums = kind_of(exchange), _Sums(exchange)
+    kind = kind_of(exchange)
+    sums = _Sums(exchange)
 
     def compute(begin: int, end: int) -> BlockResult:
         cohort = Cohort(
@@ -254,11 +259,14 @@ class _Sums:
     """Collects the results of a host's blocks."""
 
     def __init__(self, exchange: Exchange) -> None:
-        plan, self._reduce = exchange.plan, exchange.reduce
+        plan = exchange.plan
+        self._reduce = exchange.reduce
         self._partial = Partial(
             weight=float(plan.weight_C.sum()) if self._reduce == "mean" else len(plan.ids_C)
         )
-        self._tree, self._begun, self._grouped = Tree(plan.blocks), False, exchange.group_N is not None
+        self._tree = Tree(plan.blocks)
+        self._begun = False
+        self._grouped = exchange.group_N is not None
         self._reports: list[dict[str, Tensor]] = []
         self._bits: list[Tensor] = []
 
@@ -278,7 +286,8 @@ class _Sums:
         if result.bits_C is not None:
             self._bits.append(result.bits_C)
         if not self._begun:  # the first clients take the most steps
-            self._partial.work, self._begun = result.work, True
+            self._partial.work = result.work
+            self._begun = True
         rows = self._reduce == "rows" or self._grouped
         sent = result.parts[1:] if self._grouped else result.parts  # the first part numbers the groups
         self._partial.width = sum(part[0].numel() if rows else part.numel() for part in sent)
@@ -288,7 +297,8 @@ class _Sums:
     def partial(self, keeps: bool) -> Partial:
         """Return the host's answer; ``keeps`` if its clients keep rows."""
         partial = self._partial
-        partial.nodes, partial.keeps = self._tree.nodes, keeps
+        partial.nodes = self._tree.nodes
+        partial.keeps = keeps
         partial.reports = joined_reports(
             [{name: _as_array([v]) for name, v in part.items()} for part in self._reports]
         )

@@ -95,8 +95,13 @@ class Clients(Ledger):
         late: tuple[np.ndarray, np.ndarray] | None = None,
     ) -> None:
         super().__init__(plan.weight_C, recording)
-        self.fleet, self.plan, self._P, self._channel, self.clock = fleet, plan, P, channel, clock
-        self.statistics, self.late = statistics, late
+        self.fleet = fleet
+        self.plan = plan
+        self._P = P
+        self._channel = channel
+        self.clock = clock
+        self.statistics = statistics
+        self.late = late
         self.total = len(plan.ids_C) if total is None else total
         state = ServerState() if state is None else state
         self.held_sums: HeldSums | None = None
@@ -126,7 +131,8 @@ class Clients(Ledger):
         Returns:
             A list of one answer, which covers all clients.
         """
-        sends, before = sends and exchange.reduce != "none", self.received
+        sends = sends and exchange.reduce != "none"
+        before = self.received
         request = self.asked(exchange, compressor, sends)  # download the values, announce the transforms
         answer = ask(self.fleet, request)  # hosts run their blocks, and their sums are added
         if self.statistics:
@@ -159,7 +165,8 @@ class Clients(Ledger):
 
     def _continue_reports(self, answer: Partial) -> None:
         """Make the reports of some of a round's steps cover the earlier ones too."""
-        now, reports = answer.work.trained, answer.reports
+        now = answer.work.trained
+        reports = answer.reports
         if now and (before := sum(work.trained for work in self.works)):
             total_C = before * self.reports["train_loss"] + now * reports["train_loss"]
             reports["train_loss"] = total_C / (before + now)

@@ -148,14 +148,14 @@ def bench(
     tell = lambda line: typer.echo(line, err=True)
     # These measure nothing until they are read:
     if first == "drawn":
-        found, table = (
-            suite.drawn_networks(suite.known_seeds(names[1:]), tell, form, unusual),
-            suite.table_of_drawn,
-        )
+        found = suite.drawn_networks(suite.known_seeds(names[1:]), tell, form, unusual)
+        table = suite.table_of_drawn
     elif first == "networks":
-        found, table = suite.networks(suite.known_networks(names[1:]), tell), suite.table_of_networks
+        found = suite.networks(suite.known_networks(names[1:]), tell)
+        table = suite.table_of_networks
     else:
-        names, table = suite.known(names), suite.markdown
+        names = suite.known(names)
+        table = suite.markdown
         found = suite.blocks(names, tell) if blocks else suite.suite(names, actors, tell)
     json_file = json_file and target(json_file, ".json", '"updates_per_s":')
     rows = list(found)

@@ -72,7 +72,8 @@ def papers(
     if len(asked_for) > 1:
         raise config_error("--full means --scale paper, and --short means --scale short. Use one of them.")
     chosen = next(iter(asked_for), None) or "usual"
-    paper_files, results_page = claims.paper_files, claims.results_page
+    paper_files = claims.paper_files
+    results_page = claims.results_page
     size = claims.Size("full" if chosen == "paper" else chosen, data)
     source = paper_files.PUBLISHED if published else paper_files.FOLDER
     files = paper_files.found(names or [], source)

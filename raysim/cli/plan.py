@@ -92,7 +92,8 @@ def plan(
             facts.save(file)
     number = None if clients is None else round(clients)
     found = predicting.predicted(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
-    rows, h200_s = predicting.rows(found), h200.seconds(simulation, facts, number)
+    rows = predicting.rows(found)
+    h200_s = h200.seconds(simulation, facts, number)
     if h200_s is not None:
         rows.append(("in all on one H200", f"{duration(h200_s)}, not measured"))
         found.notes.append(h200.note(simulation))

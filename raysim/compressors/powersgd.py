@@ -65,7 +65,8 @@ class PowerSGD(Compressor):
             if not self._compresses(shape):
                 fields["vectors"].append(part)
                 continue
-            matrix_Cnm, start_Crm = _padded(part.unflatten(1, _sides(shape)), rows=True), next(kept)
+            matrix_Cnm = _padded(part.unflatten(1, _sides(shape)), rows=True)
+            start_Crm = next(kept)
             right_Crm = _padded(_directed(start_Crm, next(fresh)))
             left_Crn = orthonormal(rescaled(right_Crm @ matrix_Cnm.transpose(1, 2)).rows)
             start_Crm.copy_((left_Crn @ matrix_Cnm)[..., : start_Crm.shape[2]])
@@ -131,7 +132,8 @@ def orthonormal(rows_Crn: Tensor) -> Tensor:
     others. All sums are over the last axis, so the bits of a client's rows do not depend on the other clients.
     """
     for j in range(rows_Crn.shape[1]):
-        before_Cjn, row_Cn = rows_Crn[:, :j], rows_Crn[:, j]
+        before_Cjn = rows_Crn[:, :j]
+        row_Cn = rows_Crn[:, j]
         length_C1 = _length(row_Cn)
         for _ in range(2 if j else 0):
             share_Cj1 = (before_Cjn * row_Cn.unsqueeze(1)).sum(2, keepdim=True)

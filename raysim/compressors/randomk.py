@@ -56,7 +56,8 @@ class RandomK(Compressor):
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Put the numbers at their positions, which are drawn again; others are zero."""
-        values_Ck, P = code["values"].values, sum(s.numel() for s in sender.shapes)
+        values_Ck = code["values"].values
+        P = sum(s.numel() for s in sender.shapes)
         rows_CP = values_Ck.new_zeros(len(values_Ck), P)
         return rows_CP.scatter_(1, self._positions(sender, P), values_Ck * self._factor(P))
 

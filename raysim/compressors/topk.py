@@ -55,7 +55,8 @@ class TopK(Compressor):
         """Return the largest numbers of each row or layer and their positions, in increasing order."""
         code: Code = {}
         for i, layer_CP in enumerate(rows_CP.split(layer_widths(sender.shapes, self.per_layer), 1)):
-            width, at_Ck = layer_CP.shape[1], self._largest(layer_CP)
+            width = layer_CP.shape[1]
+            at_Ck = self._largest(layer_CP)
             values_Ck = layer_CP.gather(1, at_Ck)
             if _in_full(at_Ck.shape[1], width):
                 values_Ck = torch.zeros_like(layer_CP).scatter_(1, at_Ck, values_Ck)

@@ -110,7 +110,9 @@ def _part_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...])
     cls = dataclasses.make_dataclass(
         thing.__name__, fields, bases=(kind,), frozen=True, kw_only=True, namespace=own
     )
-    cls.__module__, cls.__qualname__, cls.__doc__ = thing.__module__, thing.__qualname__, thing.__doc__
+    cls.__module__ = thing.__module__
+    cls.__qualname__ = thing.__qualname__
+    cls.__doc__ = thing.__doc__
     return cls
 
 
@@ -180,7 +182,8 @@ def _is_hidden(parameter: inspect.Parameter, kind: type) -> bool:
 
 def _field(parameter: inspect.Parameter) -> tuple[str, Any, Any]:
     """Return a parameter as a field, which is checked if its annotation is a plain type that fits its default."""
-    hint, default = parameter.annotation, parameter.default
+    hint = parameter.annotation
+    default = parameter.default
     hint = _WORDS.get(hint) if isinstance(hint, str) else hint
     if default is parameter.empty:
         return parameter.name, hint if hint in _PLAIN else Any, dataclasses.field()

@@ -66,7 +66,8 @@ class Plugin:
     def __post_init__(self) -> None:
         """Check every field against its annotation, then call ``check`` for conditions on several fields."""
         for name, (adapter, opaque) in _adapters(type(self)).items():
-            where, value = f"{type(self).__name__}.{name}", getattr(self, name)
+            where = f"{type(self).__name__}.{name}"
+            value = getattr(self, name)
             object.__setattr__(
                 self, name, _validated(where, adapter, value) if opaque else checked(where, adapter, value)
             )
@@ -162,7 +163,8 @@ def _adapters(cls: type) -> dict[str, tuple[TypeAdapter, bool]]:
 
 def _is_opaque(hint: Any) -> bool:
     """Return whether a field's value is left as it is: it is marked, or of a foreign class such as Tensor."""
-    metadata, kinds = getattr(hint, "__metadata__", ()), typing.get_args(hint)
+    metadata = getattr(hint, "__metadata__", ())
+    kinds = typing.get_args(hint)
     if Opaque in metadata:
         return True
     if hint is Any or typing.get_origin(hint) is typing.Literal:
@@ -255,7 +257,8 @@ def _plain(annotation: Any) -> Any:
     """Replace plug-in classes by instance checks: pydantic would rebuild dataclasses field by field."""
     if isinstance(annotation, type) and issubclass(annotation, Plugin):
         return InstanceOf[annotation]
-    origin, args = typing.get_origin(annotation), typing.get_args(annotation)
+    origin = typing.get_origin(annotation)
+    args = typing.get_args(annotation)
     if origin in (typing.Union, types.UnionType):
         return typing.Union[tuple(_plain(a) for a in args)]  # noqa: UP007 (built at run time)
     if origin is tuple:
@@ -344,7 +347,8 @@ def counts_steps(rate: object) -> bool:
 def schedules_in(part: Plugin, where: str = "") -> Iterator[tuple[str, Schedule]]:
     """Yield the schedules in a part and in all parts inside it, with their dotted paths."""
     for field in fields_of(type(part)):
-        value, path = getattr(part, field.name, None), f"{where}.{field.name}" if where else field.name
+        value = getattr(part, field.name, None)
+        path = f"{where}.{field.name}" if where else field.name
         entries = value if isinstance(value, tuple) and value and isinstance(value[0], Plugin) else ()
         for place, inner in [(f"{path}.{i}", v) for i, v in enumerate(entries)] or [(path, value)]:
             if isinstance(inner, Schedule):

@@ -57,7 +57,8 @@ class ComponentDecoupled(Data):
     def load(self) -> Dataset:
         """Draw the examples."""
         w = streams.normal(streams.key(self.seed, "decoupled", "optimum"), len(self.scales)).double()
-        x_train, x_test = self._inputs("train", self.examples), self._inputs("test", self.test)
+        x_train = self._inputs("train", self.examples)
+        x_test = self._inputs("test", self.test)
         y_train, y_test = ((x.double() @ w).float().unsqueeze(-1) for x in (x_train, x_test))
         return Dataset(
             x_train=x_train.numpy(),

@@ -72,8 +72,10 @@ class Quadratic(Data):
         root = torch.linalg.qr(design).Q * square_root(self.examples * self._curvatures())[:, None, :]
         x = (root @ self._directions().T).float()
         y = (x.double() @ self._optima()[:, :, None]).float()
-        x, y = x.flatten(0, 1), y.flatten(0, 1)
-        x64, y64 = x.double(), y.double()
+        x = x.flatten(0, 1)
+        y = y.flatten(0, 1)
+        x64 = x.double()
+        y64 = y.double()
         optimum = torch.linalg.solve(x64.T @ x64, x64.T @ y64).flatten()
         owner = torch.arange(self.clients).repeat_interleave(self.examples)
         return Dataset(

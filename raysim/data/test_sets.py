@@ -119,7 +119,8 @@ def _of_data(other: Data, data: Data, like: Dataset) -> Pair:
         same = all(theirs.notes.get(key) == like.notes.get(key) for key in ("features", "y", "tokens"))
         if not same or like.notes.get("standardize") == "per client":
             raise _no_rows()
-    own, needed = _vocabulary(other, theirs), _vocabulary(data, like)
+    own = _vocabulary(other, theirs)
+    needed = _vocabulary(data, like)
     if own is not None and own != needed and not (needed is None and isinstance(own, Tokenizer)):
         raise ConfigError(
             "its tokens are numbered by another vocabulary than the experiment's. Give both the same tokenizer, one "
@@ -163,7 +164,8 @@ def _vocabulary(data: Any, dataset: Dataset) -> object:
 
 def _bytes(dataset: Dataset) -> Mapping[str, list[float]] | None:
     """Return mean and std if the inputs are standardised bytes. Notes outlive later changes, such as UnitSphere's."""
-    noted, few = dataset.notes.get("bytes"), dataset.x_test[:_FEW]
+    noted = dataset.notes.get("bytes")
+    few = dataset.x_test[:_FEW]
     if not noted or few.dtype.kind != "f" or len(noted["mean"]) not in (1, few.shape[1]):
         return None
     again = standardised(as_bytes(few, noted["mean"], noted["std"]), noted["mean"], noted["std"])
@@ -211,7 +213,8 @@ def _several(x: AnyArray | Mapping[str, np.ndarray], like: Dataset) -> np.ndarra
     """Pack inputs by name."""
     names = [given.name for given in like.inputs]
     if not isinstance(x, Mapping) or sorted(x) != sorted(names):
-        one, own = "a single array", ", ".join(x) if isinstance(x, Mapping) else ""
+        one = "a single array"
+        own = ", ".join(x) if isinstance(x, Mapping) else ""
         raise ConfigError(f"its inputs are {own or one}, but the experiment's are {', '.join(names) or one}.")
     rows, inputs = packed("x", {name: x[name] for name in names})
     for got, needed in zip(inputs, like.inputs, strict=True):
@@ -225,7 +228,8 @@ def _several(x: AnyArray | Mapping[str, np.ndarray], like: Dataset) -> np.ndarra
 
 def _targets(value: Any, like: Dataset, encoded: bool = False) -> np.ndarray:
     """Return labels or targets in the form of the experiment's; if they are ``encoded``, labels are no names."""
-    own, names = like.y_test, has_classes(like) and not encoded
+    own = like.y_test
+    names = has_classes(like) and not encoded
     words = names and not isinstance(value, torch.Tensor) and np.asarray(value).dtype.kind in "USO"
     y = np.asarray(value).astype(str) if words else as_numbers("y", value)
     y = y[:, None] if y.ndim == 1 and own.shape[1:] == (1,) else y
@@ -239,7 +243,8 @@ def _targets(value: Any, like: Dataset, encoded: bool = False) -> np.ndarray:
     if names:
         labels, which_n = np.unique(y.astype(np.int64) if y.dtype.kind == "b" else y, return_inverse=True)
         return np.array(class_numbers("it", labels.tolist(), like), own.dtype)[which_n]
-    y, classes = y.astype(own.dtype), max(2, like.outputs)
+    y = y.astype(own.dtype)
+    classes = max(2, like.outputs)
     hidden = (y == HIDDEN) & (y.ndim > 1 and bool((own == HIDDEN).any() or like.y_train.min() == HIDDEN))
     if (wrong := ((y < 0) | (y >= classes)) & ~hidden).any():
         raise ConfigError(
@@ -279,7 +284,8 @@ def _changed(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair:
         ) from error
     if not isinstance(returned, (tuple, list)) or len(returned) != 2:
         raise ConfigError(f"change must return inputs and targets, (x, y), got {shown(type(returned))}.")
-    x, y = _inputs(returned[0], like, encoded=True), _targets(returned[1], like, encoded=True)
+    x = _inputs(returned[0], like, encoded=True)
+    y = _targets(returned[1], like, encoded=True)
     _require_examples(x, y)
     return x, y
 

@@ -85,11 +85,10 @@ class Text(Data):
                 + (f" {_WHOLE}" if len(speeches) > 1 else "")
             )
         train, test = zip(*(self._windows(stream) for stream in kept), strict=True)
-        x_train, x_test = (
-            np.concatenate([w[:, :-1] for w in train]),
-            np.concatenate([w[:, :-1] for w in test]),
-        )
-        y_train, y_test = np.concatenate([w[:, 1:] for w in train]), np.concatenate([w[:, 1:] for w in test])
+        x_train = np.concatenate([w[:, :-1] for w in train])
+        x_test = np.concatenate([w[:, :-1] for w in test])
+        y_train = np.concatenate([w[:, 1:] for w in train])
+        y_test = np.concatenate([w[:, 1:] for w in test])
         owner = np.repeat(np.arange(len(kept)), [len(w) for w in train])
         made = Dataset(
             *(np.ascontiguousarray(part) for part in (x_train, y_train, x_test, y_test)),

@@ -85,7 +85,8 @@ def resources(found: dict[str, Any], address: str) -> Finding:
     """Report the total and free resources of all nodes."""
     total, free = (_sum(node[kind] for node in found["nodes"]) for kind in ("has", "free"))
     heads = [node["address"] for node in found["nodes"] if node["head"]]
-    number, store = len(found["nodes"]), total["object_store_memory"] / GB
+    number = len(found["nodes"])
+    store = total["object_store_memory"] / GB
     what = (
         f"{_number(number, 'node')} alive, {_number(total['CPU'], 'CPU')} ({free['CPU']:g} free), "
         f"{_number(total['GPU'], 'GPU')} ({free['GPU']:g} free), object store {store:.1f} GB, "
@@ -114,7 +115,8 @@ def nodes(found: dict[str, Any]) -> list[Finding]:
 
 def _kind(alike: list[dict[str, Any]]) -> Finding:
     """Report a group of identical nodes, with the smallest memory among them."""
-    first, sees = alike[0], alike[0].get("gpus", [])
+    first = alike[0]
+    sees = alike[0].get("gpus", [])
     name = f"node {first['address']}" + (f" and {len(alike) - 1} more" if len(alike) > 1 else "")
     least = {kind: min(n["has"].get(kind, 0) for n in alike) for kind in ("memory", "object_store_memory")}
     cpus, gpus = (first["has"].get(kind, 0) for kind in ("CPU", "GPU"))
@@ -235,7 +237,8 @@ def _actors(found: dict[str, Any], bundle: dict[str, float], each: int = 1) -> s
 
 def shared(found: dict[str, Any]) -> Finding:
     """Check that every node can write to the storage and sees the files of the others."""
-    at, number = found["storage"], len(found["nodes"])
+    at = found["storage"]
+    number = len(found["nodes"])
     if at["errors"]:
         (node, error), *more = at["errors"].items()
         what = f"{at['where']}: {error} (on {node}{f' and {len(more)} more' if more else ''})"

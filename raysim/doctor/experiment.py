@@ -121,7 +121,8 @@ def to_come(found: dict[str, Any], bundle: dict[str, float]) -> int:
     for kind in sorted(limits["types"].values(), key=lambda kind: -bundles_on(kind["resources"], bundle)):
         existing = sum(_alike(has, kind["resources"]) for has in workers)
         number = max(0, min(kind["max"] - existing, left))
-        bundles, left = bundles + int(number) * bundles_on(kind["resources"], bundle), left - number
+        bundles = bundles + int(number) * bundles_on(kind["resources"], bundle)
+        left = left - number
     return bundles
 
 

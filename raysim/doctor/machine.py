@@ -53,7 +53,8 @@ def threads() -> Finding:
     """Compare torch's threads with the available cores."""
     import torch
 
-    here, wanted = cores(), os.environ.get("OMP_NUM_THREADS")
+    here = cores()
+    wanted = os.environ.get("OMP_NUM_THREADS")
     what = f"torch uses {torch.get_num_threads()} on {here} cores, OMP_NUM_THREADS is {wanted or 'not set'}"
     if torch.get_num_threads() > here:
         advice = f"Set OMP_NUM_THREADS to at most {here}: more threads than cores slow each other down."
@@ -172,7 +173,8 @@ def ray_runs() -> Finding:
             "See its logs in /tmp/ray/session_latest/logs. Runs with placement.actors: 0 work without Ray."
         )
         return Finding("problem", "ray starts", str(error), advice)
-    nodes, cpus = resources["nodes"], resources.get("CPU", 0)
+    nodes = resources["nodes"]
+    cpus = resources.get("CPU", 0)
     gpus = f", {resources['GPU']:g} GPUs" if resources.get("GPU") else ""
     what = f"yes: {nodes} node{'s' * (nodes != 1)}, {cpus:g} CPU{'s' * (cpus != 1)}{gpus}"
     return Finding("ok", "ray starts", what)

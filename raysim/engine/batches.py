@@ -76,7 +76,8 @@ class Examples:
         if self._x is None or self._y is None or len(self._x) < len(index):
             self.release()
             self._x, self._y = (t.new_empty(len(index), *t.shape[1:]) for t in (self.x, self.y))
-        x, y = self._x[: len(index)], self._y[: len(index)]
+        x = self._x[: len(index)]
+        y = self._y[: len(index)]
         return torch.index_select(self.x, 0, index, out=x), torch.index_select(self.y, 0, index, out=y)
 
 
@@ -105,10 +106,14 @@ class Batches:
         draws: bool = True,
         steps_C: np.ndarray | None = None,
     ) -> None:
-        self.examples, self.key_C, self.size_C = examples, key_C, examples.shards.sizes_N[ids_C]
-        self.keys, self.draws = keys, draws
+        self.examples = examples
+        self.key_C = key_C
+        self.size_C = examples.shards.sizes_N[ids_C]
+        self.keys = keys
+        self.draws = draws
         self.augment = examples.augment
-        start, sizes = examples.shards.start_N[ids_C], self.size_C
+        start = examples.shards.start_N[ids_C]
+        sizes = self.size_C
         self.steps_C = local.steps_of(sizes) if steps_C is None else steps_C
         self.steps = int(self.steps_C.max(initial=0))
         self.full = local.batch_size is None
@@ -134,7 +139,9 @@ class Batches:
         everyone = (a, b) == (0, len(self.size_C))
         if everyone and width in (None, self.width) and self.width <= self.size_C.max():
             return part  # nothing to cut off, as in most small rounds
-        part.size_C, part.steps_C, part.key_C = self.size_C[a:b], self.steps_C[a:b], self.key_C[a:b]
+        part.size_C = self.size_C[a:b]
+        part.steps_C = self.steps_C[a:b]
+        part.key_C = self.key_C[a:b]
         part.steps, part.width = (
             int(part.steps_C.max(initial=0)),
             width or min(self.width, int(part.size_C.max())),
@@ -147,7 +154,8 @@ class Batches:
 
     def during(self, steps: range) -> Batches:
         """The batches of some consecutive steps, which all clients take, numbered from 0."""
-        part, taken = copy.copy(self), slice(steps.start, steps.stop)
+        part = copy.copy(self)
+        taken = slice(steps.start, steps.stop)
         part.steps, part.steps_C, part._fixed = len(steps), np.full_like(self.steps_C, len(steps)), None
         if steps.start:  # or its steps would draw the same numbers as the round's first
             part.key_C = streams.key(self.key_C, "from step", steps.start)
@@ -169,20 +177,24 @@ class Batches:
         """The same batches with every client repeated, its copies one after the other."""
         if times == 1:
             return self
-        more, again = copy.copy(self), lambda t, axis: t.repeat_interleave(times, axis)
-        more.size_C, more.steps_C = self.size_C.repeat(times), self.steps_C.repeat(times)
-        more.key_C, more.index_KCB = again(self.key_C, 0), again(self.index_KCB, 1)
+        repeated = copy.copy(self)
+        repeated.size_C = self.size_C.repeat(times)
+        repeated.steps_C = self.steps_C.repeat(times)
+        repeated.key_C = self.key_C.repeat_interleave(times, 0)
+        repeated.index_KCB = self.index_KCB.repeat_interleave(times, 1)
         if self.weight_CKB is not None:
-            more.weight_CKB = again(self.weight_CKB, 0)
-        more._fixed, following = None, self.next
-        more.next = lambda: (after := following()) and after.repeated(times)
-        return more
+            repeated.weight_CKB = self.weight_CKB.repeat_interleave(times, 0)
+        repeated._fixed = None
+        following = self.next
+        repeated.next = lambda: (after := following()) and after.repeated(times)
+        return repeated
 
     def _index(
         self, local: Local, start_C: np.ndarray, padded: bool, first_C: np.ndarray | None = None
     ) -> Tensor:
         """Return the examples of every step, [K, C, B], and set their weights if batches are padded."""
-        device, batch = self.key_C.device, local.examples_per_step
+        device = self.key_C.device
+        batch = local.examples_per_step
         each = np.array([self.size_C, start_C, -(-self.size_C // (batch or 1))])[:, None, :, None]
         # For few numbers NumPy is several times as fast as torch. A GPU gets a single copy, and computes the rest.
         on_cpu = device.type == "cpu"
@@ -206,7 +218,8 @@ class Batches:
         elif batch and local.shuffle and self.steps:
             order_CEM = self._orders(batch, torch.as_tensor(size_1C1[0]))
             order_CEM = order_CEM.numpy() if on_cpu else order_CEM
-            client_1C1, epoch_KC1 = count(len(start_C)).reshape(1, -1, 1), step_K11 // per_epoch_1C1
+            client_1C1 = count(len(start_C)).reshape(1, -1, 1)
+            epoch_KC1 = step_K11 // per_epoch_1C1
             chosen_KCB = order_CEM[client_1C1, epoch_KC1, place_KCB.clip(max=order_CEM.shape[2] - 1)]
         if padded:
             valid_KCB = place_KCB < size_1C1
@@ -217,7 +230,9 @@ class Batches:
 
     def _orders(self, batch: int, size_C1: Tensor) -> Tensor:
         """Return the order of each client's examples in each epoch, [C, E, M], followed by positions beyond them."""
-        device, longest, shortest = self.key_C.device, int(self.size_C.max()), int(self.size_C.min())
+        device = self.key_C.device
+        longest = int(self.size_C.max())
+        shortest = int(self.size_C.min())
         epochs = (self.steps - 1) // -(-shortest // batch) + 1
         key_CE = streams.key(self.key_C[:, None], "order", torch.arange(epochs, device=device))
         draw = streams.bits(key_CE, longest)  # a client's draws do not depend on its stack
@@ -264,12 +279,15 @@ class Batches:
         while batches is not None:
             for k in range(step, 1 if batches.full else batches.steps):
                 yield batches.index_KCB[k, : batches.active(k)].reshape(-1)
-            batches, step = batches.next(), 0
+            batches = batches.next()
+            step = 0
 
     def _gather(self, index_CB: Tensor, rows: int, step: int, keep: bool) -> Batch:
-        flat, shape = index_CB.reshape(-1), index_CB.shape
+        flat = index_CB.reshape(-1)
+        shape = index_CB.shape
         x, y = self.examples.take(flat, keep, lambda: self._following(step + 1))
-        x, y = x.view(*shape, *x.shape[1:]), y.view(*shape, *y.shape[1:])
+        x = x.view(*shape, *x.shape[1:])
+        y = y.view(*shape, *y.shape[1:])
         weight = None if self.weight_CKB is None else self.weight_CKB[:rows, step]
         return Batch(x, y, weight, at_once=self.at_once)
 

@@ -79,7 +79,8 @@ class ClassWeights(Loss):
 
     def applied_to(self, data: Dataset) -> Dataset:
         """Compute balanced weights from the data."""
-        y, classes = data.y_train, data.outputs
+        y = data.y_train
+        classes = data.outputs
         if y.ndim != 1 or y.dtype.kind not in "iu":
             raise ConfigError(
                 f"ClassWeights needs one label for each example, [n] integers, but the targets are {y.dtype} "

@@ -75,7 +75,8 @@ class DenseNet(Model):
         """Require at least one block, and groups that divide the channels of every layer."""
         if not self.blocks:
             raise ConfigError("DenseNet.blocks must not be empty, got (). Write (4, 4, 4) for three blocks.")
-        channels, widths = 2 * self.growth, []
+        channels = 2 * self.growth
+        widths = []
         for layers in self.blocks:
             widths += [channels + i * self.growth for i in range(layers + 1)]
             channels = widths[-1] // 2

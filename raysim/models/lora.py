@@ -103,7 +103,8 @@ def adapted_layers(module: nn.Module) -> dict[str, Any]:
 
 def _warn_of_frozen(module: nn.Module, new: list[str]) -> None:
     """Warn of layers whose weights are not pretrained, and which neither train nor have an adapter."""
-    parameters, adapted = dict(module.named_parameters()), adapted_layers(module)
+    parameters = dict(module.named_parameters())
+    adapted = adapted_layers(module)
     frozen = [name for name in new if name in parameters and not parameters[name].requires_grad]
     layers = [(name.rpartition(".")[0], name) for name in frozen]
     patterns = list(
@@ -133,7 +134,8 @@ def is_transposed(layer: nn.Module) -> bool:
 
 def _can_adapt(module: nn.Module, name: str) -> bool:
     """Return whether a layer can have an adapter: it must compute W x itself, with W as a plain parameter."""
-    layer, owner = module.get_submodule(name), module.get_submodule(name.rpartition(".")[0])
+    layer = module.get_submodule(name)
+    owner = module.get_submodule(name.rpartition(".")[0])
     if "weight" not in layer._parameters or isinstance(owner, nn.MultiheadAttention):
         return False
     if isinstance(layer, nn.Conv2d):
@@ -175,7 +177,9 @@ def _adapt(layer: Any, rank: int, scale: float, dropout: float) -> None:
 
 def _adapted(layer: Any, inputs: tuple[Tensor, ...], named: dict[str, Tensor], out: Tensor) -> Tensor:
     """Add the adapter's output, computed in the adapter's precision, to the layer's."""
-    before, after, scale = getattr(layer, A), getattr(layer, B), layer.lora_scale
+    before = getattr(layer, A)
+    after = getattr(layer, B)
+    scale = layer.lora_scale
     [x] = (*inputs, *named.values())
     x = layer.lora_dropout(x.to(before.dtype))
     if isinstance(layer, nn.Conv2d):

@@ -80,7 +80,8 @@ def _narrow(first: nn.Conv2d, blocks: int, outputs: int) -> nn.Sequential:
 
 def _block(channels: int, width: int) -> nn.Module:
     """Build a block of two convolutions, which halves the image if it has more channels than the one before."""
-    stride, shorter = 1, None
+    stride = 1
+    shorter = None
     if width != channels:
         stride = 2
         shorter = nn.Sequential(nn.Conv2d(channels, width, 1, stride, bias=False), nn.BatchNorm2d(width))

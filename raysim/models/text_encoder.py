@@ -90,7 +90,8 @@ def _names(data: Dataset) -> list[str]:
 
 def _require_fit(network: Any, texts: Mapping[str, Any], tokens: int) -> None:
     """Refuse more tokens or positions than the network has, before a rare text meets the limit during the run."""
-    source, length = texts["pretrained"], texts["length"]
+    source = texts["pretrained"]
+    length = texts["length"]
     known = network.get_input_embeddings().num_embeddings
     if tokens > known:
         raise ConfigError(

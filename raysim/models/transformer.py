@@ -114,7 +114,8 @@ class _Attention(nn.Module):
 
     def __init__(self, width: int, heads: int, rotary: bool) -> None:
         super().__init__()
-        self.heads, self.rotary = heads, rotary
+        self.heads = heads
+        self.rotary = rotary
         self.qkv = nn.Linear(width, 3 * width)
         self.output = nn.Linear(width, width)
 
@@ -123,7 +124,8 @@ class _Attention(nn.Module):
         B, L, W = x_BLW.shape
         query, key, value = self.qkv(x_BLW).view(B, L, 3, self.heads, W // self.heads).permute(2, 0, 3, 1, 4)
         if self.rotary:
-            query, key = rotated(query), rotated(key)
+            query = rotated(query)
+            key = rotated(key)
         later_LL = torch.ones(L, L, dtype=torch.bool, device=x_BLW.device).triu(1)
         score_BHLL = (query / math.sqrt(query.shape[-1])) @ key.mT
         # Written out, as torch has no fused attention for a stack of clients on a CPU.
@@ -136,6 +138,7 @@ def rotated(x_BHLD: Tensor) -> Tensor:
     L, D = x_BHLD.shape[-2:]
     wavelength = BASE ** (-torch.arange(0, D, 2, device=x_BHLD.device) / D)
     angle_LD = torch.arange(L, device=x_BHLD.device)[:, None] * wavelength
-    cos, sin = angle_LD.cos().to(x_BHLD.dtype), angle_LD.sin().to(x_BHLD.dtype)
+    cos = angle_LD.cos().to(x_BHLD.dtype)
+    sin = angle_LD.sin().to(x_BHLD.dtype)
     a, b = x_BHLD.chunk(2, -1)
     return torch.cat([a * cos - b * sin, b * cos + a * sin], -1)

@@ -80,7 +80,8 @@ class PolyakStep(Optimizer):
         """Take one step, with a separate step size for each row."""
         loss_C, grad_CP = objective.value_and_grad(x_CP)
         _, square_C1, unit_C1 = rescaled(grad_CP, squared=True)
-        above_C1, last_C1 = loss_C.unsqueeze(1) - self.minimum, state["step"]
+        above_C1 = loss_C.unsqueeze(1) - self.minimum
+        last_C1 = state["step"]
         moves_C1 = (square_C1 * unit_C1 * unit_C1 >= SMALL**2) & (above_C1 > 0)
         step_C1 = above_C1 / unit_C1 / (self.c * square_C1) / unit_C1
         if not torch.compiler.is_compiling() and ((above_C1 < 0) & (loss_C < 0).unsqueeze(1)).all():

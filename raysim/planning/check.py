@@ -58,7 +58,8 @@ class Compared:
 
 def attempt(simulation: Simulation) -> dict[int, Compared]:
     """Predict and measure rounds; returns both by the number of actors."""
-    facts, where = calibrate(simulation, actors=2), Cluster(replace(here(), gpus=0), None, 1)
+    facts = calibrate(simulation, actors=2)
+    where = Cluster(replace(here(), gpus=0), None, 1)
     found = {}
     for actors in ACTORS:
         expected = predicted(simulation, facts, where, per_node=actors)
@@ -100,7 +101,8 @@ def main() -> int:
     Other processes only ever slow down a measurement, so the fastest of several attempts counts.
     """
     say = lambda line: print(line, flush=True)  # noqa: T201
-    busy, best = busy_share(), {}
+    busy = busy_share()
+    best = {}
     if busy > BUSY:
         say(f"{busy:.0%} of this machine is in use: stop other programs first.")
         return 2

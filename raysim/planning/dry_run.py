@@ -71,8 +71,10 @@ def dry_run(experiments: Mapping[str, Simulation], tell: Callable[[str], object]
             failed[label] = str(error)
             tell(f"{label}: failed. {error}")
             continue
-        here, there = in_one_process(whole, facts), h200.seconds(whole, facts) or 0.0
-        core_s, h200_s = core_s + here, h200_s + there
+        here = in_one_process(whole, facts)
+        there = h200.seconds(whole, facts) or 0.0
+        core_s = core_s + here
+        h200_s = h200_s + there
         tell(f"{label}: resumed; {duration(here)} on one core, {duration(there)} on an H200")
     _loaded.cache_clear()
     return Tried(len(experiments), failed, len(timed), core_s, h200_s)

@@ -39,7 +39,8 @@ def seconds(simulation: Simulation, facts: Calibration, clients: int | None = No
     """
     if not facts.operations:
         return None
-    each, precision = facts.round, simulation.execution.precision
+    each = facts.round
+    precision = simulation.execution.precision
     cohort = simulation.cohort_size(clients or facts.clients)
     together = facts.in_exchange(simulation, cohort)
     grown = cohort / facts.cohort if simulation.rule.waits else 1.0

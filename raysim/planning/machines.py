@@ -170,17 +170,16 @@ Workers = dict[str, tuple[Machine, int | None]]
 def _ray_up(tree: dict[str, Any]) -> tuple[Machine, Workers]:
     provider = _get(tree, "provider", dict, {})
     if provider.get("type") == "local":
-        own, addresses = here(), provider.get("worker_ips")
+        own = here()
+        addresses = provider.get("worker_ips")
         return own, {"local": (own, len(addresses) if isinstance(addresses, list) and addresses else None)}
     types = _get(tree, "available_node_types", dict, {})
     if not types:
         raise ConfigError(
             "it has no available_node_types. Name a file for `ray up`, such as cluster/aws.yaml."
         )
-    bodies, head = (
-        {name: _get(types, name, dict, {}) for name in types},
-        _get(tree, "head_node_type", str, ""),
-    )
+    bodies = {name: _get(types, name, dict, {}) for name in types}
+    head = _get(tree, "head_node_type", str, "")
     machines = {name: _node_type(name, body) for name, body in bodies.items()}
     workers = {
         name: (machines[name], _most(body, "max_workers")) for name, body in bodies.items() if name != head
@@ -190,7 +189,8 @@ def _ray_up(tree: dict[str, Any]) -> tuple[Machine, Workers]:
 
 def _node_type(name: str, body: dict[str, Any]) -> Machine:
     """A machine with the CPUs and GPUs that the file gives it; the rest is from the table."""
-    config, resources = _get(body, "node_config", dict, {}), _get(body, "resources", dict, {})
+    config = _get(body, "node_config", dict, {})
+    resources = _get(body, "resources", dict, {})
     kind = _get(config, "InstanceType", str, "") or _get(config, "machineType", str, "").rpartition("/")[2]
     kind = kind or _get(_get(config, "azure_arm_parameters", dict, {}), "vmSize", str, "")
     machine = instance(kind) or replace(UNKNOWN, name=kind)

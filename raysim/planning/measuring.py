@@ -243,7 +243,8 @@ def calibrate(
         whole = plain.ready
         launches, flops = operations(whole.network, whole.setup.dataset)
         if (short := _shortened(whole, flops)) is not measured:
-            measured, plain = short, coordinator_of(short)
+            measured = short
+            plain = coordinator_of(short)
         assert isinstance(plain.fleet, LocalFleet)
         fleet = _Meter(plain.fleet, clock)
         run = Coordinator(plain.ready, fleet, plain.log)
@@ -266,7 +267,9 @@ def calibrate(
 
 def _shortened(ready: Prepared, flops: int) -> Simulation:
     """The experiment with rounds and evaluations of about ``FLOPS``; itself if they take less than twice that."""
-    short, most, sizes_N = ready.simulation, FLOPS[ready.device], ready.shards.sizes_N
+    short = ready.simulation
+    most = FLOPS[ready.device]
+    sizes_N = ready.shards.sizes_N
     if not short.rule.waits and not short.rule.everyone and ready.cohort > COHORT:
         short = short.replaced(cohort=COHORT)
     factor = 3 * flops * short.cohort_size(len(sizes_N)) * float(short.local.work_of(sizes_N).mean()) / most
@@ -293,9 +296,12 @@ def _lengthened(found: Calibration, short: Prepared, whole: Prepared) -> Calibra
     if short is whole:
         return found
     work_N, short_N = (r.simulation.local.work_of(r.shards.sizes_N) - 1 for r in (whole, short))
-    steps, tests = _steps(whole), _tests(whole)
-    work, scale = float(work_N.sum() / max(1, short_N.sum())), tests / found.tests
-    each, memory = found.round, found.memory
+    steps = _steps(whole)
+    tests = _tests(whole)
+    work = float(work_N.sum() / max(1, short_N.sum()))
+    scale = tests / found.tests
+    each = found.round
+    memory = found.memory
     sizes = {
         "clients a round": (short.cohort, whole.cohort),
         "steps": (found.steps, steps),
@@ -342,7 +348,9 @@ class _Meter(LocalFleet):
     """All clients in this process; adds up what exchanges take and what would travel between machines."""
 
     def __init__(self, fleet: LocalFleet, clock: Clock) -> None:
-        self.host, self.setup, self.clock = fleet.host, fleet.setup, clock
+        self.host = fleet.host
+        self.setup = fleet.setup
+        self.clock = clock
         self.total: dict[str, float] = {}
 
     def _add(self, begin: float, **more: float) -> None:
@@ -352,17 +360,22 @@ class _Meter(LocalFleet):
             self.total[name] = self.total.get(name, 0.0) + value
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
-        begin, partials = self.clock(), super().exchange(exchange)
-        (found,), number = partials, len(exchange.plan.ids_C)
+        begin = self.clock()
+        partials = super().exchange(exchange)
+        (found,) = partials
+        number = len(exchange.plan.ids_C)
         back = _nbytes((found.rows, found.reports, found.bits_C)) / number
-        sent, sums = _nbytes((exchange.function, exchange.values)), _nbytes(found.nodes)
+        sent = _nbytes((exchange.function, exchange.values))
+        sums = _nbytes(found.nodes)
         counted = self._counted(exchange, found)
         self._add(begin, sent_bytes=sent, sum_bytes=sums, client_bytes=back, trained=number, **counted)
         return partials
 
     def _counted(self, exchange: Exchange, found: Partial) -> dict[str, float]:
         """Gradients of single examples, and of batches one after the other."""
-        local, work, sizes_C = self.setup.local, found.work, self.setup.shards.sizes_N[exchange.plan.ids_C]
+        local = self.setup.local
+        work = found.work
+        sizes_C = self.setup.shards.sizes_N[exchange.plan.ids_C]
         batches_C = work.rounds * exchange.plan.steps_C(local, sizes_C) + sum(work.steps)
         if local.optimizer.searches:
             batches_C = batches_C + FORWARD * np.asarray(found.reports.get("evaluations", 0.0))
@@ -372,12 +385,14 @@ class _Meter(LocalFleet):
         return {"examples": examples, "gradients": float((batches_C * each_C).max()) + work.passes}
 
     def mix(self, name: str, mixing: Mixing) -> int:
-        begin, width = self.clock(), super().mix(name, mixing)
+        begin = self.clock()
+        width = super().mix(name, mixing)
         self._add(begin, mixings=1, mixed_bytes=4 * width)
         return width
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
-        begin, rows = self.clock(), super().fetch(name, ids)
+        begin = self.clock()
+        rows = super().fetch(name, ids)
         self._add(begin, fetched_bytes=rows.nbytes)
         return rows
 
@@ -414,10 +429,15 @@ def measured_rounds(
     _advance(run, 1)
     warm()
     ahead = lambda: len(flight.rows) if (flight := run.server.state.flight) else 0
-    begin, first, held, turns, spent = clock(), run.server.round, ahead(), 0, 0.0
+    begin = clock()
+    first = run.server.round
+    held = ahead()
+    turns = 0
+    spent = 0.0
     while (turns < rounds and spent < LONG_S) or (turns * turn < MOST and spent < seconds):
         _advance(run, turn)
-        turns, spent = turns + 1, clock() - begin
+        turns = turns + 1
+        spent = clock() - begin
     # Clients may be trained ahead of time, many at once. End with as many updates waiting as at the start.
     for _ in range(turn):
         if ahead() >= held:
@@ -443,13 +463,13 @@ def _advance(run: Coordinator, rounds: int) -> None:
 def _facts(
     simulation: Simulation, run: Coordinator, fleet: _Meter, round: Round, calls: Calls
 ) -> Calibration:
-    ready, host, sizes_N = run.ready, fleet.host, run.ready.shards.sizes_N
+    ready = run.ready
+    host = fleet.host
+    sizes_N = run.ready.shards.sizes_N
     parts = list(tested(ready.setup.dataset))
-    data, test, work_N = (
-        host.examples,
-        [array for part in parts for array in host.measured.of(part)],
-        ready.simulation.local.work_of(sizes_N),
-    )
+    data = host.examples
+    test = [array for part in parts for array in host.measured.of(part)]
+    work_N = ready.simulation.local.work_of(sizes_N)
     kept = {name: rows_CP[0].nbytes for name, rows_CP in host.rows.tensors.items()}
     return Calibration(
         experiment=origin.experiment_text(simulation),
@@ -511,7 +531,8 @@ def _on_actors(
         fleet.close()
     actor_s = max(0.0, all_s - one_s) / (number - 1) if number > 1 else one_s / 2
     calls = Calls(True, max(0.0, one_s - actor_s), actor_s, start_s, process_bytes=process_bytes)
-    each, together = found.round, found.in_exchange(measured, found.cohort)
+    each = found.round
+    together = found.in_exchange(measured, found.cohort)
     blocks = number_of_blocks(together, run.ready.block, run.ready.shares)
     work_s = each.work_s * max(busiest_share(blocks, number), found.largest / together)
     more_s = round_s - each.coordinator_s - work_s - each.exchanges * all_s

@@ -119,7 +119,8 @@ def actors_per_node(simulation: Simulation, cluster: Cluster, per_gpu: int = 1) 
     Raises:
         ConfigError: a node is too small for one.
     """
-    worker, each = cluster.worker, simulation.placement.cpus_per_actor
+    worker = cluster.worker
+    each = simulation.placement.cpus_per_actor
     number = worker.gpus * per_gpu or int(worker.cpus / each + 1e-9)
     if number < 1:
         raise ConfigError(
@@ -162,7 +163,8 @@ def predicted(
     form = facts.row_floats, device, facts.steps, facts.form, facts.most
     block = simulation.execution.block or choose_block(cohort, *form)
     case = _Case(simulation, facts, cluster, per_node, clients, cohort, block, speed)
-    found, twice = case.predict(), replace(case, cluster=replace(cluster, nodes=2 * cluster.nodes)).cost()
+    found = case.predict()
+    twice = replace(case, cluster=replace(cluster, nodes=2 * cluster.nodes)).cost()
     gain = found.round_s / max(twice.seconds, 1e-12)
     doubled = f"Twice the nodes: {duration(twice.seconds)} a round, {gain:.2f} times as fast."
     full = [f"It does not fit: {name} would be {share:.0%} full." for name, share in found.full.items()]
@@ -231,13 +233,17 @@ class _Case:
         return next((value for value in vars(self.simulation.rule).values() if isinstance(value, kind)), None)
 
     def predict(self) -> Prediction:
-        facts, cluster, sim = self.facts, self.cluster, self.simulation
-        cost, memory = self.cost(), self.memory()
+        facts = self.facts
+        cluster = self.cluster
+        sim = self.simulation
+        cost = self.cost()
+        memory = self.memory()
         evaluation_s = facts.evaluation_s * self._slowest(facts.chunks) + facts.calls.call_s
         evaluation_s += facts.calls.actor_s * min(facts.chunks, self.actors)
         data_s = cluster.nodes * self.sizes.data / _rate(cluster.head) if cluster.head else 0.0
         whole_s = facts.calls.start_s + data_s + sim.rounds * cost.seconds + _evaluations(sim) * evaluation_s
-        idle, seconds = max(0, self.actors - self.blocks), (cost.seconds, evaluation_s, whole_s)
+        idle = max(0, self.actors - self.blocks)
+        seconds = (cost.seconds, evaluation_s, whole_s)
         sizes = self.actors, idle, self.blocks, self.clients, self.cohort
         return Prediction(*sizes, *seconds, cost, memory, self._busy(cost, memory))
 
@@ -248,7 +254,8 @@ class _Case:
             pieces: equal pieces of the work.
             least: the part of it that cannot be divided.
         """
-        worker, measured = self.cluster.worker, self.facts.calls.slowdown
+        worker = self.cluster.worker
+        measured = self.facts.calls.slowdown
         units = worker.gpus or worker.cpus
         share = max(busiest_share(pieces, self.actors), least)
         share = max(share, min(1.0, share * min(pieces, self.per_node)) / units)
@@ -258,13 +265,21 @@ class _Case:
 
     def cost(self) -> Cost:
         """What a round takes."""
-        facts, each, calls, head = self.facts, self.facts.round, self.facts.calls, self.cluster.head
-        grown, cohort, busy = self.cohort / facts.cohort, self.cohort, min(self.actors, self.blocks)
-        moving, exchanges = cohort, each.exchanges
+        facts = self.facts
+        each = self.facts.round
+        calls = self.facts.calls
+        head = self.cluster.head
+        grown = self.cohort / facts.cohort
+        cohort = self.cohort
+        busy = min(self.actors, self.blocks)
+        moving = cohort
+        exchanges = each.exchanges
         if (
             not self.simulation.rule.waits
         ):  # a round has the same arrivals in any cohort; wider exchanges are rarer
-            grown, cohort, moving = 1.0, facts.together, each.trained
+            grown = 1.0
+            cohort = facts.together
+            moving = each.trained
             exchanges *= facts.together / self.together
         nodes = math.ceil(busy / self.per_node)
         edges, swapped, pairs = self._mixing(busy)
@@ -298,13 +313,17 @@ class _Case:
 
     def _mixing(self, actors: int) -> tuple[float, float, float]:
         """Entries of the mixing matrix, bytes that travel between actors, and pairs of these, in a round."""
-        topology, known, each = self._part_of_rule(Topology), self.facts.clients, self.facts.round
+        topology = self._part_of_rule(Topology)
+        known = self.facts.clients
+        each = self.facts.round
         if topology is None:
             return 0.0, 0.0, 0.0
         edges = topology.mixing(known, 0).nnz
         degree = self.clients if edges > known * known / 2 else edges / known
         written = self.clients if self.clients * degree <= EDGES else known
-        rows, pairs, rounds = 0, 0, range(8 if topology.varies else 1)
+        rows = 0
+        pairs = 0
+        rounds = range(8 if topology.varies else 1)
         for r in rounds:
             to, of = topology.mixing(written, r).nonzero()
             to_actor, of_actor = (index.astype(np.int64) * actors // written for index in (to, of))
@@ -346,7 +365,9 @@ class _Case:
         return facts.calls.process_bytes + RAY_HEAD_BYTES + data + server + answers
 
     def _busy(self, cost: Cost, memory: Memory) -> dict[str, float]:
-        worker, head, rows = self.cluster.worker, self.cluster.head, self.facts.round.client_bytes
+        worker = self.cluster.worker
+        head = self.cluster.head
+        rows = self.facts.round.client_bytes
         busy = {
             "training on the actors": cost.training_s / cost.seconds,
             "network of the head": cost.head_network_s / cost.seconds,
@@ -375,7 +396,10 @@ class _Case:
 
     def notes(self) -> list[str]:
         """What the numbers rest on, what they leave out, and advice."""
-        facts, cluster, worker, head = self.facts, self.cluster, self.cluster.worker, self.cluster.head
+        facts = self.facts
+        cluster = self.cluster
+        worker = self.cluster.worker
+        head = self.cluster.head
         notes = [
             "Not included: probes, checkpoints, stop rules, lost machines and other users of the cluster."
         ]
@@ -442,7 +466,9 @@ def as_json(prediction: Prediction) -> dict[str, Any]:
 
 def rows(prediction: Prediction) -> list[tuple[str, str]]:
     """Return the prediction as lines of a table."""
-    p, each, used = prediction, prediction.round, prediction.memory
+    p = prediction
+    each = prediction.round
+    used = prediction.memory
     size = lambda value: data_size(8 * value)
     parts = {
         "training": each.training_s,

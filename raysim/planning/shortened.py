@@ -49,7 +49,8 @@ class FewerTests(Data):
     def load(self) -> Dataset:
         """See ``Data``."""
         whole = loading.load(self.data)
-        x, chosen = whole.x_test, _spaced(len(whole.y_test), self.tests)
+        x = whole.x_test
+        chosen = _spaced(len(whole.y_test), self.tests)
         x = x.rows(chosen) if isinstance(x, FileArray) else x[chosen]
         # A user's arrays may be used again, and raysim's own data sets are sorted in place.
         return replace(read_only(whole), x_test=x, y_test=whole.y_test[chosen])
@@ -108,9 +109,12 @@ def with_less_work(simulation: Simulation, sizes_N: np.ndarray, factor: float) -
     fewer = min(cohort, max(CLIENTS, math.ceil(cohort / factor)))
     if fewer < cohort and not simulation.rule.everyone and follows_cohort(simulation.selection):
         with contextlib.suppress(ConfigError):  # the rule or the server's waiting needs more clients
-            simulation, factor = simulation.replaced(cohort=fewer), factor * fewer / cohort
-    local, size = simulation.local, int(sizes_N.max())
-    steps, batch = int(local.steps_of(sizes_N).max()), min(size, local.batch_size or size)
+            simulation = simulation.replaced(cohort=fewer)
+            factor = factor * fewer / cohort
+    local = simulation.local
+    size = int(sizes_N.max())
+    steps = int(local.steps_of(sizes_N).max())
+    batch = min(size, local.batch_size or size)
     wanted = steps * batch / factor
     if factor <= 1 or not steps:
         return simulation

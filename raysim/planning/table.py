@@ -37,7 +37,8 @@ def table(simulation: Simulation, facts: Calibration, speed: float) -> str:
         facts: its calibration.
         speed: how many times faster a GPU is than what was measured.
     """
-    worker, head = instance(WORKER), instance(HEAD)
+    worker = instance(WORKER)
+    head = instance(HEAD)
     assert worker is not None
     clusters = [Cluster(worker, head, gpus) for gpus in GPUS]
     lines = ["| clients | " + " | ".join(f"{gpus:,} GPU{'s' * (gpus > 1)}" for gpus in GPUS) + " |"]

@@ -9,7 +9,8 @@ from raysim.simulation import Simulation
 
 def unlimited(simulation: Simulation) -> Simulation:
     """Return an experiment without stop rules, and without the budget of ``Local.privacy``."""
-    local, privacy = simulation.local, simulation.local.privacy
+    local = simulation.local
+    privacy = simulation.local.privacy
     if privacy is not None and privacy.epsilon is not None:  # any noise takes the same time
         local = replace(
             local, privacy=replace(privacy, noise_multiplier=privacy.noise_multiplier or 1.0, epsilon=None)

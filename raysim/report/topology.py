@@ -48,7 +48,8 @@ def draw_topology(topology: Topology, clients: int) -> Figure:
     _draw_matrix(matrix, topology.mixing(clients, 0), clients, "W of round 0" if topology.varies else "W")
     mixes = ""
     if repeats:
-        b, over = beta(topology, clients), f" over {rounds} rounds" if rounds > 1 else ""
+        b = beta(topology, clients)
+        over = f" over {rounds} rounds" if rounds > 1 else ""
         mixes = f": β = {b:.4f}, spectral gap {1 - b:.3g}{over}"
     plural = "s" * (clients != 1)
     figure.suptitle(
@@ -121,7 +122,8 @@ def _circle(number: int) -> np.ndarray:
 def edges_of(W: csr_array) -> np.ndarray:
     """Return sender and receiver of each edge, [E, 2]; an edge in both directions once."""
     entry = W.tocoo()
-    sender, receiver = entry.coords[1].astype(np.int64), entry.coords[0].astype(np.int64)
+    sender = entry.coords[1].astype(np.int64)
+    receiver = entry.coords[0].astype(np.int64)
     back = np.isin(receiver * len(W.indptr) + sender, sender * len(W.indptr) + receiver)
     keep = (sender < receiver) | (~back & (sender != receiver))
     return np.stack([sender, receiver], axis=1)[keep]
@@ -172,7 +174,8 @@ def _draw_matrix(axes: Axes, W: csr_array, n: int, name: str) -> None:
     seen = np.ma.masked_equal(weight, 0)
     look: dict[str, Any] = {"vmin": 0}
     if block > 1:
-        low, high = float(seen.min()), float(seen.max())
+        low = float(seen.min())
+        high = float(seen.max())
         look = {"norm": LogNorm(low, max(high, 1.01 * low))}
     image = axes.imshow(
         seen, cmap="viridis_r", extent=(-0.5, edge, edge, -0.5), interpolation="nearest", **look

@@ -55,7 +55,8 @@ class ADPSGD(Asynchronous):
 
     def arrive(self, arrivals: Arrivals, server: Server) -> Server:
         """Average with a neighbour and add the update."""
-        i, change_P = int(arrivals.ids[0]), arrivals.sum()
+        i = int(arrivals.ids[0])
+        change_P = arrivals.sum()
         first_P = server.state.get(f"{MODEL}first", server.x_P)  # the initial model of all workers
         of = lambda worker: server.state.get(f"{MODEL}{worker}", first_P)
         j = self.neighbour(i, arrivals.working, arrivals.key("neighbour"))

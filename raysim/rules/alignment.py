@@ -237,7 +237,8 @@ def aligned_update(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float) -> 
 
 def _neutral(cohort: Cohort) -> Tensor:
     """Each client's α(K-1)/2, [C, 1]."""
-    more_C, lr = np.maximum(cohort.steps_C - 1, 0), cohort.lr
+    more_C = np.maximum(cohort.steps_C - 1, 0)
+    lr = cohort.lr
     if isinstance(lr, Tensor):  # a column: the clients belong to several experiments
         return lr * torch.from_numpy(more_C / 2).to(lr).unsqueeze(1)
     return torch.from_numpy(lr * more_C / 2).unsqueeze(1)

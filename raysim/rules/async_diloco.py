@@ -120,16 +120,21 @@ class AsyncDiLoCo(Asynchronous):
         s_C = (1.0 + arrivals.staleness_C) ** -self.power
         if self.arrivals > 1:
             return outer_step(server, -arrivals.sum(s_C / arrivals.number), self.lr, self.momentum)
-        x_P, lr, state = server.x_P, at_round(self.lr, server.round), server.state
+        x_P = server.x_P
+        lr = at_round(self.lr, server.round)
+        state = server.state
         zero_P = torch.zeros_like(x_P)
-        velocity_P, mean_P = state.get("velocity", zero_P), state.get("buffer", zero_P)
+        velocity_P = state.get("velocity", zero_P)
+        mean_P = state.get("buffer", zero_P)
         buffered = int(state.get("buffered", 0))
         for step_P in arrivals.each(-s_C / self.buffer):
-            mean_P, buffered = mean_P + step_P, buffered + 1
+            mean_P = mean_P + step_P
+            buffered = buffered + 1
             if buffered >= self.buffer:
                 velocity_P = torch.add(mean_P, velocity_P, alpha=self.momentum)
                 step_P = torch.add(step_P, velocity_P, alpha=self.momentum)
-                mean_P, buffered = zero_P, 0
+                mean_P = zero_P
+                buffered = 0
             x_P = torch.add(x_P, step_P, alpha=-lr)
         kept = {"buffer": mean_P, "buffered": torch.tensor(buffered)} if self.buffer > 1 else {}
         return server.at(x_P, velocity=velocity_P, **kept)

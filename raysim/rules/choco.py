@@ -86,7 +86,8 @@ class ChocoSGD(Rule):
 def correct(cohort: Cohort, compressor: Compressor | None, consensus: float) -> None:
     """Train, move towards the neighbours' estimates, and compute the correction q_i of each client's own estimate."""
     adapt(cohort)
-    x_CP, estimate_CP = own(cohort), kept(cohort, "estimate")
+    x_CP = own(cohort)
+    estimate_CP = kept(cohort, "estimate")
     message_CP = kept(cohort, "message")
     torch.sub(kept(cohort, "mixed"), estimate_CP, out=message_CP)
     add(x_CP, message_CP, consensus)

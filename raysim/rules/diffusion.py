@@ -93,7 +93,8 @@ class ExactDiffusion(Rule):
 
 def adapt_and_correct(cohort: Cohort) -> None:
     """Compute ψ_i = x_i - η g_i, and replace x_i by φ_i. Before the first round ψ_i' is x_i."""
-    x_CP, adapted_CP = own(cohort), own(cohort, "adapted")
+    x_CP = own(cohort)
+    adapted_CP = own(cohort, "adapted")
     new_CP = cohort.train(x_CP)
     x_CP.sub_(adapted_CP).add_(new_CP)
     adapted_CP.copy_(new_CP)
@@ -105,7 +106,8 @@ def stochastic(matrix_NN: csr_array, share: float) -> csr_array:
     The corrections accumulate over rounds, and with them any rounding error of the weights: with thirds in float32 the
     clients' mean would drift from the optimum by about 1e-7 in every round.
     """
-    W, every = coo_array(matrix_NN), np.arange(len(matrix_NN.indptr) - 1)
+    W = coo_array(matrix_NN)
+    every = np.arange(len(matrix_NN.indptr) - 1)
     row, column = (index[W.row != W.col] for index in (W.row, W.col))
     weight = np.round(share * W.data[W.row != W.col] * 2**24) / 2**24
     own = 1 - np.bincount(row, weight, len(every))

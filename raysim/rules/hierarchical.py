@@ -115,7 +115,8 @@ class Hierarchical(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Clients receive their group's model and send their update; at the end of a period, so do the groups."""
-        groups, link = clients.groups, Link(self.up, self.down, self.latency)
+        groups = clients.groups
+        link = Link(self.up, self.down, self.latency)
         if not server.round:
             self._warn_of_compressors(clients.trained_shapes)
         kept = dict(server.state.rule) or self._begun(server, server.x_P, groups.group_N)

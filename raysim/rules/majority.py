@@ -125,7 +125,8 @@ class MajorityVote(Rule):
         sum_P = clients.sum(first_gradient, x_P, compressor=vote)
         clients.ignore_diverged_clients()
         clients.note("vote_margin", sum_P.abs().mean().item() / clients.number)
-        lr, coin = at_round(self.lr, server.round), clients.key("ties") if self.ties == "random" else None
+        lr = at_round(self.lr, server.round)
+        coin = clients.key("ties") if self.ties == "random" else None
         if not self.feedback:
             return server.at(server.x_P - lr * sign(sum_P, coin))
         wanted_P = sum_P / clients.number + server.state.get("error", torch.zeros_like(sum_P))

@@ -76,7 +76,8 @@ def offer(cohort: Cohort) -> None:
 
 def outer_step(cohort: Cohort, lr: float, momentum: float, pull: float) -> None:
     """Move each model by its velocity, once the rows are mixed."""
-    x_CP, velocity_CP = own(cohort), kept(cohort, "velocity").mul_(momentum)
+    x_CP = own(cohort)
+    velocity_CP = kept(cohort, "velocity").mul_(momentum)
     add(velocity_CP, own(cohort, "change"), lr)
     add(velocity_CP, own(cohort, "mixed").sub_(x_CP), pull)
     x_CP.add_(velocity_CP)

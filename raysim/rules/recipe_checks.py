@@ -21,7 +21,8 @@ def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
     Raises:
         ConfigError: the message names the fields to change.
     """
-    rule, local = simulation.rule, simulation.local
+    rule = simulation.rule
+    local = simulation.local
     for path, schedule in schedules_in(simulation):  # type: ignore[arg-type]  # it is a plug-in
         if schedule.by_step:
             _fit_steps(f"{path} is {shown(schedule)}", path.startswith("local."), rule, local)
@@ -33,7 +34,8 @@ def fit_recipe(simulation: Experiment, clients: int, cohort: int) -> None:
 
 def _fit_kept_mean(simulation: Experiment, everyone: bool) -> None:
     """Require that a round replaces each client's model by the plain mean of all, or not at all."""
-    rule, devices = simulation.rule, simulation.devices
+    rule = simulation.rule
+    devices = simulation.devices
     others = {
         f"the rule {type(rule).__name__}": not trait(rule, "takes_plain_mean", inherited=False),
         "a server optimiser": getattr(rule, "server", None),

@@ -72,7 +72,9 @@ class GradientTracking(Rule):
 
 def track(cohort: Cohort) -> None:
     """Add the gradient's change to the mixed tracker y_i, and step along it."""
-    x_CP, y_CP, last_CP = own(cohort), kept(cohort, "tracker"), kept(cohort, "gradient")
+    x_CP = own(cohort)
+    y_CP = kept(cohort, "tracker")
+    last_CP = kept(cohort, "gradient")
     grad_CP = cohort.gradient(x_CP, step=0)
     y_CP.add_(grad_CP).sub_(last_CP)
     last_CP.copy_(grad_CP)

@@ -93,8 +93,11 @@ class Coordinator:
         record: RunRecord | None = None,
         *listeners: Listener,
     ) -> None:
-        self.ready, self.simulation, self.fleet = ready, ready.simulation, fleet
-        self.log, self.record = log or EventLog(), record or RunRecord()
+        self.ready = ready
+        self.simulation = ready.simulation
+        self.fleet = fleet
+        self.log = log or EventLog()
+        self.record = record or RunRecord()
         self.listeners: tuple[Listener, ...] = (self.record, *listeners, self.log)
         self._stepper = stepper_for(ready, fleet)
         self.evaluator = Evaluator(ready, fleet)
@@ -170,7 +173,8 @@ class Coordinator:
     def _end(self, status: str, round: int) -> Outcome:
         reason = self.ending.reason if status == "finished" else ""
         self.tell(Ended(status, round, reason))
-        ready, tally = self.ready, self.tally
+        ready = self.ready
+        tally = self.tally
         return Outcome(
             status,
             self.server,
@@ -233,7 +237,8 @@ class Coordinator:
 
     def _train(self) -> _Trained:
         """Choose the next round's clients and run the rule, with the measurements that need the server before it."""
-        begin, server = time.perf_counter(), self.server
+        begin = time.perf_counter()
+        server = self.server
         with self._seeded(server.round, "cohort"):
             clients = self.clients()
         if not self.is_evaluated(server.round + 1):
@@ -296,7 +301,8 @@ class Coordinator:
 
     def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> Verdict:
         """Decide whether a round counts, and if so continue from the server after it."""
-        tally, measured = dataclasses.replace(self.tally), clients.measured()
+        tally = dataclasses.replace(self.tally)
+        measured = clients.measured()
         tally.add(clients, seconds)
         examples = examples_seen(clients, self.simulation.local, self.ready.shards.sizes_N)
         tally.see(examples, self._tokens_per_example)
@@ -308,7 +314,8 @@ class Coordinator:
         if self.record.needs_checkpoint(after):  # now, rather than after the last round
             for entries in (after.state.rule, *after.state.uplink.values()):
                 require_storable(entries)
-        self.server, self.measured = after, measured
+        self.server = after
+        self.measured = measured
         if stops_of(self.simulation):
             self.ending.see(measured | self._totals(), evaluated=False)
             self.ending.foresee(self.tally.seconds + seconds, after.round)
@@ -316,7 +323,8 @@ class Coordinator:
 
     def finish_round(self, clients: Clients | Arrivals) -> None:
         """Evaluate the model and write a checkpoint if they are due."""
-        sim, round = self.simulation, self.server.round
+        sim = self.simulation
+        round = self.server.round
         if self.is_evaluated(round):
             self._evaluate(clients)
         measured = clients.measured() | self._spent() | self._guarantee.withdrawn(self.server)
@@ -389,12 +397,14 @@ class Coordinator:
 
     def _totals(self, server: Server | None = None, tally: Tally | None = None) -> dict[str, float]:
         """Return the run's totals by metric: so far, or as they would be with this server and tally."""
-        server, tally = server or self.server, tally or self.tally
+        server = server or self.server
+        tally = tally or self.tally
         return {"round": server.round, **self._spent(server), **tally.row()}
 
     def _spent(self, server: Server | None = None) -> dict[str, float]:
         """Return the totals that the server's state holds: simulated time, and bits above the groups."""
-        ready, state = self.ready, (server or self.server).state
+        ready = self.ready
+        state = (server or self.server).state
         times = times_of(state, ready.times) if ready.times else {}
         return times if ready.channel.group_N is None else times | top_bits(state)
 
@@ -412,10 +422,13 @@ class Coordinator:
         last = self.record.last
         self.fleet.load_rows(last.rows() if last else [])
         if last is None:
-            self.tally, self.server, self.measured = self._new_tally(), Server(self.ready.initial()), {}
+            self.tally = self._new_tally()
+            self.server = Server(self.ready.initial())
+            self.measured = {}
             self.begin()
             return
-        self.tally, self.server = Tally(**last.manifest.get("tally", {})), last.server(self.ready.P)
+        self.server = last.server(self.ready.P)
+        self.tally = Tally(**last.manifest.get("tally", {}))
         require_counted(self.simulation, self.tally.row())
         self.measured = last.manifest.get("measured", {})
         self.keeps_rows = last.manifest["row_files"] > 0
@@ -481,7 +494,8 @@ def server_after(rule: Rule, clients: Any, server: Server) -> Server:
     Raises:
         ConfigError: it returned something else, or parameters of another shape.
     """
-    after, name = rule.round(clients, server), f"{type(rule).__name__}.round"
+    after = rule.round(clients, server)
+    name = f"{type(rule).__name__}.round"
     if not isinstance(after, Server):
         raise ConfigError(
             f"{name} must return the server after the round, got {shown(after)}. End it with 'return "

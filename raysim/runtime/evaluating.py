@@ -53,8 +53,11 @@ class Evaluator:
     """
 
     def __init__(self, ready: Prepared, fleet: RunFleet) -> None:
-        self.ready, self.fleet, self.settings = ready, fleet, ready.simulation.evaluation
-        self.held, metrics = ready.shards.held, self.settings.metrics
+        self.ready = ready
+        self.fleet = fleet
+        self.settings = ready.simulation.evaluation
+        self.held = ready.shards.held
+        metrics = self.settings.metrics
         self.directions = {"loss": "min", "accuracy": "max"} | {m.column: m.better for m in metrics}
         self.models = _measured_models(ready)
         if self.settings.statistics == "reestimated" and not ready.network.statistics:
@@ -84,7 +87,8 @@ class Evaluator:
 
     def with_statistics(self, server: Server) -> Server:
         """The server with running statistics of all training examples, if ``Evaluation.statistics`` asks for them."""
-        ready, network = self.ready, self.ready.network
+        ready = self.ready
+        network = self.ready.network
         if self.settings.statistics == "averaged" or not ready.statistics:
             return server
         x_P = whole_model(server).clone()
@@ -117,7 +121,8 @@ class Evaluator:
         if VALIDATION in self.held:
             row |= {f"val_{name}": value for name, value in self._pooled(x_P, VALIDATION).items()}
         row |= self._on_named_sets(x_P)
-        every, before = self.settings.every or 1, server.round - self.ready.simulation.evaluate_every
+        every = self.settings.every or 1
+        before = server.round - self.ready.simulation.evaluate_every
         due = server.round // every > before // every or ends(row)
         if not due or not {CLIENTS_TEST, UNSEEN} & set(self.held):
             return row, None
@@ -150,7 +155,8 @@ class Evaluator:
 
     def _on_named_sets(self, x_P: Tensor) -> dict[str, float]:
         """The columns of all further test sets."""
-        data, row = self.ready.setup.dataset, {}
+        data = self.ready.setup.dataset
+        row = {}
         for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
             try:
                 found = (
@@ -178,7 +184,8 @@ class Evaluator:
                 m.column: m.of_cross_entropy(row["loss"]) for m in self.settings.metrics
             }
             return row | derived
-        scores, y = self.fleet.scores(x_P, part, True), torch.from_numpy(self._targets(part))
+        scores = self.fleet.scores(x_P, part, True)
+        y = torch.from_numpy(self._targets(part))
         assert scores.out_n is not None
         metrics = {"loss": float(scores.loss_n.mean(dtype=np.float64))}
         if scores.hits_n is not None:
@@ -208,7 +215,8 @@ class Evaluator:
 
     def _training_clients(self, server: Server) -> list[ClientNumbers]:
         """Metrics of each model for the evaluated clients that train."""
-        x_P, personal = whole_model(server), tuple(m for m in self.models if m != "server")
+        x_P = whole_model(server)
+        personal = tuple(m for m in self.models if m != "server")
         is_lazy = isinstance(self.ready.setup.dataset.x_train, LazyArray)
         if is_lazy and len(self.ids) < self.ready.shards.number:
             # Scores of whole sets would read the examples of all clients.
@@ -223,11 +231,13 @@ class Evaluator:
 
     def _client_models(self, server: Server, models: tuple[str, ...]) -> list[ClientNumbers]:
         """Metrics of models that clients keep or fine-tune."""
-        ready, parts = self.ready, tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
+        ready = self.ready
+        parts = tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
         plan = ready.planned(self.ids, server.round)
         shared = models, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
         reports = self._exchanged(Exchange(own_models.measured, shared, plan, "none", measure=True)).reports
-        place, numbers = np.argsort(plan.ids_C), []
+        place = np.argsort(plan.ids_C)
+        numbers = []
         for model, part in itertools.product(models, parts):
             keys = {name: own_models.key(model, part, name) for name in self.directions}
             columns = {name: reports[key][place] for name, key in keys.items() if key in reports}
@@ -250,7 +260,8 @@ class Evaluator:
         """One row for each evaluated client. Those that never train come last."""
         import pandas as pd  # imported late, because it takes half a second
 
-        parts, shards = [], self.ready.shards
+        parts = []
+        shards = self.ready.shards
         if training:
             parts.append(self._rows(round, self.ids, shards, self.ids, training))
         if unseen:
@@ -308,7 +319,8 @@ def _measured_models(ready: Prepared) -> tuple[str, ...]:
     Raises:
         ConfigError: none of the requested models exists.
     """
-    rule, wanted = ready.simulation.rule, ready.simulation.evaluation
+    rule = ready.simulation.rule
+    wanted = ready.simulation.evaluation
     has_personal = rule.own_models or has_personal_models(ready.simulation)
     models = tuple(m for m in dict.fromkeys(wanted.models) if m != "own" or has_personal)
     if wanted.test and not models:
@@ -321,7 +333,8 @@ def _measured_models(ready: Prepared) -> tuple[str, ...]:
 
 def _sample(ready: Prepared) -> np.ndarray:
     """The clients to evaluate, in increasing order."""
-    number, wanted = ready.shards.number, ready.simulation.evaluation.clients
+    number = ready.shards.number
+    wanted = ready.simulation.evaluation.clients
     if wanted is None:
         return np.arange(number)
     size = max(1, round(wanted * number)) if isinstance(wanted, float) else min(wanted, number)

@@ -65,7 +65,9 @@ def _per_step(simulation: Experiment) -> int:
 
 def _planned_steps(simulation: Experiment, sizes_N: np.ndarray) -> np.ndarray:
     """Return each client's local steps in the run, if it takes part as often as any."""
-    sim, rule, N = simulation, simulation.rule, len(sizes_N)
+    sim = simulation
+    rule = simulation.rule
+    N = len(sizes_N)
     if isinstance(rule, Asynchronous):
         rounds = _most_arrivals(sim.rounds * rule.arrivals, N, sim.cohort_size(N))
     else:
@@ -99,14 +101,18 @@ class ExampleSpending:
 
     def __init__(self, simulation: Experiment, local: Local, sizes_N: np.ndarray) -> None:
         assert local.privacy is not None
-        self.simulation, self.privacy, self._rate_N = simulation, local.privacy, _rates(local, sizes_N)
-        self._steps_N, self._per_step = local.steps_of(sizes_N), _per_step(simulation)
+        self.simulation = simulation
+        self.privacy = local.privacy
+        self._rate_N = _rates(local, sizes_N)
+        self._steps_N = local.steps_of(sizes_N)
+        self._per_step = _per_step(simulation)
         self._name = repr(float(self.privacy.sigma))
         self._accountant: Accountant | None = None
 
     def _accounts(self, server: Server) -> tuple[Accountant, np.ndarray]:
         """Return the accountant, and each client's gradients with this run's noise so far."""
-        privacy, state = self.privacy, server.state.privacy
+        privacy = self.privacy
+        state = server.state.privacy
         if self._accountant is None:
             names = [n for n in sorted(state) if n not in (WORST, self._name) and not n.startswith(HOLDS)]
             earlier = {float(name): state[name].numpy() for name in names}
@@ -164,7 +170,8 @@ class ExampleSpending:
             return after
         ids_C, gradients_C = self._with_late(clients, counted_C, tasks)
         accountant, done_N = self._accounts(before)
-        done_N, state = done_N.copy(), before.state.privacy
+        done_N = done_N.copy()
+        state = before.state.privacy
         np.add.at(done_N, ids_C, gradients_C)  # a client may arrive twice
         worst = max(float(state.get(WORST, 0.0)), accountant.worst(ids_C, done_N[ids_C]))
         clients.note(EXAMPLE_EPSILON, worst)
@@ -176,9 +183,11 @@ class ExampleSpending:
         self, clients: Clients | Arrivals, counted_C: np.ndarray, tasks: Callable[[np.ndarray, int], Tasks]
     ) -> tuple[np.ndarray, np.ndarray]:
         """Return all clients that began a round, and their gradients."""
-        ids_C, late = clients.ids, np.empty(0, np.int64)
+        ids_C = clients.ids
+        late = np.empty(0, np.int64)
         if isinstance(clients, Clients):
-            given_C, late = clients.plan.tasks.steps_C, clients.late[0] if clients.late else late
+            given_C = clients.plan.tasks.steps_C
+            late = clients.late[0] if clients.late else late
         else:
             given_C = clients.given_steps_C
         if len(late) or self.privacy.epsilon is not None:
@@ -194,7 +203,8 @@ class ExampleSpending:
         """Refuse a rule or an optimiser that computes more gradients than it declares."""
         over_C = counted_C > self._per_step * steps_C
         if over_C.any():
-            c, sim = int(over_C.argmax()), self.simulation
+            c = int(over_C.argmax())
+            sim = self.simulation
             raise ConfigError(
                 f"A client computed {counted_C[c]} private gradients in a round of {steps_C[c]} local steps, but "
                 f"Local.privacy has planned with {self._per_step} for each step. Declare them in your class: "

@@ -80,7 +80,8 @@ def checked(ready: Prepared, near: int) -> int:
     Raises:
         ConfigError: it has too little, even if the estimate is too high.
     """
-    needed, has = footprint(ready, near), memory.physical()
+    needed = footprint(ready, near)
+    has = memory.physical()
     what = f"This run, with {ready.network.P:,} parameters,"
     advice = "Use a smaller network, fewer clients that keep state, or actors on several machines."
     memory.require(what, needed.counted / ERROR, advice)

@@ -159,7 +159,8 @@ class Prepared:
     def planned(self, ids: np.ndarray, round: int, tasks: Tasks = ALIKE) -> RoundPlan:
         """Return the plan of a round with given clients."""
         sim = self.simulation
-        own, pace = sim.rule.own_models, pace_of(sim.rule, self.cohort)
+        own = sim.rule.own_models
+        pace = pace_of(sim.rule, self.cohort)
         return plan_round(sim.local, self.shards, ids, round, self.block, own, tasks, self.shares, pace)
 
     @property
@@ -203,7 +204,8 @@ def prepare(
         ConfigError: the experiment does not fit its data or this machine.
     """
     require_portable()
-    sim, known = simulation, known or {}
+    sim = simulation
+    known = known or {}
     dataset, shards = sim.load(read)
     given = _fitting_model(sim, dataset, shards)
     module = copy_network(given)
@@ -229,7 +231,9 @@ def prepare(
         *fitting.cautions(sim.selection, shards.number, sim.cohort_size(shards.number)),
     ):
         warnings.warn(caution, stacklevel=2)
-    device, unused, cohort = device_of(sim.placement), "", sim.cohort_size(shards.number)
+    device = device_of(sim.placement)
+    unused = ""
+    cohort = sim.cohort_size(shards.number)
     if device == "auto":
         device, unused = choose_device(sim, module, network, dataset, shards, known)
     # Earlier releases recorded no device; only CPUs run the form "fused".

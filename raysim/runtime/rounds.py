@@ -55,7 +55,9 @@ class Rounds:
     """
 
     def __init__(self, ready: Prepared, fleet: Fleet) -> None:
-        self.ready, self.fleet, sim = ready, fleet, ready.simulation
+        self.ready = ready
+        self.fleet = fleet
+        sim = ready.simulation
         self.recording = sim.record is not None
         self._roll = Roll(ready.shards.number, lambda: client_names(ready.setup.dataset, ready.shards))
         self._protected: Protected = _protected(ready)
@@ -86,7 +88,8 @@ class Rounds:
         Raises:
             NoMoreRounds: no client is eligible, or none is available, now or later.
         """
-        selection, reach = self.ready.simulation.selection, self.reach(server)
+        selection = self.ready.simulation.selection
+        reach = self.reach(server)
         if type(selection) is Uniform:  # it needs no pool and no checks, whose time small rounds would feel
             plan = self._plan(reach.uniform(), server.round, reach.everyone)
             return self.begun(plan, server)
@@ -100,7 +103,8 @@ class Rounds:
         plan = replace(plan, expected=self._expected if reach.everyone else 0)
         if weight is not None:
             plan = replace(plan, weight_C=weight[ids.searchsorted(plan.ids_C)])
-        self._pool, self._candidates = pool, candidates.asked
+        self._pool = pool
+        self._candidates = candidates.asked
         try:
             clients = self.begun(plan, candidates.server)
         finally:
@@ -120,7 +124,9 @@ class Rounds:
         Raises:
             NoMoreRounds: too few are eligible.
         """
-        ready, sim, eligible_N = self.ready, self.ready.simulation, self.eligible(server)
+        ready = self.ready
+        sim = self.ready.simulation
+        eligible_N = self.eligible(server)
         number = ready.shards.number if eligible_N is None else int(eligible_N.sum())
         if number == ready.shards.number:
             eligible_N = None
@@ -192,7 +198,8 @@ class Rounds:
         """Return the server after a round, with what it keeps for the selection and for ``Local.privacy``."""
         if self._spending:
             after = self._spending.settled(clients, before, after, self.tasks)
-        pool, self._pool = self._pool, None
+        pool = self._pool
+        self._pool = None
         if pool is None or not isinstance(clients, Clients):
             return after
         kept = history.stored_state(pool.state)
@@ -217,7 +224,8 @@ class Rounds:
             kind: ``Clients``, or a subclass.
             options: more arguments of ``Clients``.
         """
-        ready, statistics = self.ready, None
+        ready = self.ready
+        statistics = None
         if ready.statistics and ready.simulation.rule.waits and not ready.channel.protects:
             statistics = ServerStatistics(server.x_P[-ready.statistics :])
         options = {"statistics": statistics, "recording": self.recording} | options

@@ -107,7 +107,8 @@ def _costs_decide(simulation: Simulation) -> bool:
 
 def _passes_decide(simulation: Simulation) -> bool:
     """Return whether passes that are counted as clients train can change the cohorts or the last round."""
-    local, devices = simulation.local, simulation.devices
+    local = simulation.local
+    devices = simulation.devices
     if devices is None or devices.loses or simulation.waiting:  # times are then fixed before training
         return False
     reads_time = any(stop.sim_seconds for stop in simulation.stop) or has_own_code(simulation.selection)

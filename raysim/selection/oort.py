@@ -84,8 +84,10 @@ class Oort(Selection):
 
     def choose(self, pool: Pool) -> np.ndarray:
         """Return the clients that are exploited, and those that are explored."""
-        tried_N, available_N = pool.times_N > 0, pool.available_N
-        preferred, ids_E = self._preferred(pool), np.flatnonzero(tried_N & available_N)
+        tried_N = pool.times_N > 0
+        available_N = pool.available_N
+        preferred = self._preferred(pool)
+        ids_E = np.flatnonzero(tried_N & available_N)
         share = max(self.exploration * self.decay**pool.round, min(self.least, self.exploration))
         new = int(available_N.sum()) - len(ids_E)
         number = min(max(math.floor((1 - share) * pool.size + 0.5), pool.size - new), len(ids_E))
@@ -101,7 +103,8 @@ class Oort(Selection):
         utility_E = _utility(pool, ids_E)
         cap = np.quantile(utility_E[utility_E > 0], self.clip) if utility_E.any() else 1.0
         bonus_E = np.sqrt(0.1 * math.log(pool.round + 1) / (pool.last_N[ids_E] + 1))
-        score_E, seconds_E = np.minimum(utility_E, cap) / cap + bonus_E, pool.seconds_N[ids_E]
+        score_E = np.minimum(utility_E, cap) / cap + bonus_E
+        seconds_E = pool.seconds_N[ids_E]
         slow_E = seconds_E > preferred
         score_E[slow_E] *= (preferred / seconds_E[slow_E]) ** self.penalty
         return np.maximum(score_E, np.finfo(np.float64).tiny)
@@ -110,7 +113,8 @@ class Oort(Selection):
         """Let the pacer see the last round, and return T; NaN if no duration is known."""
         if not pool.round:
             return math.nan
-        state, ids_C = pool.state, np.flatnonzero(pool.last_N == pool.round - 1)
+        state = pool.state
+        ids_C = np.flatnonzero(pool.last_N == pool.round - 1)
         if "step" not in state and len(ids_C):
             state["step"] = self.seconds or float(np.median(pool.seconds_N[ids_C]))
         counted = ids_C[~pool.late_N[ids_C]]

@@ -26,7 +26,8 @@ class RoundRobin(Selection):
 
     def choose(self, pool: Pool) -> np.ndarray:
         """Return the next available clients."""
-        first, looked = pool.state.get("next", 0), pool.size
+        first = pool.state.get("next", 0)
+        looked = pool.size
         while True:
             ids_C = pool.available((first + np.arange(looked)) % pool.total)[: pool.size]
             if len(ids_C) == pool.size or looked == pool.total:

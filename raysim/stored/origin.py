@@ -260,7 +260,8 @@ def _hidden(value: Any, digested: bool) -> Any:
 
 def _path(value: Any) -> str | None:
     """Return the import path. Modules may have another name in another script (see ``but_for_module_names``)."""
-    module, name = getattr(value, "__module__", None), getattr(value, "__qualname__", "<")
+    module = getattr(value, "__module__", None)
+    name = getattr(value, "__qualname__", "<")
     if module == "__main__" != module_of(value) and "<" not in name:
         return f"{module_of(value)}:{name}"
     return path_of(value) if module is None or module_of(value) == module else None
@@ -358,7 +359,9 @@ def of_arrays(arrays: Iterable[AnyArray]) -> Fingerprint:
 
     Arrays on disk are not computed, so that they cannot differ by rounding. Their type is written in another way.
     """
-    digest, kinds, sums = hashlib.sha256(), [], np.zeros(3)
+    digest = hashlib.sha256()
+    kinds = []
+    sums = np.zeros(3)
     for array in arrays:
         if isinstance(array, FileArray):
             kinds.append(f"{array.dtype.str}{list(array.shape)} on disk")

@@ -68,7 +68,8 @@ def _grid(clients: int) -> csr_array:
 @kept(8)
 def _torus(clients: int) -> csr_array:
     id_RC = np.arange(clients).reshape(sides(clients))
-    beside, below = np.roll(id_RC, -1, axis=1), np.roll(id_RC, -1, axis=0)
+    beside = np.roll(id_RC, -1, axis=1)
+    below = np.roll(id_RC, -1, axis=0)
     return metropolis(clients, _joined([id_RC, id_RC]), _joined([beside, below]))
 
 

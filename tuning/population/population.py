@@ -252,7 +252,8 @@ class Population:
         reason = stackable(simulations)
         if reason:
             raise NotStackable(reason)
-        self.simulations, self.memory = list(simulations), memory
+        self.simulations = list(simulations)
+        self.memory = memory
         self._planned: RoundPlan | None = None
 
     @torch_defaults()
@@ -271,7 +272,8 @@ class Population:
         with threads(self.simulations[0].placement.threads):
             self.ready = self._prepare()
             size = self._most()
-            number, results = len(self.simulations), []
+            number = len(self.simulations)
+            results = []
             for a in range(0, number, size):
                 stack = self.simulations[a : a + size]
                 results += self._run(stack, part_of(watch, a, len(stack), number))
@@ -316,7 +318,8 @@ class Population:
 
     def _block(self) -> int:
         """The number of rows in a block: on a GPU, as many clients as in a run, for all trials if these fit."""
-        ready, row = self.ready, self.ready.P + self._state()
+        ready = self.ready
+        row = self.ready.P + self._state()
         steps = int(self.simulations[0].local.steps_of(ready.shards.sizes_N).max(initial=0))
         block = largest_block(row, ready.device, steps, ready.form)
         if ready.device == "cpu":
@@ -330,7 +333,8 @@ class Population:
         return self._planned
 
     def _run(self, simulations: list[Simulation], tell: Callable[[float], object]) -> list[Result]:
-        ready, optimizers = self.ready, [s.local.optimizer for s in simulations]
+        ready = self.ready
+        optimizers = [s.local.optimizer for s in simulations]
         host = StackedHost(ready.setup, ready.device, optimizers, self._block())
         if not host.host.form.stacks:
             raise NotStackable("its network trains one client after the other on this device")
@@ -341,7 +345,8 @@ class Population:
         for simulation in simulations:
             warn_of_unread(simulation)
         self._evaluate(host, trials)
-        own, undrawn = global_generators.has_own_code(simulations), global_generators.state()
+        own = global_generators.has_own_code(simulations)
+        undrawn = global_generators.state()
         torch_threads = torch.get_num_threads()  # a per-thread setting
         with ThreadPoolExecutor(len(trials), "trial", torch.set_num_threads, (torch_threads,)) as pool:
             try:
@@ -366,7 +371,8 @@ class Population:
     def _evaluate(self, host: StackedHost, trials: list[Trial]) -> None:
         if not trials:
             return
-        x_TP, rows = torch.stack([t.server.x_P for t in trials]), [{} for _ in trials]
+        x_TP = torch.stack([t.server.x_P for t in trials])
+        rows = [{} for _ in trials]
         for part, prefix in ((TEST, ""), (VALIDATION, "val_")):
             if part == TEST or part in self.ready.shards.held:
                 for row, sums in zip(rows, host.evaluate_all(x_TP, part), strict=True):
@@ -385,7 +391,8 @@ def _run_round(host: StackedHost, live: list[Trial], pool: Executor) -> None:
     while groups := _alike([(trial, request) for trial, request in pending if request is not None]):
         pending = []
         for group in groups:
-            requests, numbers = [request for _, request in group], [trial.number for trial, _ in group]
+            requests = [request for _, request in group]
+            numbers = [trial.number for trial, _ in group]
             answers = host.answers(requests, numbers)
             pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, answers, strict=True)]
 

@@ -213,7 +213,8 @@ class Table(Data):
         names = list(dict.fromkeys([self.clients, column]))
         form = replace(self, missing_words=self.missing_words or ())._form()  # NA may be a region
         rows = Rows(open_sources(self.path, form, Progress()), names, as_text=names)
-        owners, values = as_words(rows, self.clients), as_words(rows, column)
+        owners = as_words(rows, self.clients)
+        values = as_words(rows, column)
         warn_of_letter_case(f"Column {values.name!r}", values.words)
         place = lambda row: rows.place(row, column)
         return value_of_owners(owners.code_n, owners.words, values.code_n, values.words, place)
@@ -241,7 +242,8 @@ class Table(Data):
         from raysim.files.tables.rows import Rows
         from raysim.files.tables.sources import Progress
 
-        form, progress = self._form(), Progress()
+        form = self._form()
+        progress = Progress()
         sources = open_sources(self.path, form, progress)
         tests = (
             open_sources(self.test, form, progress) if isinstance(self.test, (TestFile, DataFrame)) else []
