@@ -10,7 +10,10 @@ from pathlib import Path
 from typing import Any
 
 # The files of both sets have the same names and sizes.
-_FIRST_LABELS = {(5, 0, 4, 1, 9, 2, 1, 3): "MNIST", (9, 0, 0, 3, 0, 2, 7, 2): "FashionMNIST"}
+_FIRST_LABELS: dict[tuple[int, ...], str] = {
+    (5, 0, 4, 1, 9, 2, 1, 3): "MNIST",
+    (9, 0, 0, 3, 0, 2, 7, 2): "FashionMNIST",
+}
 
 
 def needed(kind: Any, root: Path) -> list[Path]:
@@ -27,7 +30,7 @@ def found(kind: Any, root: Path) -> dict[str, Path]:
     names = [file.name for file in files]
     choices = [_in(root / folder, names) for folder in files[0].parents]
     if hasattr(kind, "filename") and (root / kind.filename).is_file():
-        choices.append(dict.fromkeys(names, root / kind.filename))
+        choices.append(dict.fromkeys(names, Path(root, kind.filename)))
     return max(choices, key=len)
 
 
