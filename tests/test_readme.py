@@ -1,6 +1,6 @@
 """The examples on README.md run as printed, and CI calls its test command."""
 
-import re
+import pytest
 
 import raysim as rs
 from tests import docs
@@ -44,10 +44,15 @@ def test_the_yaml_example():
     assert sim.run(None).metrics["sim_seconds"].iloc[-1] > 0
 
 
-def test_the_rules_that_refuse_batch_normalisation_are_named():
-    (limit,) = re.findall(r"need a rule that averages models:(.*?)refuse them", README, re.S)
-    refusing = [name for name in rs.rules.__all__ if not getattr(getattr(rs.rules, name), "averages", True)]
-    assert re.findall(r"`(\w+)`", limit) == sorted(refusing)
+def test_the_four_families(tmp_path, monkeypatch):
+    """As printed, but with less data and one round, which shows the traffic that the page states."""
+    monkeypatch.chdir(tmp_path)
+    first, families = blocks("python")
+    code = first.partition("result =")[0] + families
+    page = {}
+    exec(code.replace("rounds=50", "rounds=1").replace("copies=20", "copies=1"), page)
+    bits = rs.Study("families", page["best"], seeds=3).read().table()["bits_up"]
+    assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 16, 2], rel=0.01)
 
 
 def test_the_quick_start_is_an_experiment():

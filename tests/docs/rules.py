@@ -10,3 +10,9 @@ def prepare(folder):
 def check(namespace, folder):
     assert namespace["result"].metrics["loss"].is_monotonic_decreasing
     namespace["test_extrapolated"]()
+    personal = namespace["simulation"].replaced(
+        {"evaluation.test": 0.2, "partition.min_examples": 10}, rule=namespace["LastTrained"]()
+    )
+    result = personal.run(None)
+    assert result.headline == "client_loss"
+    assert result.metrics["own_loss"].iloc[-1] < result.metrics["server_loss"].iloc[-1]
