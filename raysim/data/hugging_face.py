@@ -105,7 +105,7 @@ class HuggingFace(Data):
         for part in (self.train, self.test):
             for piece in _pieces(self._source, splits, part) if isinstance(part, str) else ():
                 used[piece.splitname][piece.from_ : piece.to] = True
-        # Whoever names the training rows has looked at the splits.
+        # A user who names the training split knows the others.
         missed = [
             name for name in used if self.train == "train" and not (used[name].any() or is_held_out(name))
         ]

@@ -1,6 +1,6 @@
 """Count a large network's parameters on the meta device, before they fill the memory.
 
-Nobody knows what a user's function will build. So it starts as usual, and is paused once it asks for much memory. A
+A user's function may build anything. So it starts as usual, and is paused once it asks for much memory. A
 forked process then builds the whole network without memory. Small networks pay nothing for that, and the count leaves
 no trace in the user's caches, variables and generators.
 """
@@ -29,7 +29,7 @@ from raysim.engine import memory
 UNCOUNTED = 1 << 29
 """Bytes that a network may allocate and fill before it is counted, if that is little for this machine."""
 PATIENCE = 30
-"""Seconds after which a count is given up: a forked process may wait for a lock that nobody will release."""
+"""Seconds after which a count is given up: a forked process may wait for a lock that is never released."""
 
 _SIZED = {torch.empty, torch.zeros, torch.ones, torch.rand, torch.randn, torch.full}
 _FILLS = {"uniform_", "normal_", "kaiming_uniform_", "constant_", "fill_", "zero_"}

@@ -1,7 +1,7 @@
 """Finds the data and code of a stored experiment after its project's folder has moved.
 
 A stored experiment has absolute paths. If one leads nowhere, its end is looked up in the folders that hold the result,
-and in the current folder. Whoever trains on such a file compares it with the recorded digests first.
+and in the current folder. Such a file is compared with the recorded digests before a run trains on it.
 """
 
 from __future__ import annotations
