@@ -54,7 +54,7 @@ from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml
 from raysim.stopping import written
 from raysim.stored.manifest import Fingerprint, Origin
-from raysim.stored.moved_files import followed, with_moved_code
+from raysim.stored.moved_files import followed, is_there, with_moved_code
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, module_of
 from raysim.user_code.header import code_lines, missing
 from raysim.user_code.import_paths import folder_of, is_own, path_of
@@ -219,8 +219,13 @@ def data_paths(simulation: Simulation) -> list[str]:
 
 
 def is_move(field: str, was: Any, now: Any, files: Collection[str]) -> bool:
-    """Return whether a field has only another path now, one of the ``data_paths``."""
-    return field.startswith(READERS) and isinstance(was, str) and isinstance(now, str) and now in files
+    """Return whether a field has only another path now, one of the ``data_paths``.
+
+    A file with another name must exist, so that its content can be compared.
+    """
+    if not (field.startswith(READERS) and isinstance(was, str) and isinstance(now, str) and now in files):
+        return False
+    return Path(was).name == Path(now).name or is_there(now)
 
 
 # ---- the experiment in the manifests ---------------------------------------------------------------------------------

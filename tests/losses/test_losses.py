@@ -261,7 +261,7 @@ def test_a_users_loss_with_a_gradient_trains_in_place():
 
 
 def test_two_classes_with_one_output_work_with_flips_and_figures():
-    from raysim.report.client_figures import _counts
+    from raysim.report.client_figures import label_counts
 
     flip = rs.attacks.LabelFlip(hostile=[0])
     sim = sim_of(losses.BinaryCrossEntropy(), "two labels", uplink=(flip,))
@@ -269,7 +269,7 @@ def test_two_classes_with_one_output_work_with_flips_and_figures():
     assert data.outputs == 1
     np.testing.assert_array_equal(data.y_train[:31], 1 - honest.y_train[:31])
     np.testing.assert_array_equal(data.y_train[31:], honest.y_train[31:])
-    assert _counts(data, [np.array([0]), np.arange(70)]).shape == (2, 2)
+    assert label_counts(data, 2, lambda client: np.arange(70 if client else 1)).shape == (2, 2)
 
 
 TEXT = """

@@ -40,7 +40,7 @@ def test_an_edited_experiment_is_refused_with_the_difference(run, bench, tmp_pat
         (folder / "experiment.yaml").write_text(text.replace(old, new))
         with refused(said):
             rs.resume(folder)
-    with pytest.warns(UserWarning, match=said):
+    with pytest.warns(UserWarning, match="last checkpoint"), pytest.warns(UserWarning, match=said):
         result = rs.Result.read(run)
     with refused("have changed"):
         _ = result.simulation
@@ -210,7 +210,7 @@ def test_an_experiment_of_a_later_version(run):
     said = r"run/experiment\.yaml .*'later'.*raysim 99\.1"
     with refused(said):
         rs.resume(run)
-    with pytest.warns(UserWarning, match=said):
+    with pytest.warns(UserWarning, match="last checkpoint"), pytest.warns(UserWarning, match=said):
         assert rs.Result.read(run).model()
 
 
