@@ -6,6 +6,7 @@ from importlib import import_module
 import pytest
 
 import raysim as rs
+from raysim.devices.table_files import table_of
 from raysim.old_names import OldName
 from tests.experiments import digits
 
@@ -38,3 +39,10 @@ def test_unused_nested_numbers_leave_decimal_commas_as_the_fourth_release_read_t
     (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
     data = rs.data.Table(tmp_path / "rows.jsonl", y="y", features=("a",), standardize="none").load()
     assert sorted([*data.x_train[:, 0], *data.x_test[:, 0]]) == [i + 0.5 for i in range(20)]
+
+
+def test_row_numbers_with_an_empty_last_column_are_a_warning(tmp_path):
+    """The third release read the first cells as an index, and the fourth as clients."""
+    (tmp_path / "fleet.csv").write_text("client,latency,note\n0,0,0.5,\n1,1,0.7,\n")
+    with pytest.warns(UserWarning, match="row numbers"):
+        table_of(str(tmp_path / "fleet.csv"))

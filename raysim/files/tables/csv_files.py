@@ -170,6 +170,21 @@ class CsvFile(TextTable):
             self._columns = self._columns[:width]
         elif width > named and not any(filled(cells[named:]) for _, cells in self._rows()):
             self._columns = [*self._columns, *[""] * (width - named)]
+            self._warn_of_index()
+
+    def _warn_of_index(self) -> None:
+        """Rows that seem to end in a separator may instead begin with pandas' index, and have an empty last column."""
+        rows = [cells for _, cells in self._first[1:]]
+        if (
+            self.form.short_rows
+            and len(rows) > 1
+            and all(cells[:2] == [str(i)] * 2 for i, cells in enumerate(rows))
+        ):
+            warnings.warn(
+                f"{self.name} has more cells in its rows than names, and the empty ones at the end are left out. If "
+                "the first cells are row numbers, name all columns.",
+                stacklevel=2,
+            )
 
     def _skip_row_names(self) -> bool:
         """Leave out the first cells of rows that are all longer than the header, as R and pandas do."""
