@@ -135,7 +135,7 @@ TESTED_BY_CLASS = {
     "raysim/runtime/unprotected_settings.py": "AdaptiveClip GaussianMechanism",
     "raysim/runtime/watched_rule.py": "FedExP",
     "raysim/stopping.py": "GaussianMechanism",
-    # Other code or a theorem stands in for the part, which would ignore the changes in a copy.
+    # A shortcut or a theorem assumes this exact part, and would be wrong for an edited copy.
     "raysim/bench/*": "Adam SGD",
     "raysim/runtime/rounds.py": "Uniform",
     "raysim/selection/fitting.py": "Uniform",
