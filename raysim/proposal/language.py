@@ -143,6 +143,7 @@ def _training() -> Training:
         Choice("optimizer", {"name": "AdamW", "lr": 0.005, "beta2": 0.95}, "lower lr for a wider model"),
         Choice("steps", _STEPS, "steps of a client in each round"),
         Choice("batch_size", _BATCH),
+        Choice("shuffle", "across rounds", "no window repeats before all were seen"),
         Choice("clip_norm", 1.0),
         Choice("keep_state", True, "Adam's moments last across rounds"),
     ]
