@@ -5,6 +5,7 @@ import pytest
 import raysim as rs
 from tests import laws
 from tests.channel import test_transforms as transforms
+from tests.devices import test_changing_ring as changing_ring
 from tests.network import test_purity as networks
 from tests.rules.test_laws import EXAMPLES, FEW, KINDS
 
@@ -38,3 +39,9 @@ def test_kinds_of_client(fleets):
     rule = rs.rules.Scaffold()
     model = rs.models.Widths(rs.models.MLP((8,)), rates=(1, 0.5))
     laws.assert_same_on_actors(laws.late(rule, laws.local_for(rule), model=model), fleets)
+
+
+@pytest.mark.parametrize("rule", changing_ring.RULES, ids=lambda rule: type(rule).__name__)
+def test_workers_that_join_a_ring(rule, fleets):
+    sim = changing_ring.experiment(rule, 7, {"dropout": 0.3}, rounds=5, execution=rs.Execution(block=2))
+    laws.assert_same_on_actors(sim.replaced({"local.shuffle": "across rounds"}), fleets)

@@ -12,7 +12,7 @@ import numpy as np
 from pydantic import Field
 
 from raysim.clock.kinds import Availability, Distribution, Drawn, Seconds, SecondsDrawn
-from raysim.core.plugin import ConfigError, Plugin, Positive, Probability
+from raysim.core.plugin import ConfigError, Count, Plugin, Positive, Probability
 from raysim.core.traits import trait
 from raysim.engine.global_generators import has_own_code
 
@@ -37,6 +37,9 @@ class Devices(Plugin):
     a rule needs one by one: (M - 1) (latency + S / B). S is the longest message. Both begin when the last client
     is ready, and go at the pace of the slowest link. ``bits_up`` and ``bits_down`` then count what passes the ring.
     Under ``Cast`` and ``BlockFloat`` an all-reduce rounds the sum to their format again.
+
+    With ``dropout`` or ``availability``, each round forms a ring of the clients that are online and take all their
+    steps. One that joins first fetches the model and the optimisers' state from a peer, in 32 bits a number.
 
     Numbers are the same for all clients, or drawn for each (``LogNormal``, ``Pareto``, ``Tiers``, ...), or read from a
     table (``Column``). If ``Evaluation.unseen`` holds clients out, a table has one row for each client that trains, or
@@ -66,13 +69,15 @@ class Devices(Plugin):
         flops: instead of step_seconds, the floating-point operations per second that a device of speed 1 sustains. An
             example takes three times the operations of the network's matrix products, convolutions and attention,
             or with frozen parameters those that are counted in both passes.
-        collectives: clients exchange on a ring, without a server. All of them take part in every round.
+        collectives: clients exchange on a ring, without a server. All that are online take part in every round.
         overlap: share of its last step during which a client already sends in a collective, as data-parallel training
             does during the backward pass, which is about 2/3.
         bandwidths: also time the same run with each of these as ``up`` and ``down``, in columns such as
             ``sim_seconds_at_10Mbit``. Nothing is trained again.
         server_speed: speed of a server that computes with networks, as under ``FedDF``, relative to 1. Averages and
             steps of a server optimiser take no time.
+        dropout_steps: ``dropout`` is the probability of a failure within so many local steps, so that methods with
+            short and long rounds fail equally often in a step; None for a task of any length.
     """
 
     step_seconds: Seconds = 1.0
@@ -91,6 +96,7 @@ class Devices(Plugin):
     overlap: Probability = 0.0
     bandwidths: Annotated[tuple[Positive, ...], Field(max_length=32)] = ()
     server_speed: Positive = 1.0
+    dropout_steps: Count | None = None
 
     def check(self) -> None:
         """Refuse two units of work, fixed jitter, and tasks that always fail."""
@@ -131,6 +137,18 @@ class Devices(Plugin):
                 "step_seconds or example_seconds."
             )
         return replace(self, flops=None, example_seconds=flops / self.flops)
+
+    def failing(self, steps: int) -> Devices:
+        """Return these devices with the probability that a task of so many local steps fails."""
+        assert self.dropout_steps is not None
+        return replace(
+            self, dropout=1 - (1 - self.dropout) ** (steps / self.dropout_steps), dropout_steps=None
+        )
+
+    @property
+    def ring_changes(self) -> bool:
+        """True if clients fail, leave and join on a ring."""
+        return self.collectives and self.loses
 
     @property
     def loses(self) -> bool:
@@ -175,10 +193,29 @@ class Devices(Plugin):
                     f"{part} has no row for client {names_N[row_N.argmax()]!r}. Add a row for every client."
                 )
 
+    def conflicts_in(self, experiment: Any) -> Iterator[str]:
+        """Refuse failures by steps that are not known, and peers that would give away what is private."""
+        local = experiment.local
+        if self.dropout_steps and not local.steps:
+            yield "Devices.dropout_steps needs the number of steps in a task. Set Local.steps, or leave it out."
+        private = {
+            "the layers in Simulation.keep": experiment.keep,
+            "Local.privacy": local.privacy,
+            "the privacy mechanism in Simulation.uplink": any(part.covers for part in experiment.uplink),
+        }
+        for what, is_set in private.items():
+            if is_set and self.ring_changes:
+                yield (
+                    f"On a ring whose workers fail or leave, one that joins copies a peer's state, which does not "
+                    f"respect {what}. Leave out Devices.collectives."
+                )
+
     def unused_fields(self, experiment: Any) -> Iterator[tuple[str, str]]:
         """Yield the settings of links and server that the rule does not use."""
         rule = experiment.rule
         clients = f"clients of {type(rule).__name__}"
+        if not self.dropout:
+            yield "dropout_steps", "Devices.dropout is 0"
         if self.collectives:
             yield "server_speed", "with collectives there is no server"
         elif not (trait(rule, "trains_at_server") or has_own_code(rule)):

@@ -7,6 +7,7 @@ from raysim.clock.kinds import Waiting
 from raysim.core.interfaces import RuleTraits
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
+from raysim.core.traits import trait
 from raysim.files.file_paths import paths
 
 
@@ -77,7 +78,9 @@ def fit_devices(
     _fit_whole_rounds(devices, waiting, rule, clients, cohort)
     if waiting:
         _fit_waiting(waiting, rule, local, clients, cohort)
-    if rule.everyone and (devices.loses or waiting):
+    if devices.ring_changes:
+        _fit_changing_ring(rule, local, clients)
+    elif rule.everyone and (devices.loses or waiting):
         what = (
             "Simulation.waiting"
             if waiting
@@ -85,10 +88,32 @@ def fit_devices(
             if devices.dropout
             else "Devices.availability"
         )
+        on_ring = not waiting and _lets_workers_join(rule)
+        cure = "set Devices.collectives=True" if on_ring else "use a rule that samples clients"
         raise ConfigError(
             f"The rule {name} needs every client in every round, but with {what} some may be missing. Leave it out, or "
-            "use a rule that samples clients."
+            f"{cure}."
         )
+
+
+def _lets_workers_join(rule: RuleTraits) -> bool:
+    return bool(trait(rule, "fetched_rows", inherited=not rule.everyone))
+
+
+def _fit_changing_ring(rule: RuleTraits, local: Local, clients: int) -> None:
+    """Refuse rules that cannot go on with other workers."""
+    name = type(rule).__name__
+    if not _lets_workers_join(rule):
+        raise ConfigError(
+            f"With Devices.collectives, {name} needs all clients in every exchange, but some devices fail or leave. "
+            "Leave out one of the two, or use a rule that lets workers join, such as Averaging or DiLoCo."
+        )
+    try:
+        rule.fit(clients, max(1, clients - 1), local)
+    except ConfigError as error:
+        raise ConfigError(
+            f"Some devices fail or leave, but {name} cannot go on with fewer: {error}"
+        ) from None
 
 
 def _fit_whole_rounds(
@@ -98,9 +123,11 @@ def _fit_whole_rounds(
     causes = {
         f"{type(rule).__name__} is asynchronous": not rule.waits,
         "Simulation.waiting leaves some out": waiting is not None,
-        "some devices fail or leave": devices.loses,
+        "some devices fail or leave": devices.loses and not devices.collectives,
     }
     cause = next((text for text, holds in causes.items() if holds), "")
+    if devices.bandwidths and devices.availability and not cause:
+        cause = "Devices.availability follows the time"
     if devices.bandwidths and cause:
         raise ConfigError(
             f"Devices.bandwidths times one run several times, so the same clients must count at any speed, but "

@@ -98,6 +98,18 @@ class RoundClock:
             for other, clock in zip(times.others, before, strict=True)
         ]
 
+    def by_bandwidth(self) -> list[tuple[RoundClock, ClockState]]:
+        """Return this clock and those of ``Devices.bandwidths``, each with its state before the round."""
+        return [(clock, clock._before) for clock in (self, *self._others)]
+
+    def begin_later(self, begin_C: np.ndarray, ready_C: np.ndarray, end: int) -> None:
+        """Let clients begin at given times and download until ``ready_C``, in a round that lasts until ``end``."""
+        self._began_C = begin_C
+        self.ready_C = ready_C
+        self._busy_C = ready_C - begin_C
+        self._end = end
+        self.spans.append(("receives", self.ids_C, begin_C, ready_C))
+
     def divide(self, group_C: np.ndarray, groups: int) -> None:
         """Give each group of clients a server of its own, with its own link."""
         for other in self._others:
@@ -328,16 +340,25 @@ class RoundClock:
     @property
     def state(self) -> ClockState:
         """The time after the round, for the server's state."""
-        ready_N = torch.from_numpy(self.ready_C[np.argsort(self.ids_C)]) if self.stay else None
+        ready_N = torch.from_numpy(self._ready_N()) if self.stay else None
         others = tuple(replace(other.state, computing=None) for other in self._others)
         groups_G = torch.from_numpy(self._groups.done_G) if self._groups and self._groups.apart else None
         computing = torch.from_numpy(self._computing())
         return ClockState(self.now, ready_N, self.skipped_bits, computing, others, groups_G)
 
+    def _ready_N(self) -> np.ndarray:
+        """Return when each client can begin the next round. Those that missed this one begin with the first."""
+        ready_N = np.full(len(self.times.sizes_N), self.ready_C.min())
+        if self._before.ready_N is not None:
+            ready_N = np.maximum(ready_N, self._before.ready_N.numpy())
+        ready_N[self.ids_C] = self.ready_C
+        return ready_N
+
     def _computing(self) -> np.ndarray:
         """Return the seconds that a client has computed so far on average, and the seconds that have passed."""
         before = self._before
         passed = max(self.now, int(self.ready_C.max(initial=0))) / SECOND - _seconds(before)
+        passed = max(passed, 0.0)  # the client that was furthest may be absent
         round = np.array([self._computed_C.sum() / max(1, len(self.ids_C)), passed])
         return round if before.computing is None else before.computing.numpy() + round
 

@@ -314,6 +314,11 @@ class RuleTraits(Plugin):
     sends_after_training: ClassVar[bool] = False
     """Clients send only after their last step, so that ``Devices.overlap`` has no effect."""
 
+    fetched_rows: ClassVar[tuple[str, ...]] = ()
+    """Rows that a worker copies from a peer when it joins a ring, such as "optimizer" and "model". It also gets the
+    server's model and state. A rule that names none refuses a ring whose workers fail or leave. With ``everyone``,
+    subclasses do not inherit this."""
+
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Raise ConfigError if the rule cannot run with these numbers of clients, or this local training."""
 

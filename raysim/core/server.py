@@ -24,6 +24,7 @@ _PLAIN = {
     "example privacy": "privacy",
     "two levels": "groups",
     "client kinds": "kinds",
+    "ring of workers": "ring",
 }
 """The fields of ``ServerState`` that are named tensors, by the prefix under which they are stored."""
 
@@ -130,6 +131,7 @@ class ServerState(MutableMapping[str, Any]):
         privacy: what each client has spent under ``Local.privacy`` (see ``runtime/example_privacy.py``).
         groups: bits and compressors' memory of the links between the servers of groups and the top.
         kinds: the kind of each client, and each kind's running statistics (see ``evaluation/kind_models.py``).
+        ring: which workers are up to date, if they fail or leave (see ``runtime/ring_rounds.py``).
     """
 
     rule: dict[str, Tensor] = field(default_factory=dict)
@@ -143,6 +145,7 @@ class ServerState(MutableMapping[str, Any]):
     privacy: Mapping[str, Tensor] = field(default_factory=dict)
     groups: Mapping[str, Tensor] = field(default_factory=dict)
     kinds: Mapping[str, Tensor] = field(default_factory=dict)
+    ring: Mapping[str, Tensor] = field(default_factory=dict)
 
     @property
     def now(self) -> int:

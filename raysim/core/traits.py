@@ -14,6 +14,7 @@ Trait = Literal[
     "unused_fields",
     "warnings_in",
     # rules
+    "fetched_rows",
     "keeps_head",
     "needs_one_step_size",
     "needs_public",

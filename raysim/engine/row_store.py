@@ -169,10 +169,12 @@ class RowStore:
             held[slots] = False
         return rows
 
-    def peek(self, ids: Sequence[int] | np.ndarray) -> Kept:
-        """Copies of the rows of these clients, in their order."""
+    def peek(self, ids: Sequence[int] | np.ndarray, owners: Sequence[str] | None = None) -> Kept:
+        """Copies of the rows of these clients, in their order; with ``owners``, those named so up to the first dot."""
         slots, copies = self._found(np.array(ids)), {}
         for name, tensor in self.tensors.items():
+            if owners is not None and name.partition(".")[0] not in owners:
+                continue
             held = (slots >= 0) & self._held[name][slots]
             index = torch.from_numpy(slots[held]).to(self.home)
             rows = tensor.index_select(0, index)[:, : self.widths[name]].contiguous()
@@ -185,6 +187,12 @@ class RowStore:
         slots = self.slots(ids)
         for held in self._held.values():
             held[slots] = False
+        self.put(ids, rows)
+
+    def put(self, ids: np.ndarray, rows: Kept) -> list[int]:
+        """Write rows of these clients and leave their others. Return the widths of those written."""
+        self.admit(ids)
+        slots = self.slots(ids)
         for name, (held, values) in rows.items():
             if not held.any():
                 continue
@@ -195,6 +203,7 @@ class RowStore:
                     self._new(name, given[0])
                 self.write(name, given, mine[some])
             self._held[name][slots[held]] = True
+        return [values.shape[1] for held, values in rows.values() if held.any()]
 
     # ---- slots -----------------------------------------------------------------------------------------------
 

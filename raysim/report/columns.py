@@ -473,6 +473,18 @@ _TIME = Group(
             when=f"with a synchronous rule and ``waiting``, {_MAY_FAIL}",
         ),
         Column(
+            "ring_size",
+            "workers that took all steps of the round, and whose updates count.",
+            unit="clients",
+            when="with ``devices.collectives`` and devices that fail or leave",
+        ),
+        Column(
+            "joined",
+            "workers that fetched the state of a peer when the round began.",
+            unit="clients",
+            when="with ``devices.collectives`` and devices that fail or leave",
+        ),
+        Column(
             "skipped_bits",
             "the part of ``bits_up`` so far that was sent in vain, in rounds that were skipped because too few "
             "clients answered.",

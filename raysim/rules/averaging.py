@@ -55,6 +55,7 @@ class Averaging(Weighted):
 
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
+    fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)
     takes_plain_mean: ClassVar[bool] = True
     example_fields = ({}, {"server": {"name": "Adam", "lr": 0.01}})
 

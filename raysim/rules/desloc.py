@@ -9,7 +9,12 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
+from raysim.channel.channel import Message
 from raysim.channel.clients import Clients
+from raysim.channel.exchange import parts_of
+from raysim.channel.ring_sums import Encoded
+from raysim.channel.transforms import Compressor
+from raysim.compressors import Cast
 from raysim.core import vectors
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count
@@ -48,9 +53,12 @@ class DESLOC(Rule):
     Args:
         first: rounds between averages of the first moment; None for never.
         second: rounds between averages of the second moment; None for never, as an optimiser without one needs.
+        compressor: of each worker's y_i - x. Moments then follow in a message of their own, in bfloat16, since a
+            coarser format would round small second moments to zero. None sends everything in 32 bits.
     """
 
     kept_rows: ClassVar[int] = 0
+    fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)
     everyone: ClassVar[bool] = True
     whole_models: ClassVar[bool] = True
     local_needs: ClassVar[Mapping[str, Any]] = {
@@ -58,10 +66,11 @@ class DESLOC(Rule):
         "steps": 3,
         "keep_state": True,
     }
-    example_fields = ({"first": 1, "second": 2},)
+    example_fields = ({"first": 1, "second": 2}, {"first": 1, "second": 2, "compressor": "Cast"})
 
     first: Count | None = 3
     second: Count | None = 6
+    compressor: Compressor | None = None
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """Require that workers keep the moments that are to be averaged."""
@@ -108,12 +117,33 @@ class DESLOC(Rule):
         """One exchange: workers receive x, and send their update with the moments that are due."""
         due = lambda period: period is not None and (server.round + 1) % period == 0
         names = FIRST * due(self.first) + SECOND * due(self.second)
-        if names:
+        if self.compressor is not None:
+            change_P = clients.mean(local_update, server.x_P, uniform=True, compressor=self.compressor)
+            if names:
+                _average_in_bfloat16(clients, names)
+        elif names:
             change_P, *moments = clients.mean(update_and_moments, server.x_P, names, uniform=True)
             clients.run(adopt_moments, names, *moments)
         else:
             change_P = clients.mean(local_update, server.x_P, uniform=True)
         return server.step(None, vectors.negative(change_P))
+
+
+def _average_in_bfloat16(clients: Clients, names: tuple[str, ...]) -> None:
+    """Replace the workers' moments with their means, in 16 bits both ways."""
+    # With settings by layer only workers know the shapes, so the sums are rounded here and not by the ring.
+    means = parts_of(clients.mean(rounded_moments, names, uniform=True, encoded=Encoded(Cast(), [])))
+    clients.run(
+        adopt_moments, names, *(Message(mean.bfloat16().float(), bits=16 * len(mean)) for mean in means)
+    )
+
+
+def rounded_moments(cohort: Cohort, names: tuple[str, ...]) -> tuple[Tensor, ...]:
+    """Return each worker's moments, rounded to bfloat16."""
+    moments = _moments(cohort.optimizer_state(), names)
+    bits = 16 * sum(rows.shape[1] for rows in moments)
+    cohort.bits_C = torch.full((len(cohort),), bits, dtype=torch.float64)
+    return tuple(rows.bfloat16().float() for rows in moments)
 
 
 def _moments(state: Mapping[str, Tensor], names: tuple[str, ...]) -> list[Tensor]:

@@ -50,6 +50,7 @@ class DiLoCo(Rule):
 
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
+    fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)
 
     lr: Rate = 0.7
     momentum: BelowOne = 0.9

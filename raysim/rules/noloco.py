@@ -5,12 +5,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, ClassVar
 
+import numpy as np
+import torch
 from pydantic import Field
 
 from raysim.channel.clients import Clients
+from raysim.channel.sender import Sender
+from raysim.channel.transforms import Compressor
 from raysim.core.interfaces import Topology
 from raysim.core.local import Local
-from raysim.core.plugin import BelowOne, Rate, at_round
+from raysim.core.plugin import BelowOne, ConfigError, Rate, at_round
 from raysim.core.server import Server
 from raysim.engine.arithmetic import add
 from raysim.engine.cohort import Cohort
@@ -28,6 +32,7 @@ class NoLoCo(Rule):
     first;  x_i ← x_i + v_i.
 
     Each worker sends two rows, y_i - x_i and x_i. The mean of all x_i is evaluated; no messages are sent for this.
+    A compressor C changes both rows, and the pull becomes Σ_j w_ij C(x_j) - C(x_i), which still leaves the mean alone.
 
     The update and the defaults follow the authors' code (gensyn-ai/noloco, sparse_optimizer_c.py), whose workers take
     50 steps of Adam in a round. The paper also routes batches at random between the stages of pipelines; here a worker
@@ -41,43 +46,67 @@ class NoLoCo(Rule):
         momentum: decay of the outer velocity v_i, in [0, 1).
         pull: strength of the move towards the partners' models, in [0, 1].
         topology: graph and weights w_ij.
+        compressor: C, which must send every number and have no memory, such as ``Cast``; None sends 32 bits a number.
     """
 
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 5
+    fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer", "model", "velocity")
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
     averages: ClassVar[bool] = False
     only_gossips: ClassVar[bool] = True
+    example_fields = ({}, {"compressor": "Cast"})
 
     lr: Rate = 0.7
     momentum: BelowOne = 0.5
     pull: Annotated[float, Field(ge=0, le=1)] = 0.7
     topology: Topology = RandomPairs()  # noqa: RUF009 (it is frozen)
+    compressor: Compressor | None = None
+
+    def check(self) -> None:
+        """Refuse compressors that are meant for updates alone."""
+        if self.compressor is not None and (self.compressor.remembers or not self.compressor.dense):
+            raise ConfigError(
+                f"NoLoCo.compressor also writes whole models, so it must send every number and have no memory, got "
+                f"{self.compressor!r}. Use Cast or BlockFloat."
+            )
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """Check that the topology supports this many clients."""
-        self.topology.fit(clients)
+        """Check that the topology supports the workers of a round."""
+        self.topology.fit(cohort)
 
     def round(self, clients: Clients, server: Server) -> Server:
         """Train, and send two rows to each partner."""
         begin(clients, server)
-        clients.run(offer)
-        clients.mix(("change", "mixed"), self.topology.mixing(clients.number, server.round))
-        clients.run(outer_step, at_round(self.lr, server.round), self.momentum, self.pull)
+        clients.run(offer, self.compressor)
+        bits_C = None if self.compressor is None else clients.sent_bits_C[np.argsort(clients.ids)]
+        clients.mix(("change", "mixed"), self.topology.mixing(clients.number, server.round), bits_C)
+        clients.run(outer_step, at_round(self.lr, server.round), self.momentum, self.pull, self.compressor)
         return server.at(observed_mean(clients))
 
 
-def offer(cohort: Cohort) -> None:
+def offer(cohort: Cohort, compressor: Compressor | None = None) -> None:
     """Train, and store the update and a copy of the model for mixing."""
     keep_change(cohort)
     kept(cohort, "mixed").copy_(own(cohort))
+    if compressor is None:
+        return
+    cohort.bits_C = torch.zeros(len(cohort), dtype=torch.float64, device=cohort.device)
+    for name in ("change", "mixed"):
+        sent_CP, bits = compressor.apply(own(cohort, name).clone(), Sender.of(cohort, name))
+        own(cohort, name).copy_(sent_CP)
+        cohort.bits_C += bits
 
 
-def outer_step(cohort: Cohort, lr: float, momentum: float, pull: float) -> None:
+def outer_step(
+    cohort: Cohort, lr: float, momentum: float, pull: float, compressor: Compressor | None = None
+) -> None:
     """Move each model by its velocity, once the rows are mixed."""
-    x_CP = own(cohort)
+    x_CP = sent_CP = own(cohort)
+    if compressor is not None:  # the same key gives the same message, which saves a row for each worker
+        sent_CP, _ = compressor.apply(x_CP.clone(), Sender.of(cohort, "mixed"))
     velocity_CP = kept(cohort, "velocity").mul_(momentum)
     add(velocity_CP, own(cohort, "change"), lr)
-    add(velocity_CP, own(cohort, "mixed").sub_(x_CP), pull)
+    add(velocity_CP, own(cohort, "mixed").sub_(sent_CP), pull)
     x_CP.add_(velocity_CP)

@@ -57,6 +57,7 @@ class SparseLoCo(Rule):
     """
 
     compresses: ClassVar[bool] = True
+    fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)
 
     lr: Rate = 1.0
     decay: Probability = 0.95
@@ -107,6 +108,7 @@ class DeMo(Rule):
     """
 
     compresses: ClassVar[bool] = True
+    fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)
     local_needs: ClassVar[Mapping[str, Any]] = {"steps": 1}
 
     decay: Probability = 0.999

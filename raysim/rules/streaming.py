@@ -66,6 +66,7 @@ class StreamingDiLoCo(Rule):
     everyone: ClassVar[bool] = True
     averages: ClassVar[bool] = False
     kept_rows: ClassVar[int] = 2
+    fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer", "model")
     local_needs: ClassVar[Mapping[str, Any]] = {"steps": 4, "keep_state": True}
     example_fields = ({"fragments": 2, "delay": 1, "mix": 0.5},)
 

@@ -10,6 +10,7 @@ footprint.py      estimates the memory of a run with a large model; least_memory
 device.py         chooses CPU or GPU; device_advice.py says what a run uses, and what it could
 coordinator.py    round after round, from the start or from a checkpoint
 timed_round.py    decides which clients are late, where time is simulated
+ring_rounds.py    lets workers fail, leave and join, where there is no server
 initial_models.py builds several initial models; recomputed_models.py a client's tuned model, for a result
 folder/           what a run writes; resuming.py checks it and chooses the checkpoint. raysim/stored reads it
 """

@@ -48,6 +48,7 @@ from raysim.runtime.guarantee import Guarantee
 from raysim.runtime.outcome import Outcome, Tally
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.probing import measure
+from raysim.runtime.ring_rounds import RingRounds
 from raysim.runtime.rounds import Rounds
 from raysim.runtime.server_hardware import stepper_for
 from raysim.runtime.timed_round import TimedRounds
@@ -490,6 +491,8 @@ def _rounds_for(ready: Prepared, fleet: RunFleet) -> Rounds:
         return AsynchronousRounds(ready, fleet)
     if ready.times is None:
         return Rounds(ready, fleet)
+    if ready.times.devices.ring_changes:
+        return RingRounds(ready, fleet)
     return TimedRounds(ready, fleet)
 
 

@@ -292,6 +292,8 @@ def prepare(
     if devices and devices.flops:
         flops = max(each.flops for each in built) if built else training_flops(network, dataset)
         devices = devices.computing(flops)
+    if devices and devices.dropout_steps and sim.local.steps:
+        devices = devices.failing(sim.local.steps)
     trains_N = who_trains(sim.evaluation, shards, sim.seed)
     names_N = client_names(dataset, shards, invent=True) if devices and devices.named else None
     times = devices and ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, trains_N, names_N)

@@ -1,4 +1,4 @@
-"""Who takes part in the next round. ``timed_round.py`` and ``asynchronous.py`` have the other two kinds of rounds."""
+"""Who takes part in the next round. See also ``timed_round.py``, ``ring_rounds.py`` and ``asynchronous.py``."""
 
 from __future__ import annotations
 

@@ -136,11 +136,16 @@ class Reach:
         first = first[self._next_N[first] < NEVER]
         if not len(first):
             who = "no client" if self.eligible_N is None else "no client that may still take part"
-            raise NoMoreRounds(
-                f"After {self.now / SECOND:g} s of simulated time {who} will be available again: the run ends after "
-                f"round {self.round}. See Devices.availability."
-            )
+            raise none_left(who, self.now, self.round)
         return first
+
+
+def none_left(who: str, now: int, round: int) -> NoMoreRounds:
+    """Return the error that ends a run whose clients have all gone offline for good."""
+    return NoMoreRounds(
+        f"After {now / SECOND:g} s of simulated time {who} will be available again: the run ends after round {round}. "
+        "See Devices.availability."
+    )
 
 
 def by_weight(key: Tensor, weight_N: np.ndarray, number: int) -> np.ndarray:

@@ -190,7 +190,7 @@ def test_columns_name_their_bandwidth(rate):
         ({"waiting": D.FirstOf(2)}, "waiting"),
         ({"downlink": C.TopK(0.5)}, "no server"),
         ({"uplink": rs.privacy.GaussianMechanism(1.0, rs.privacy.Clip(1.0))}, "no server"),
-        ({"devices": {"dropout": 0.1}}, "fail or leave"),
+        ({"devices": {"dropout": 0.1}, "rule": R.Scaffold()}, "fail or leave"),
         ({"devices": {"server_up": 1e6}}, "no server"),
         ({"devices": {"collectives": False, "overlap": 0.5}}, "is for collectives"),
         ({"devices": {"collectives": False, "dropout": 0.1, "bandwidths": [1e6]}}, "same clients"),

@@ -17,6 +17,7 @@ CASES = {
         devices=rs.Devices(collectives=True),
         rounds=2,
     ),
+    "workers that join": wide(R.NoLoCo(), MUON, devices=rs.Devices(collectives=True, dropout=0.3)),
     "compressed MuLoCo": wide(R.DiLoCo(), MUON, uplink=[C.Feedback(C.TileTopK(0.01), decay=0.9)], rounds=2),
     "schedule-free": wide(R.Averaging(), adaptive(O.ScheduleFreeAdamW(0.01, eps=1e-3))),
     "SparseLoCo": wide(R.SparseLoCo(), adaptive(O.AdamW(0.01, eps=1e-3)), record="clients"),

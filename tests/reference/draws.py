@@ -134,6 +134,11 @@ class Draws:
             int(self.times.left(np.array([client]), np.array([round_to_nanoseconds(now)]))[0]), SECOND
         )
 
+    def fails(self, client, round):
+        """Whether a client's task fails."""
+        key = streams.key(self.seed, "devices", "dropout", torch.tensor([client]), round)
+        return float(streams.uniform(key)) < self.sim.devices.dropout
+
     def order(self, round, client, epoch, *phase):
         """The order in which a client sees its examples in one epoch of a round."""
         key = streams.key(streams.key(self.seed, round, "client", client, *phase), "order", epoch)

@@ -219,6 +219,9 @@ FEATURES = {
         "until a deadline": {"devices": DEVICES, "waiting": D.Deadline(7.3)},
         "sessions": {"devices": rs.Devices(**FIELDS, availability=D.Sessions(20, 10))},
         "a ring": {"devices": rs.Devices(**FIELDS, collectives=True, overlap=0.5)},
+        "a changing ring": {
+            "devices": rs.Devices(**FIELDS, collectives=True, dropout=0.2, availability=D.Sessions(90, 20))
+        },
         "a shared link": {"devices": rs.Devices(**FIELDS, **LINK)},
         "a shared link, sessions": {"devices": rs.Devices(**FIELDS, **LINK, availability=D.Sessions(20, 10))},
         "enough by a deadline": {
@@ -311,8 +314,14 @@ FEWER = ("by size", "a user's selection")
 OWN_CODE = ("torch.optim", "function")
 NOT_PRIVATE = ("stacked", "in place", "fused", *OWN_CODE)
 UNPROTECTED = ("SCAFFOLD I", "QFedAvg", "MIME", "leader", *TWICE)
+RINGS = ("a ring", "a changing ring")
+LET_JOIN = ("averaging", "DiLoCo", "streaming", "NoLoCo", "DES-LOC", "SparseLoCo", "DeMo")
+FIXED_RING = tuple(name for name in FEATURES["rule"] if not name.startswith((*LET_JOIN, "FedRep")))
 
 REFUSED = (
+    ("they do not say what a new worker needs", "time", ("a changing ring",), "rule", FIXED_RING),
+    ("a peer's state is private", "time", ("a changing ring",), "keep", KEPT),
+    ("a peer's state is private", "time", ("a changing ring",), "clipping", ("private",)),
     (
         "they take the steps themselves",
         "rule",
@@ -401,9 +410,9 @@ REFUSED = (
     ("nobody knows how fast clients are", "time", ("none",), "work", ("equal time",)),
     ("the vote goes down in a bit or two", "rule", ("majority",), "downlink", ("top-k",)),
     ("clients' running statistics are not averaged", "rule", NOT_AVERAGED, "model", ("normalised",)),
-    ("all pass each message on", "time", ("a ring",), "cohort", ("five",)),
+    ("all pass each message on", "time", RINGS, "cohort", ("five",)),
     ("all pass each message on", "time", ("a ring",), "rule", DO_NOT_WAIT),
-    ("all pass each message on", "time", ("a ring",), "selection", CHOOSING),
+    ("all pass each message on", "time", RINGS, "selection", CHOOSING),
     ("no cohort is chosen", "rule", tuple(dict.fromkeys((*EVERYONE, *DO_NOT_WAIT))), "selection", CHOOSING),
     ("there are fewer candidates than clients", "cohort", ("all",), "selection", ("power of choice",)),
     (
@@ -415,7 +424,7 @@ REFUSED = (
     ),
     ("there is no single model to ask about", "rule", ("two levels",), "selection", ("power of choice",)),
     ("nobody can be asked", "rule", ("alone",), "selection", ("power of choice",)),
-    ("there is no server", "time", ("a ring",), "downlink", ("top-k",)),
+    ("there is no server", "time", RINGS, "downlink", ("top-k",)),
     ("there is no server", "time", ("a ring",), "rule", ("two levels",)),
     ("turns need equal steps", "rule", STREAMING, "work", ("one step", "epochs", "equal time")),
     ("the function takes all steps at once", "rule", STREAMING, "form", ("function",)),
@@ -463,6 +472,8 @@ REFUSED = (
 """Pairs that raysim refuses: why, and of which features which values."""
 
 LEFT_OUT = (
+    ("refused, for its kept layers too", "time", ("a changing ring",), "rule", ("FedRep",)),
+    ("the state of own code stays with its worker", "time", ("a changing ring",), "form", OWN_CODE),
     ("in own code, a loss draws from torch's seeded generator", "rule", ("FedGen",), "form", OWN_CODE),
     (
         "under deadlines a function's frozen passes take no time, with a warning; test_rule_loss.py has this pair",

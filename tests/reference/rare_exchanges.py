@@ -54,16 +54,17 @@ def StreamingDiLoCo(w, rule):
 
 def NoLoCo(w, rule):
     _begin(w)
-    slow = {c: c.kept["model"] for c in w.clients}
+    slow = {c: c.kept["model"] for c in w.cohort}
     fast = w.alone(lambda c: w.train(c, slow[c]))
-    weights = rule.topology.mixing(len(w.clients), w.round).toarray()  # a random draw
-    pairs = {c: [other for other in w.clients if weights[c.number, other.number]] for c in w.clients}
+    weights = rule.topology.mixing(len(w.cohort), w.round).toarray()  # a random draw
+    place = w.cohort.index
+    pairs = {c: [other for other in w.cohort if weights[place(c), place(other)]] for c in w.cohort}
     w.talk({c: [o for o in pair if o is not c] for c, pair in pairs.items()}, 2 * 32 * len(w.x))
     for c, pair in pairs.items():
         step = sum(rule.lr * (fast[o] - slow[o]) + rule.pull * (slow[o] - slow[c]) for o in pair) / len(pair)
         c.kept["velocity"] = rule.momentum * c.kept.get("velocity", 0) + step
         c.kept["model"] = slow[c] + c.kept["velocity"]
-    w.x = sum(c.kept["model"] for c in w.clients) / len(w.clients)
+    w.x = sum(c.kept["model"] for c in w.cohort) / len(w.cohort)
 
 
 def _with_moments(client):
@@ -77,7 +78,7 @@ def DESLOC(w, rule):
     answers = w.exchange(
         lambda c: [w.train(c, x) - x, x.new_zeros(numbers)]
     )  # the moments take that much room
-    for alike in zip(*map(_with_moments, w.clients), strict=True):
+    for alike in zip(*map(_with_moments, w.cohort), strict=True):
         single = torch.is_tensor(alike[0].kept)  # Muon's momentum
         moments = [[s.kept] if single else list(s.kept) for s in alike]
         means = [sum(each) / len(alike) for each in zip(*moments, strict=True)]

@@ -16,6 +16,7 @@ import torch
 
 import raysim as rs
 from tests.reference import asynchronous, clustered, heads, hierarchy, rare_exchanges, rules, selection
+from tests.reference.changing_ring import Ring
 from tests.reference.clock import Clock
 from tests.reference.draws import Draws
 from tests.reference.losses import loss_of
@@ -76,6 +77,7 @@ class Simulator:
         self.measuring = False
         self.private = Private(self)
         self.on_ring = bool(sim.devices and sim.devices.collectives)
+        self.ring = Ring(self) if self.on_ring and sim.devices.loses else None
         self.bits_up = self.bits_down = self.client_updates = 0
         self.size = sim.cohort_size(len(self.clients))
 
@@ -258,7 +260,7 @@ class Simulator:
 
     def pass_on(self, bits):
         """So many bits go once around the ring."""
-        total = bits * (len(self.clients) - 1)
+        total = bits * (len(self.cohort) - 1)
         self.bits_up, self.bits_down = self.bits_up + total, self.bits_down + total
 
     def tell(self, bits):
@@ -280,7 +282,12 @@ class Simulator:
         received, self.received = self.received, 0
         kept = {c: copy.deepcopy(c.kept) for c in self.cohort}
         answers, bits = self.answers(work, transforms)
-        if self.clock and self.exchanges == 0 and (self.sim.waiting or self.sim.devices.loses):
+        if (
+            self.clock
+            and not self.ring
+            and self.exchanges == 0
+            and (self.sim.waiting or self.sim.devices.loses)
+        ):
             in_time, self.cohort = self.clock.counted(self.cohort, received, bits)
             away = [c for c in kept if c not in in_time and self.clock.ready[c] >= self.clock.end]
             self.bits_down -= self.cohort_received * len(away)
@@ -466,7 +473,7 @@ class Simulator:
 
     def one_round(self):
         """One round; returns what clients say of it."""
-        cohort = self.cohort = self.chosen()
+        cohort = self.cohort = self.ring.online() if self.ring else self.chosen()
         if not cohort:
             return {}
         now = self.clock.now if self.clock else 0
@@ -480,6 +487,10 @@ class Simulator:
         for c in cohort:
             c.train_loss, c.step_losses = None, {}
         with contextlib.suppress(Skipped):
+            if self.ring:
+                self.cohort = self.ring.counted(cohort)
+            if not self.cohort:
+                raise Skipped
             name = type(self.rule).__name__
             (clustered.ROUNDS | vars(heads) | vars(hierarchy) | vars(rare_exchanges) | vars(rules))[name](
                 self, self.rule

@@ -72,6 +72,7 @@ def experiments():
 
     timed = {"record": "clients", "rounds": 6}
     yield timed | {"devices": FAILING, "waiting": rs.devices.Deadline(10.0, at_least=6)}
+    yield timed | {"devices": dataclasses.replace(FAILING, collectives=True)}
     yield timed | {"devices": FAILING, "rule": rs.rules.FedBuff(buffer=2)}
     yield timed | {"devices": rs.Devices(bandwidths=[1e6]), "rule": rs.rules.Gossip(rs.topologies.Ring())}
 

@@ -64,6 +64,30 @@ def test_as_workers_with_torch_optimisers(case):
     assert result.metrics.bits_up.iloc[-1] == result.metrics.bits_down.iloc[-1] == rows * 3 * 21 * 32
 
 
+@pytest.mark.parametrize("case", ["Adam", "Adam, by layer"])
+def test_in_bfloat16_on_a_ring(case):
+    sim = experiment(rs.rules.DESLOC(2, 2, rs.compressors.Cast()), **CASES[case][0])
+    sim = sim.replaced(partition=rs.partitions.IID(4), devices=rs.Devices(collectives=True), rounds=4)
+    hand = ByHand(sim)
+    reduced = lambda rows: average(row.bfloat16().float() for row in rows).bfloat16().float()
+    x = hand.start
+    workers = [nn.Parameter(x.clone()) for _ in range(4)]
+    inner = [torch.optim.Adam([y], 0.02, eps=1e-3) for y in workers]
+    for round in range(4):
+        for i, y in enumerate(workers):
+            y.data = x.clone()
+            hand.train(i, y, inner[i])
+        x = x + reduced(y.data - x for y in workers)
+        for name in ("exp_avg", "exp_avg_sq") * (round % 2):
+            moments = [o.state[y][name] for o, y in zip(inner, workers, strict=True)]
+            mean = reduced(moments)
+            for moment in moments:
+                moment.copy_(mean)
+    result = sim.run(None)
+    torch.testing.assert_close(result.x_P, x, rtol=1e-5, atol=1e-6)
+    assert result.metrics.bits_up.iloc[-1] == (4 + 2 * 2) * 2 * 3 * 21 * 16
+
+
 @pytest.mark.parametrize(
     ("local", "words"),
     [

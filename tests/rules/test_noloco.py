@@ -21,9 +21,11 @@ def experiment(rule, workers):
     )
 
 
-@pytest.mark.parametrize("workers", [4, 5])
-def test_as_pairs_of_workers(workers):
-    sim = experiment(rs.rules.NoLoCo(lr=0.6, momentum=0.5, pull=0.7), workers)
+@pytest.mark.parametrize(("workers", "bits"), [(4, 32), (5, 32), (5, 16)])
+def test_as_pairs_of_workers(workers, bits):
+    compressor = rs.compressors.Cast() if bits == 16 else None
+    sent = lambda row: row.bfloat16().float() if compressor else row
+    sim = experiment(rs.rules.NoLoCo(lr=0.6, momentum=0.5, pull=0.7, compressor=compressor), workers)
     hand = ByHand(sim)
     slow, velocity = [hand.start.clone() for _ in range(workers)], [0.0] * workers
     fast = [nn.Parameter(hand.start.clone()) for _ in range(workers)]
@@ -34,12 +36,21 @@ def test_as_pairs_of_workers(workers):
             hand.train(i, y, inner[i])
         for i, weights in enumerate(sim.rule.topology.mixing(workers, round).toarray()):
             pair = np.flatnonzero(weights)
-            change, centre = average(fast[j].detach() - slow[j] for j in pair), average(slow[j] for j in pair)
-            velocity[i] = 0.5 * velocity[i] + 0.6 * change + 0.7 * (centre - slow[i])
+            change = average(sent(fast[j].detach() - slow[j]) for j in pair)
+            centre = average(sent(slow[j]) for j in pair)
+            velocity[i] = 0.5 * velocity[i] + 0.6 * change + 0.7 * (centre - sent(slow[i]))
         slow = [x + v for x, v in zip(slow, velocity, strict=True)]
     result = sim.run(None)
     torch.testing.assert_close(result.x_P, average(slow), rtol=1e-5, atol=1e-6)
-    assert result.metrics.bits_up.iloc[-1] == 5 * 4 * 2 * 21 * 32
+    assert result.metrics.bits_up.iloc[-1] == 5 * 4 * 2 * 21 * bits
+
+
+@pytest.mark.parametrize(
+    "compressor", [rs.compressors.TopK(0.5), rs.compressors.Feedback(rs.compressors.Cast())]
+)
+def test_compressors_for_updates_are_refused(compressor):
+    with pytest.raises(rs.ConfigError, match="whole models"):
+        rs.rules.NoLoCo(compressor=compressor)
 
 
 def test_among_all_workers_it_is_heavy_ball_momentum():

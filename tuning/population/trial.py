@@ -6,7 +6,7 @@ answers of all trials. Only one thread runs at a time, so that nothing depends o
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -102,6 +102,10 @@ class TrialFleet:
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:
         """Refuse, as ``evaluate`` does."""
         raise NotStackable("the rule evaluates models")
+
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """Refuse: the stack holds the rows of all trials."""
+        raise NotStackable("its workers fail and join")
 
     def save_rows(self, folder: Path) -> int:
         """Refuse: the stack holds the rows of all trials."""

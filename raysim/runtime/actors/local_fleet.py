@@ -40,6 +40,10 @@ class RunFleet(Fleet, Protocol):
         """The kernels that each process uses (see ``engine/kernels.py``)."""
         ...
 
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """Copy rows from clients to others, and return their widths. See ``RowStore.peek`` for ``owners``."""
+        ...
+
     def save_rows(self, folder: Path) -> int:
         """Write the clients' rows to a checkpoint's folder. Return the number of files."""
         ...
@@ -91,6 +95,10 @@ class LocalFleet:
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
         """See ``Fleet``."""
         return self.host.rows.pick(name, ids).cpu()
+
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """See ``RunFleet``."""
+        return self.host.rows.put(to_K, self.host.rows.peek(from_K, owners))
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
         """See ``Fleet``."""

@@ -164,6 +164,24 @@ class RayFleet:
             rows_KP[torch.from_numpy(np.flatnonzero(owner_K == i))] = torch.from_numpy(np.array(part))
         return rows_KP
 
+    def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
+        """See ``RunFleet``. A client without any rows gets them on the actor that has the originals."""
+        if not self.keeps_rows:
+            return []
+        source_K = self.owner_N[from_K]
+        target_K = np.where(self.owner_N[to_K] < 0, source_K, self.owner_N[to_K])
+        calls = []
+        for source, target in set(zip(source_K.tolist(), target_K.tolist(), strict=True)):
+            if source >= 0:
+                chosen_K = (source_K == source) & (target_K == target)
+                rows = self.actors[source].call.remote("rows.peek", from_K[chosen_K], owners)
+                calls.append(self.actors[target].call.remote("rows.put", to_K[chosen_K], rows))
+        self.owner_N[to_K] = target_K
+        try:
+            return max(self.pool.get(calls), key=sum, default=[])
+        except LOST as error:
+            raise self._lost(error) from None
+
     # ---- evaluation and timing ---
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
