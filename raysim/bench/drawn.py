@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from torch import nn
 
+from raysim.bench import blocks
 from raysim.bench.layers import FUNCTIONS, Layer, OwnForward, sequential
 from raysim.bench.workloads import Workload
 from raysim.core import streams
@@ -27,13 +28,15 @@ STEP = 2e7
 """Operations that take as long as Python's part of a step."""
 
 
-def drawn(seed: int, small: bool = False, unusual: bool = False) -> Workload:
+def drawn(seed: int, small: bool = False, unusual: bool = False, graph: bool = False) -> Workload:
     """Return the workload of a seed. Its ``description`` lists data, layers and training in one line.
 
     Args:
         seed: selects the workload.
         small: narrow layers, small images and few examples, for tests.
-        unusual: add a layer that the form ``fused`` does not take: a residual connection, PReLU or two branches.
+        unusual: add a layer that the form ``fused`` does not take: one that is used twice, Softplus, RMSNorm
+            or a convolution in groups.
+        graph: add residual or dense connections, branches, gates, adapters or PReLU, or freeze the first layers.
     """
     pick = Picker(seed, "network")
     images = pick(True, False)
@@ -45,8 +48,10 @@ def drawn(seed: int, small: bool = False, unusual: bool = False) -> Workload:
     if images:
         draft.convolutions()
     draft.linear_layers(pick(0, 1, 1, 1, 2, 2) if images else pick(1, 1, 2, 2, 2, 3))
+    if graph:
+        draft.make_graph(Picker(seed, "graph"))
     if unusual:
-        draft.unusual_layer(Picker(seed, "unusual"))
+        draft.block(Picker(seed, "unusual"), *blocks.UNUSUAL)
     draft.output(classes)
     network, style = _written(Picker(seed, "style"), tuple(draft.layers))
     pick = Picker(seed, "training")
@@ -93,7 +98,9 @@ class Draft:
         )
         self.norm = pick("", "", "", "", "", "batch", "group", "layer")
         self.dropout = pick(0.0, 0.0, 0.0, 0.0, 0.1, 0.2, 0.25, 0.5)
-        self._maps: tuple[int, int] | None = None  # position and channels after the last convolution's layers
+        self._maps: tuple[int, int, int] | None = (
+            None  # position, channels and size after the last convolution
+        )
 
     def add(self, kind: str, *arguments: Any) -> None:
         """Append a layer."""
@@ -134,7 +141,7 @@ class Draft:
             if self.dropout and channels in drops_in:
                 after.insert(dropout_at, dropout)
             self.layers += after
-            self.shape, self._maps = (channels, size, size), (len(self.layers), channels)
+            self.shape, self._maps = (channels, size, size), (len(self.layers), channels, size)
 
     def linear_layers(self, hidden: int) -> None:
         """Flatten images, and append this many hidden layers."""
@@ -162,14 +169,28 @@ class Draft:
                 after.insert(0 if drops_first else 1, Layer("dropout", (self.dropout,)))
             self.layers += after
 
-    def unusual_layer(self, pick: Picker) -> None:
-        """Add a layer that keeps the shape, behind the last convolution or the last hidden layer."""
+    def make_graph(self, pick: Picker) -> None:
+        """Add up to three blocks, and perhaps freeze the first layers, or all so far."""
+        number = pick(0, 1, 1, 2, 2, 3)
+        for _ in range(number):
+            self.block(pick, "residual", "basic", *blocks.GRAPHS)
+        if not number or pick(False, False, False, True):
+            weighted = [
+                i for i, layer in enumerate(self.layers) if layer.kind in ("conv", "linear", *blocks.GRAPHS)
+            ]
+            for i in weighted[: pick(1, 2, len(weighted))]:
+                self.layers[i] = self.layers[i]._replace(frozen=True)
+
+    def block(self, pick: Picker, *kinds: str) -> None:
+        """Add a block that keeps the shape, behind the last convolution or the last hidden layer."""
         width = self.shape[0]
-        if self._maps and (width > 512 or pick(False, True)):
-            position, channels = self._maps
-            self.layers.insert(position, pick(Layer("prelu"), Layer("residual2d", (channels,))))
+        if self._maps and (width > 512 or pick(False, True, True)):
+            position, channels, size = self._maps
+            self.layers.insert(position, Layer(pick(*kinds), (channels, 3)))
+            self.products += (3 * channels * size) ** 2
         else:
-            self.layers.append(pick(Layer("prelu"), Layer("residual", (width,)), Layer("branches", (width,))))
+            self.layers.append(Layer(pick(*kinds), (width,)))
+            self.products += width**2
 
     def output(self, classes: int) -> None:
         """Append the last linear layer, and perhaps a softmax."""

@@ -9,6 +9,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from raysim.bench import blocks
+
 
 class Layer(NamedTuple):
     """One layer.
@@ -16,37 +18,21 @@ class Layer(NamedTuple):
     Args:
         kind: a key of ``MODULES``.
         arguments: of its module, and of its function.
+        frozen: its parameters are not trained.
     """
 
     kind: str
     arguments: tuple[Any, ...] = ()
+    frozen: bool = False
 
     def __str__(self) -> str:
-        return f"{self.kind}({','.join(map(str, self.arguments))})" if self.arguments else self.kind
+        text = f"{self.kind}({','.join(map(str, self.arguments))})" if self.arguments else self.kind
+        return f"frozen {text}" if self.frozen else text
 
-
-class Residual(nn.Module):
-    """Adds the output of a layer and a ReLU to their input."""
-
-    def __init__(self, layer: nn.Module) -> None:
-        super().__init__()
-        self.layer = layer
-
-    def forward(self, x: Tensor) -> Tensor:
-        """Return a tensor of the shape of ``x``."""
-        return x + F.relu(self.layer(x))
-
-
-class Branches(nn.Module):
-    """Two linear layers on the same input, whose outputs are joined."""
-
-    def __init__(self, width: int) -> None:
-        super().__init__()
-        self.left, self.right = nn.Linear(width, width // 2), nn.Linear(width, width - width // 2)
-
-    def forward(self, x: Tensor) -> Tensor:
-        """Return a tensor of the shape of ``x``."""
-        return torch.cat([F.relu(self.left(x)), torch.tanh(self.right(x))], 1)
+    def module(self) -> nn.Module:
+        """Create it."""
+        module = MODULES[self.kind](*self.arguments)
+        return module.requires_grad_(False) if self.frozen else module
 
 
 MODULES: dict[str, Callable[..., nn.Module]] = {
@@ -56,8 +42,7 @@ MODULES: dict[str, Callable[..., nn.Module]] = {
     "maxpool": nn.MaxPool2d, "avgpool": nn.AvgPool2d,
     "groupnorm": nn.GroupNorm, "layernorm": nn.LayerNorm, "batchnorm": nn.BatchNorm1d, "batchnorm2d": nn.BatchNorm2d,
     "softmax": lambda: nn.Softmax(1), "logsoftmax": lambda: nn.LogSoftmax(1),
-    "prelu": nn.PReLU, "branches": Branches, "residual": lambda width: Residual(nn.Linear(width, width)),
-    "residual2d": lambda channels: Residual(nn.Conv2d(channels, channels, 3, padding=1)),
+    **blocks.GRAPHS, **blocks.UNUSUAL,
 }  # fmt: skip
 """Creates each kind of layer from its arguments."""
 
@@ -75,7 +60,7 @@ FUNCTIONS: dict[str, Callable[..., Tensor]] = {
 
 def sequential(layers: Sequence[Layer]) -> nn.Module:
     """Return the layers as ``nn.Sequential``."""
-    return nn.Sequential(*(MODULES[kind](*arguments) for kind, arguments in layers))
+    return nn.Sequential(*(layer.module() for layer in layers))
 
 
 class OwnForward(nn.Module):
@@ -89,15 +74,15 @@ class OwnForward(nn.Module):
 
     def __init__(self, layers: Sequence[Layer], functions: Sequence[str], by_kind: bool) -> None:
         super().__init__()
-        self.calls = [(f"{kind}{i}", kind, arguments) for i, (kind, arguments) in enumerate(layers)]
+        self.calls = [(f"{layer.kind}{i}", layer) for i, layer in enumerate(layers)]
         self.functions = tuple(functions)
-        for name, kind, arguments in sorted(self.calls) if by_kind else self.calls:
-            if kind not in functions:
-                self.add_module(name, MODULES[kind](*arguments))
+        for name, layer in sorted(self.calls) if by_kind else self.calls:
+            if layer.kind not in functions:
+                self.add_module(name, layer.module())
 
     def forward(self, x: Tensor) -> Tensor:
         """Return scores, [B, classes]."""
-        for name, kind, arguments in self.calls:
+        for name, (kind, arguments, _) in self.calls:
             if kind not in self.functions:
                 x = getattr(self, name)(x)
             elif kind.startswith("dropout"):

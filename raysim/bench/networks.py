@@ -10,6 +10,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim import vision
+from raysim.bench import blocks
 from raysim.bench.workloads import LR, Workload
 from raysim.optimizers import SGD
 
@@ -252,6 +253,29 @@ def lenet_tanh() -> nn.Module:
     )  # fmt: skip
 
 
+def perceptron_with(block: Callable[[], nn.Module]) -> nn.Module:
+    """Return 784-128-10 with two blocks in the middle."""
+    return nn.Sequential(nn.Flatten(), nn.Linear(784, 128), block(), block(), nn.Linear(128, 10))
+
+
+def cnn_with(block: Callable[[int, int], nn.Module]) -> nn.Module:
+    """Return two convolutions of 8 and 16 channels with pooling, and a block behind each."""
+    return nn.Sequential(
+        nn.Conv2d(1, 8, 3, padding=1), nn.ReLU(), nn.MaxPool2d(2), block(8, 3),
+        nn.Conv2d(8, 16, 3, padding=1), nn.ReLU(), nn.MaxPool2d(2), block(16, 3), nn.Flatten(), nn.Linear(784, 10),
+    )  # fmt: skip
+
+
+def lenet_frozen() -> nn.Module:
+    """Return LeNet-5 with frozen convolutions."""
+    net = lenet_mnist()
+    for layer in net.modules():
+        if isinstance(layer, nn.Conv2d):
+            layer.requires_grad_(False)
+    return net
+
+
+SMALL = partial(Workload, shape=(1, 28, 28), clients=20, per_client=100, batch=10, cohort=20, rounds=9)
 MNIST, CIFAR = (1, 28, 28), (3, 32, 32)
 TEXT = partial(Workload, tokens=CHARACTERS, classes=CHARACTERS, sequence=True)
 
@@ -280,5 +304,10 @@ NETWORKS = {
     "mlp-softmax": Workload(
         perceptron_with_softmax, MNIST, 20, 100, 10, 20, 9, optimizer=partial(SGD, lr=LR, momentum=0.9)
     ),
+    "mlp-residual": SMALL(lambda: perceptron_with(lambda: blocks.residual(128))),
+    "mlp-prelu": SMALL(lambda: perceptron_with(lambda: nn.Sequential(nn.PReLU(), nn.Linear(128, 128)))),
+    "cnn-residual": SMALL(lambda: cnn_with(blocks.basic)),
+    "cnn-dense": SMALL(lambda: cnn_with(blocks.dense)),
+    "lenet-frozen": SMALL(lenet_frozen),
 }
 """The networks by name."""

@@ -87,10 +87,10 @@ def networks(names: list[str], tell: Tell) -> Iterator[dict[str, Any]]:
 
 
 def drawn_networks(
-    seeds: list[int], tell: Tell, form: str = "auto", unusual: bool = False
+    seeds: list[int], tell: Tell, form: str = "auto", unusual: bool = False, graph: bool = False
 ) -> Iterator[dict[str, Any]]:
-    """Measure drawn networks beside the hand-written loop, in this process; ``unusual`` is that of ``drawn``."""
-    workloads = [partial(drawn, seed, unusual=unusual) for seed in seeds]
+    """Measure drawn networks beside the hand-written loop, in this process; see ``drawn`` for the options."""
+    workloads = [partial(drawn, seed, unusual=unusual, graph=graph) for seed in seeds]
     for found, seed, workload in zip(paired.pairs(workloads, form), seeds, workloads, strict=True):
         row = {**found, "seed": seed, "description": workload().description}
         tell(f"seed {seed}: {row['ratio']:.2f} times the loop by hand, as {row['form']}")

@@ -115,11 +115,17 @@ def bench(
         bool,
         typer.Option("--unusual", help="Give each drawn network a layer that the form fused does not take."),
     ] = False,
+    graphs: Annotated[
+        bool,
+        typer.Option(
+            "--graphs", help="Give each drawn network residual or other connections, or frozen layers."
+        ),
+    ] = False,
 ) -> None:
     """Measure client updates per second.
 
     The table compares them with a hand-written PyTorch loop and the machine's sgemm rate. ``raysim bench networks``
-    trains 21 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
+    trains 26 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
     perceptrons and small convolutional networks that it draws from seeds, and prints the lowest and the median ratio.
 
     Five more benchmarks have their own options, which ``raysim bench NAME --help`` lists: ``decoder`` (a language
@@ -133,7 +139,7 @@ def bench(
     names = list(workloads or [])
     first = names[0] if names else ""
     if first in BENCHMARKS:
-        if actors != 2 or blocks or json_file or form != "auto" or unusual:
+        if actors != 2 or blocks or json_file or form != "auto" or unusual or graphs:
             raise ConfigError(f"The benchmark {first} has its own options. Write them after its name.")
         importlib.import_module(f"raysim.bench.{first}").main(names[1:])
         return
@@ -141,15 +147,15 @@ def bench(
     from raysim.bench import suite
     from raysim.engine.execution import Execution
 
-    if first != "drawn" and (form != "auto" or unusual):
+    if first != "drawn" and (form != "auto" or unusual or graphs):
         raise ConfigError(
-            "--form and --unusual are for drawn networks. Write `raysim bench drawn` before them."
+            "--form, --unusual and --graphs are for drawn networks. Write `raysim bench drawn` before them."
         )
     Execution(form=form)  # type: ignore[arg-type]  # refuses a wrong form before any process starts
     tell = lambda line: typer.echo(line, err=True)
     # These measure nothing until they are read:
     if first == "drawn":
-        found = suite.drawn_networks(suite.known_seeds(names[1:]), tell, form, unusual)
+        found = suite.drawn_networks(suite.known_seeds(names[1:]), tell, form, unusual, graphs)
         table = suite.table_of_drawn
     elif first == "networks":
         found = suite.networks(suite.known_networks(names[1:]), tell)

@@ -44,7 +44,7 @@ def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
         batch: examples in a usual batch.
     """
     try:
-        stages = stages_of(network)
+        stages = stages_of(network).stages
     except NoStages as error:
         return str(error)
     optimizers = [local.optimizer, *filter(None, (entry.optimizer for entry in local.layers))]
@@ -71,7 +71,9 @@ def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: fl
         return 6 * network.P * passes >= COMPILED_FROM and not against_fused(network, local, batch)
     if against_fused(network, local, batch):
         return False
-    products = sum(stage.products for stage in stages_of(network) if isinstance(stage, (Linear, Convolution)))
+    products = sum(
+        stage.products for stage in stages_of(network).stages if isinstance(stage, (Linear, Convolution))
+    )
     work = passes * (6 * products + STEP / max(batch, 1))
     return work >= (FROM_THE_LOOP if otherwise == "loop" or network.P > TINY else COMPILED_FROM)
 

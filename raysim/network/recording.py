@@ -6,8 +6,8 @@ import contextlib
 import functools
 import itertools
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -19,12 +19,13 @@ from raysim.network import torch_generator
 from raysim.network.errors import failing_layer, first_line
 from raysim.network.function import NetworkFunction, selected
 from raysim.network.random_functions import StreamDropout
+from raysim.network.recorded_weights import Weights
 from raysim.network.running_statistics import Norm
-from raysim.network.stage_table import OF_TOKENS, STAGES, Call
-from raysim.network.stages import NONE, Dropout, Normalisation, Stage
+from raysim.network.stage_table import JOINING, OF_TOKENS, OF_TWO, RESHAPING, STAGES, Call
+from raysim.network.stages import Dropout, Graph, Node, Normalisation, Shift, Stage
 
-READING = {"size", "dim", "numel", "__len__", "__get__"}
-"""Functions that only read a tensor's shape or another property."""
+READING = {"size", "dim", "numel", "__len__", "__get__", "_set_grad_enabled"}
+"""Functions that only read a tensor's shape or another property, or take no tensor."""
 BATCH_NORMS = (nn.BatchNorm1d, nn.BatchNorm2d, nn.SyncBatchNorm)
 
 
@@ -32,15 +33,15 @@ class NoStages(Exception):
     """A network does something that no stage does; the message says what, and in which layer."""
 
 
-def find_stages(network: NetworkFunction, training: bool = True) -> list[Stage]:
-    """Return the stages that compute the same as a network, one after the other.
+def find_stages(network: NetworkFunction, training: bool = True) -> Graph:
+    """Return the stages that compute the same as a network.
 
     Args:
         network: the network, on a CPU.
         training: the mode to record.
 
     Raises:
-        NoStages: the network does anything else, changes gradients, or does not use each parameter once.
+        NoStages: the network does anything else, changes gradients, or does not use each trained parameter once.
     """
     x_n = _inputs(network)
     network.train(training)
@@ -51,14 +52,19 @@ def find_stages(network: NetworkFunction, training: bool = True) -> list[Stage]:
         torch_generator.seeded(streams.key(0, "recording")),  # F.dropout draws from it
         network.parameters.at(initial, train=True),
     ):
-        stages, alone = _recorded(network, x_n), _recorded(network, x_n[:1])
-    sizes = lambda stage: (type(stage), [v for v in vars(stage).values() if not isinstance(v, np.ndarray)])
-    if list(map(sizes, stages)) != list(map(sizes, alone)):
+        graph = _recorded(network, x_n)
+        alone = _recorded(network, x_n[:1])
+    if list(map(_described, graph.nodes)) != list(map(_described, alone.nodes)):
         raise NoStages("the network computes something else for a single example")
-    return stages
+    return graph
 
 
-def _recorded(network: NetworkFunction, x_n: Tensor) -> list[Stage]:
+def _described(node: Node) -> list[Any]:
+    fields = (v.tobytes() if isinstance(v, np.ndarray) else v for v in vars(node.stage).values())
+    return [type(node.stage), node.inputs, *fields]
+
+
+def _recorded(network: NetworkFunction, x_n: Tensor) -> Graph:
     try:
         return _Recorder(network).record(x_n)
     except NoStages:
@@ -88,73 +94,110 @@ def _inputs(network: NetworkFunction) -> Tensor:
     return x_n
 
 
+class _Result(NamedTuple):
+    """A tensor as a stage has left it. A function with a gradient of its own would give it another ``grad_fn``."""
+
+    number: int
+    tensor: Tensor
+    grad_fn: Any
+    version: int
+
+
 class _Recorder(TorchFunctionMode):
-    """Records calls of torch's functions, each of which must take the result of the one before."""
+    """Records calls of torch's functions, which must take results of earlier ones, parameters and constants."""
 
     def __init__(self, network: NetworkFunction) -> None:
         super().__init__()
-        self._network, self._stages = network, list[Stage]()
-        self._names = {id(p): name for name, p in network.parameters.named.items()}
-        self._unused, self._draws, self._uses = dict(network.columns), itertools.count(), Counter[int]()
-        self._last, self._node = torch.empty(0), None
+        self._network = network
+        self._weights = Weights(network)
+        self._nodes: list[Node] = []
+        self._results: dict[int, _Result] = {}  # by the id of the tensor
+        self._draws = itertools.count()
+        self._uses = Counter[int]()
 
-    def record(self, x_n: Tensor) -> list[Stage]:
+    def record(self, x_n: Tensor) -> Graph:
         """Call the network, and return its stages."""
-        self._last = x_n = x_n.clone()
+        x_n = x_n.clone()
+        self._add([], (0,), x_n)
         with self._own_layers(), self:
             out = self._network.module(x_n)
-        if not self._is_last(selected(out, self._network.facts.output)):
+        out = selected(out, self._network.facts.output)
+        if not self._is_result(out) or self._number(out) != len(self._nodes):
             raise NoStages("the network does not return the result of its last layer")
-        if self._unused:
-            raise NoStages(f"the network does not use its parameter '{next(iter(self._unused))}'")
-        return self._stages
+        if self._weights.unused:
+            raise NoStages(f"the network does not use its parameter '{next(iter(self._weights.unused))}'")
+        graph = Graph(self._nodes, self._weights.constants)
+        if len(graph.uses()) < len(graph.nodes):
+            raise NoStages("the network does not use the result of one of its layers")
+        # The form shifts the training set once, so all stages must see the shifted tokens.
+        before = itertools.takewhile(lambda node: isinstance(node.stage, Shift), graph.chains()[0])
+        if sum(isinstance(stage, Shift) for stage in graph.stages) > len(list(before)) * (
+            graph.uses()[0] == 1
+        ):
+            raise NoStages("the network adds numbers to only some of its tokens")
+        return graph
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         name, kwargs = getattr(func, "__name__", ""), kwargs or {}
         if name in READING:
             return func(*args, **kwargs)
-        entry, shown = name.removesuffix("_"), name.strip("_")
+        entry = name.strip("_")
         if entry not in STAGES or not args:
-            raise NotImplementedError(f"calls {shown}")
-        x, *rest = args
-        self._take(x)
-        shape, tokens = x.shape, not x.is_floating_point()
-        out = func(*args, **kwargs)
+            raise NotImplementedError(f"calls {entry}")
+        operands = list(args[0]) if entry in JOINING else [*args, *kwargs.values()][: 1 + (entry in OF_TWO)]
+        results = list(filter(self._is_result, operands))
+        _require_gradients([*operands, *args, *kwargs.values()], cut=entry == "detach")
+        if not results:
+            if entry not in (*RESHAPING, "getitem") or name == f"{entry}_":
+                raise NotImplementedError(f"calls {entry} on something other than the result of a layer")
+            return self._weights.view(args[0], func(*args, **kwargs))
+        if entry in OF_TWO:  # the other one is broadcast
+            results.sort(key=lambda result: -result.numel())
+        x = results[0]
+        swapped = x is not operands[0]
+        if swapped and (name == f"{entry}_" or kwargs):
+            raise NotImplementedError(f"calls {entry} with unusual arguments")
+        rest = args if entry in JOINING else args[:1] if swapped else args[1:]
+        inputs = tuple(map(self._number, results))
+        before = torch.empty_like(x, device="meta")
+        returned = func(*args, **kwargs)
+        for k, out in enumerate(_parts(returned)):
+            again = lambda other, k=k: _parts(func(other, *rest, **kwargs))[k]
+            call = self._call(entry, before, out, again, swapped)
+            self._add(_stages(entry, call, *rest, **kwargs), inputs, out)
+        return returned
+
+    def _call(
+        self, entry: str, x: Tensor, out: Any, again: Callable[[Tensor], Tensor], swapped: bool
+    ) -> Call:
+        tokens = not x.is_floating_point()
         kind = torch.float32 if entry == "embedding" else x.dtype
         if not isinstance(out, Tensor) or out.dtype != kind or (tokens and entry not in OF_TOKENS):
-            raise NotImplementedError(f"calls {shown} with other numbers than float32")
-        if out.shape[:1] != shape[:1]:
-            raise NotImplementedError(f"calls {shown} across examples")
-        again = lambda other: func(other, *rest, **kwargs)
-        call = Call(tuple(shape[1:]), tuple(out.shape[1:]), tokens, again, self._column, self._draw)
-        try:
-            stage = STAGES[entry](call, *rest, **kwargs)
-        except (NotImplementedError, TypeError) as error:
-            words = error if isinstance(error, NotImplementedError) else "with unusual arguments"
-            raise NotImplementedError(f"calls {shown} {words}") from None
-        self._stages += [stage] if stage else []
-        self._last, self._node = out, out.grad_fn
-        return out
+            raise NotImplementedError(f"calls {entry} with other numbers than float32")
+        if out.shape[:1] != x.shape[:1]:
+            raise NotImplementedError(f"calls {entry} across examples")
+        return Call(
+            len(x), tuple(x.shape[1:]), tuple(out.shape[1:]), tokens, again, self._weights.column, self._draw,
+            self._is_result, self._weights.constant, swapped,
+        )  # fmt: skip
 
-    def _is_last(self, x: Any) -> bool:
-        """Return whether this is the last result. A function with a gradient of its own would have another node."""
-        return x is self._last and x.grad_fn is self._node
+    def _add(self, stages: list[Stage], inputs: tuple[int, ...], out: Tensor) -> None:
+        """Note stages that follow each other, and their result."""
+        for stage in stages:
+            self._nodes.append(Node(stage, inputs, out.numel() // len(out)))
+            inputs = (len(self._nodes),)
+        self._results[id(out)] = _Result(inputs[0], out, out.grad_fn, out._version)
 
-    def _take(self, x: Any) -> None:
-        if not torch.is_grad_enabled():
-            raise NotImplementedError("computes without gradients, or has a gradient of its own")
-        if not self._is_last(x):
-            raise NotImplementedError("takes something other than the result of the layer before")
+    def _is_result(self, x: Any) -> bool:
+        return id(x) in self._results
 
-    def _column(self, parameter: Any, shape: Sequence[int]) -> int:
-        if parameter is None:
-            return NONE
-        name = self._names.get(id(parameter))
-        if name not in self._network.columns or parameter.shape != tuple(shape):
-            raise NotImplementedError("with weights that are frozen or computed")
-        if name not in self._unused:
-            raise NotImplementedError("with weights that were used before")
-        return self._unused.pop(name).start
+    def _number(self, x: Tensor) -> int:
+        result = self._results.get(id(x))
+        if result is not None and x._version != result.version:
+            raise NotImplementedError("takes a tensor that was changed through a view of it")
+        if result is None or x.grad_fn is not result.grad_fn:
+            raise NotImplementedError("takes something other than the result of a layer")
+        return result.number
 
     def _draw(self) -> tuple[tuple[int | str, ...], ...]:
         """The purposes of a key in ``KeyedRandomness``."""
@@ -180,14 +223,14 @@ class _Recorder(TorchFunctionMode):
                 vars(layer).update(forward=forward) if forward else vars(layer).pop("forward")
 
     def _own_layer(self, stage_of: Callable[..., Stage | None], layer: nn.Module, x: Tensor) -> Tensor:
-        self._take(x)
-        if (stage := stage_of(layer)) is None:
-            return x
-        self._stages.append(stage)
         with torch._C.DisableTorchFunction():
-            self._last = x.clone()  # a network may go on with the input, which is then not the last result
-            self._node = self._last.grad_fn
-        return self._last
+            number = self._number(x)
+            _require_gradients([x, *layer.parameters()])
+            if (stage := stage_of(layer)) is None:
+                return x
+            out = x + 0 * sum(p.sum() for p in layer.parameters())  # it needs a gradient if the layer's would
+            self._add([stage], (number,), out)
+        return out
 
     def _dropout(self, layer: StreamDropout) -> Stage | None:
         if not layer.training or layer.p == 0:
@@ -204,7 +247,29 @@ class _Recorder(TorchFunctionMode):
         first = network.names.index(f"{name}.running_mean".lstrip("."))
         running = sum(network.sizes[len(network.columns) : first])
         try:
-            columns = self._column(layer.weight, (C,)), self._column(layer.bias, (C,))
+            columns = self._weights.column(layer.weight, (C,)), self._weights.column(layer.bias, (C,))
         except NotImplementedError as error:
             raise NotImplementedError(f"normalises {error}") from None
         return Normalisation(C, C, layer.eps, *columns, running, layer.momentum or 0.0)
+
+
+def _parts(returned: Any) -> tuple[Any, ...]:
+    return returned if isinstance(returned, tuple) else (returned,)
+
+
+def _require_gradients(arguments: list[Any], cut: bool = False) -> None:
+    """Refuse a call that passes no gradient back, unless it is in a frozen part, which needs none."""
+    if any(isinstance(value, Tensor) and value.requires_grad for value in arguments):
+        if cut:
+            raise NotImplementedError("calls detach")
+        if not torch.is_grad_enabled():
+            raise NotImplementedError("computes without gradients, or has a gradient of its own")
+
+
+def _stages(entry: str, call: Call, /, *args: Any, **kwargs: Any) -> list[Stage]:
+    try:
+        found = STAGES[entry](call, *args, **kwargs) or []
+    except (NotImplementedError, TypeError) as error:
+        words = error if isinstance(error, NotImplementedError) else "with unusual arguments"
+        raise NotImplementedError(f"calls {entry} {words}") from None
+    return found if isinstance(found, list) else [found]

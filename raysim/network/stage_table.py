@@ -1,8 +1,8 @@
 """The table of torch's functions that the form ``fused`` trains.
 
 An entry takes a ``Call`` in place of the function's input, and the other arguments by torch's names. It returns the
-stage that computes the same, or None if the numbers stay as they are. It raises ``NotImplementedError`` for arguments
-that no stage has, with the words that follow the function's name in a message.
+stage that computes the same, several that do so one after the other, or None if the numbers stay as they are. It raises
+``NotImplementedError`` for arguments that no stage has, with the words that follow the function's name in a message.
 """
 
 from __future__ import annotations
@@ -20,12 +20,15 @@ from torch import Tensor
 from raysim.network.stages import (
     NONE,
     Activation,
+    Combination,
+    Concatenation,
     Convolution,
     Dropout,
     Embedding,
     Linear,
     Normalisation,
     Pooling,
+    Selection,
     Shift,
     Softmax,
     Stage,
@@ -41,20 +44,28 @@ class Call:
     """A call of one of torch's functions.
 
     Args:
+        examples: in its input.
         shape: of an example in its input.
         after: of an example in its output.
         tokens: whether the input holds integers.
         again: calls the function on another input.
         column: returns where a parameter begins in a row, ``NONE`` for None; it must have the given shape.
         draw: returns the purposes of the network's next random numbers.
+        is_result: returns whether an argument is the result of a stage. All such become inputs of the first stage.
+        constant: ``constant(function, *tensors)`` computes a constant from others.
+        swapped: the input was the second of two operands.
     """
 
+    examples: int
     shape: tuple[int, ...]
     after: tuple[int, ...]
     tokens: bool
     again: Callable[[Tensor], Tensor]
     column: Callable[[Any, Sequence[int]], int]
     draw: Callable[[], tuple[tuple[int | str, ...], ...]]
+    is_result: Callable[[Any], bool]
+    constant: Callable[..., Tensor]
+    swapped: bool = False
 
 
 def _require(fits: object, otherwise: str) -> None:
@@ -143,12 +154,16 @@ def _adaptive_pool(n: int, mean: bool, call: Call, *_: Any, **__: Any) -> Stage:
     return _pooling(call, axes, mean)
 
 
-def _mean(call: Call, dim: Any = (), keepdim: bool = False) -> Stage:
-    axes = len(call.shape) + 1
-    _require(
-        axes > 2 and sorted(np.ravel(dim) % axes) == list(range(2, axes)), "over other axes than the pixels"
-    )
-    return _pooling(call, [np.arange(length)[None] for length in call.shape[1:]], mean=True)
+def _reduced(mean: bool, call: Call, dim: Any = (), keepdim: bool = False) -> list[Stage]:
+    """A mean or a sum along some axes is a pooling, once these come last."""
+    axes = sorted(np.ravel(dim) % (len(call.shape) + 1) - 1)
+    _require(axes and axes[0] >= 0, "across examples")
+    index = np.moveaxis(_positions(call.shape), axes, range(-len(axes), 0)).reshape(-1)
+    channels = math.prod(call.after)
+    pixels = len(index) // channels
+    share_Q = np.array([1 / pixels if mean else 1.0])
+    pooling = Pooling(channels, pixels, np.arange(pixels)[None], share_Q)
+    return [pooling] if (np.diff(index) == 1).all() else [Selection(index, channels), pooling]
 
 
 def _group_norm(
@@ -194,18 +209,111 @@ def _embedding(
     return Embedding(number, width, call.column(weight, (number, width)), padding)
 
 
-def _number(other: Any) -> float:
-    _require(isinstance(other, (int, float)), "on two tensors")
-    return other
+def _positions(shape: Sequence[int]) -> np.ndarray:
+    return np.arange(math.prod(shape)).reshape(shape)
+
+
+def _combined(name: str, call: Call, other: Any, a: float = 1.0, b: float = 1.0) -> Stage:
+    """Return a function of the input and of a result, a parameter or a constant, which is broadcast."""
+    _require(call.after == call.shape, "on two tensors that are both broadcast")
+    shape = (1,) * (len(call.shape) + 1 - other.dim()) + tuple(other.shape)
+    index = np.broadcast_to(_positions(shape[1:]), call.shape).reshape(-1)
+    if call.is_result(other):
+        _require(other.dim() == len(shape) and other.is_floating_point(), "across examples, or on tokens")
+        return Combination(name, index, NONE, a, b)
+    _require(shape[0] == 1, "across examples")
+    return Combination(name, index, call.column(other, other.shape), a, b)
+
+
+def _by_channel(name: str, call: Call, other: Tensor) -> Stage:
+    """Return a function of the input and of a number for each of its channels, or one for all."""
+    index = np.arange(other.numel()).repeat(math.prod(call.shape) // other.numel())
+    return Combination(name, index, call.column(other, other.shape))
+
+
+def _sum(a: float, b: float, call: Call, other: Any) -> Stage:
+    if call.swapped:
+        a, b = b, a
+    return _combined("total", call, other, a, b) if isinstance(other, Tensor) else _affine(a, b * other)
 
 
 def _add(call: Call, other: Any) -> Stage:
     if not call.tokens:
-        return _affine(1, _number(other))
+        return _sum(1, 1, call, other)
     offset = np.asarray(other)
     _require(offset.ndim <= len(call.shape) or len(offset) == 1, "on two tensors")
-    _require(call.after == call.shape, "on two tensors")
+    _require(call.after == call.shape and not call.is_result(other), "on two tensors")
     return Shift(np.broadcast_to(offset, (1, *call.shape)).reshape(-1))
+
+
+def _mul(call: Call, other: Any) -> Stage:
+    return _combined("product", call, other) if isinstance(other, Tensor) else _affine(other)
+
+
+def _div(call: Call, other: Any) -> Stage:
+    _require(not call.swapped, "on a dividend that is broadcast")
+    return _combined("quotient", call, other) if isinstance(other, Tensor) else _affine(1 / other)
+
+
+def _fixed_norm(
+    call: Call, running_mean: Any, running_var: Any, weight: Any = None, bias: Any = None, training: bool = False,
+    momentum: float = 0.1, eps: float = 1e-5,
+) -> list[Stage]:  # fmt: skip
+    """Batch normalisation that is held in evaluation mode, as in a frozen body."""
+    _require(not training, "without running statistics")
+    scale = call.constant(lambda variance: (variance + eps).rsqrt(), running_var)
+    steps = (
+        ("total", call.constant(torch.neg, running_mean)),
+        ("product", scale),
+        ("product", weight),
+        ("total", bias),
+    )
+    return [_by_channel(name, call, other) for name, other in steps if other is not None]
+
+
+def _cat(call: Call, tensors: Sequence[Tensor], dim: int = 0) -> Stage:
+    fits = all(call.is_result(t) and t.is_floating_point() for t in tensors)
+    _require(fits and dim % (len(call.shape) + 1), "on constants or tokens, or across examples")
+    ends = np.cumsum([t.shape[dim] for t in tensors])
+    parts = np.split(_positions(call.after), ends[:-1], dim - (dim > 0))
+    return Concatenation(np.concatenate([part.reshape(-1) for part in parts]), call.after[0])
+
+
+def _selection(call: Call, *_: Any, **__: Any) -> Stage:
+    """Find out what a function does with numbers that it only moves, by calling it on their positions."""
+    size = math.prod(call.shape)
+    _require(math.prod(call.after), "for no numbers")
+    numbers = torch.arange(1, call.examples * size + 1, dtype=torch.float64).view(-1, *call.shape)
+    found_BN = call.again(numbers).reshape(call.examples, -1).long().numpy() - 1
+    index = found_BN[0]
+    alike = (found_BN == index + (index != NONE) * size * np.arange(call.examples)[:, None]).all()
+    _require(alike and index.max() < size, "across examples")
+    return Selection(index, math.prod(call.after[:1]))
+
+
+def _getitem(call: Call, key: Any) -> Stage:
+    first, *others = key if isinstance(key, tuple) else (key,)
+    _require(not any(isinstance(part, Tensor) for part in (first, *others)), "with a tensor as index")
+    leaves_first = first is ... and sum(part is not None for part in others) <= len(call.shape)
+    _require(leaves_first or (isinstance(first, slice) and first == slice(None)), "across examples")
+    return _selection(call)
+
+
+def _split(call: Call, _: Any = None, dim: int = 0, **__: Any) -> Stage:
+    _require(dim % (len(call.shape) + 1), "across examples")
+    return _selection(call)
+
+
+def _pad(call: Call, pad: Any, mode: str = "constant", value: float | None = None) -> Stage:
+    _require(not value, "with another value than zero")
+    return _selection(call)
+
+
+def _interpolate(
+    call: Call, size: Any = None, scale_factor: Any = None, mode: str = "nearest", **_: Any
+) -> Stage:
+    _require(mode == "nearest", f"in the mode {mode}")
+    return _selection(call)
 
 
 def _affine(factor: float, term: float = 0) -> Stage:
@@ -217,9 +325,13 @@ def _same(call: Call, *_: Any, **__: Any) -> None:
 
 
 RESHAPING = ("flatten", "unflatten", "view", "reshape", "squeeze", "unsqueeze", "contiguous", "float")
-OF_TOKENS = (*RESHAPING, "add", "embedding")
+OF_TOKENS = (*RESHAPING, "add", "embedding", "getitem")
 """The functions that may take integers."""
-STAGES: dict[str, Callable[..., Stage | None]] = {
+OF_TWO = ("add", "sub", "rsub", "mul", "div")
+"""The functions of two operands, of which each may be a result."""
+JOINING = ("cat", "concat")
+"""The functions of a list of results."""
+STAGES: dict[str, Callable[..., Stage | list[Stage] | None]] = {
     "linear": _linear,
     "conv1d": _convolution,
     "conv2d": _convolution,
@@ -232,7 +344,9 @@ STAGES: dict[str, Callable[..., Stage | None]] = {
     "adaptive_max_pool2d": partial(_adaptive_pool, 2, False),
     "adaptive_avg_pool1d": partial(_adaptive_pool, 1, True),
     "adaptive_avg_pool2d": partial(_adaptive_pool, 2, True),
-    "mean": _mean,
+    "mean": partial(_reduced, True),
+    "sum": partial(_reduced, False),
+    "batch_norm": _fixed_norm,
     "group_norm": _group_norm,
     "layer_norm": _layer_norm,
     "dropout": _dropout,
@@ -255,9 +369,21 @@ STAGES: dict[str, Callable[..., Stage | None]] = {
     ),
     "silu": lambda _, inplace=False: Activation("silu", rising=False),
     "add": _add,
-    "sub": lambda _, other: _affine(1, -_number(other)),
-    "mul": lambda _, other: _affine(_number(other)),
-    "div": lambda _, other: _affine(1 / _number(other)),
+    "sub": partial(_sum, 1, -1),
+    "rsub": partial(_sum, -1, 1),
+    "neg": lambda _: _affine(-1),
+    "mul": _mul,
+    "div": _div,
+    "prelu": lambda call, weight: _by_channel("prelu", call, weight),
+    "getitem": _getitem,
+    "chunk": _split,
+    "split": _split,
+    "pad": _pad,
+    "interpolate": _interpolate,
+    "clone": _same,
+    "detach": _same,  # the recording refuses it if it cuts a gradient off
+    **dict.fromkeys(("transpose", "permute", "expand", "expand_as"), _selection),
+    **dict.fromkeys(JOINING, _cat),
     **dict.fromkeys(RESHAPING, _same),
 }
-"""The name of one of torch's functions, without the _ of those that work in place -> its entry."""
+"""The name of one of torch's functions, without underscores around it -> its entry."""

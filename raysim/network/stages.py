@@ -1,19 +1,24 @@
 """Stages: the layers that the form ``fused`` trains, as plain sizes and positions.
 
 A stage takes the numbers of an example in torch's order, whatever their shape, so reshaping needs none. Parameters are
-given by their first column in a client's row.
+given by their first column in a client's row. Frozen ones and other constants have columns from ``FROZEN`` down.
 """
 
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
+from torch import Tensor
 
 NONE = -1
 """The column of a parameter that a layer does not have, and a pixel outside an image."""
+FROZEN = -2
+"""A constant that begins at position k of the graph's constants has the column ``FROZEN - k``."""
 
 
 @dataclass(frozen=True)
@@ -173,7 +178,95 @@ class Embedding:
     padding: int
 
 
-Stage = Linear | Convolution | Pooling | Normalisation | Activation | Dropout | Softmax | Shift | Embedding
+@dataclass(frozen=True, eq=False)
+class Selection:
+    """Numbers of the input in another order, some perhaps twice or not at all.
+
+    Args:
+        index: where each output is in the input; ``NONE`` for a zero.
+        channels: of the output.
+    """
+
+    index: np.ndarray
+    channels: int
+
+
+@dataclass(frozen=True, eq=False)
+class Combination:
+    """A function of each number and of one of a second operand.
+
+    Args:
+        name: of the function in ``engine/fused/joining.py``.
+        index: for each number, where the other one is in the second operand.
+        weight: column of the second operand; ``NONE`` if it is the stage's second input.
+        a: the function's first constant.
+        b: its second.
+    """
+
+    name: str
+    index: np.ndarray
+    weight: int = NONE
+    a: float = 1.0
+    b: float = 1.0
+
+
+@dataclass(frozen=True, eq=False)
+class Concatenation:
+    """The numbers of several inputs together.
+
+    Args:
+        place: where they are in the output, one input after the other.
+        channels: of the output.
+    """
+
+    place: np.ndarray
+    channels: int
+
+
+Stage = (
+    Linear | Convolution | Pooling | Normalisation | Activation | Dropout | Softmax | Shift | Embedding
+    | Selection | Combination | Concatenation
+)  # fmt: skip
+
+
+class Node(NamedTuple):
+    """A stage, the results that it takes, and the size of its own. Result 0 is the example, and k + 1 is of node k."""
+
+    stage: Stage
+    inputs: tuple[int, ...]
+    size: int
+
+
+@dataclass(frozen=True, eq=False)
+class Graph:
+    """A network as stages. All results lead to the last one, which is the network's.
+
+    Args:
+        nodes: in the order of the forward pass.
+        constants: the frozen parameters and buffers that they read.
+    """
+
+    nodes: list[Node]
+    constants: list[Tensor]
+
+    @property
+    def stages(self) -> list[Stage]:
+        """The stages of all nodes."""
+        return [node.stage for node in self.nodes]
+
+    def uses(self) -> Counter[int]:
+        """Return how often each result is taken."""
+        return Counter(result for node in self.nodes for result in node.inputs)
+
+    def chains(self) -> list[list[Node]]:
+        """Cut the nodes into runs in which each takes only the result of the one before, and no other node does."""
+        uses = self.uses()
+        chains: list[list[Node]] = []
+        for k, node in enumerate(self.nodes):
+            if not chains or node.inputs != (k,) or uses[k] > 1:
+                chains.append([])
+            chains[-1].append(node)
+        return chains
 
 
 def pixels_of(axes: Sequence[np.ndarray], size: Sequence[int]) -> np.ndarray:

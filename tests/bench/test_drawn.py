@@ -9,11 +9,10 @@ from torch import nn
 
 from raysim import ConfigError
 from raysim.bench import layers, reference, suite
+from raysim.bench.blocks import UNUSUAL
 from raysim.bench.drawn import drawn
 from raysim.bench.workloads import WORKLOADS, simulation
 from tests.commands import call
-
-UNUSUAL = ("prelu", "residual", "branches")
 
 
 def test_a_seed_gives_one_workload_without_the_global_generator():
@@ -28,7 +27,7 @@ def test_a_seed_gives_one_workload_without_the_global_generator():
 @pytest.mark.parametrize("small", [False, True])
 def test_networks_fit_their_data(small):
     for seed in range(60):
-        w = drawn(seed, small, unusual=seed % 2 == 1)
+        w = drawn(seed, small, unusual=seed % 2 == 1, graph=seed % 3 == 0)
         with torch.device("meta"):
             assert w.network()(torch.zeros(2, *w.shape)).shape == (2, w.classes), w.description
         assert w.per_client % w.batch != 1  # batch normalisation needs two examples
@@ -36,9 +35,9 @@ def test_networks_fit_their_data(small):
 
 
 def test_every_layer_and_setting_is_drawn():
-    workloads = [drawn(seed, unusual=seed % 2 == 1) for seed in range(200)]
+    workloads = [drawn(seed, unusual=seed % 2 == 1, graph=seed % 3 == 0) for seed in range(200)]
     words = {word.partition("(")[0].strip(";") for w in workloads for word in w.description.split()}
-    assert words >= {*layers.MODULES, "SGD", "Adam", "Sequential:", "forward:"}
+    assert words >= {*layers.MODULES, "frozen", "SGD", "Adam", "Sequential:", "forward:"}
     assert {len(w.shape) for w in workloads} == {1, 3}
     assert {w.per_client % w.batch > 0 for w in workloads} == {False, True}
 
@@ -88,8 +87,8 @@ def test_the_loop_by_hand_refuses_other_optimisers():
         reference.torch_optimizer(WORKLOADS["search"])
 
 
-def small(seed, unusual):
-    return dataclasses.replace(drawn(seed, True, unusual), rounds=1)
+def small(seed, unusual, graph=False):
+    return dataclasses.replace(drawn(seed, True, unusual, graph), rounds=1)
 
 
 def test_the_command_prints_each_network_the_lowest_and_the_median(monkeypatch, capsys, tmp_path):

@@ -28,10 +28,10 @@ def assert_near(got_P, expected_P, initial_P):
     assert (got_P - expected_P).norm() <= 1e-3 * (expected_P - initial_P).norm() + 2e-7 * initial_P.norm()
 
 
-@pytest.mark.sample(12)
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.sample(20)
+@pytest.mark.parametrize("seed", range(120))
 def test_forms_agree(seed):
-    w = steady(drawn(seed, small=True))
+    w = steady(drawn(seed, small=True, graph=seed >= 40))
     initial_P = prepare(simulation(w, 0, "loop", None, 0)).network.initial()
     loop, *others = (simulation(w, 0, form, None, 0).run(None).x_P for form in ("loop", "stacked", "fused"))
     for x_P in others:
@@ -45,7 +45,7 @@ def test_forms_agree(seed):
 
 @pytest.mark.parametrize("seed", range(40, 48))
 def test_fused_has_the_same_bits_on_any_number_of_threads(seed):
-    sim = simulation(drawn(seed, small=True), 0, "fused", None, 0)
+    sim = simulation(drawn(seed, small=True, graph=seed >= 44), 0, "fused", None, 0)
     assert same(*(sim.replaced(placement=rs.Placement(threads=n)).run(None) for n in (1, 3)))
 
 

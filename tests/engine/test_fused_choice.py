@@ -5,6 +5,7 @@ import pytest
 from torch import nn
 
 import raysim as rs
+from raysim.bench import blocks
 from raysim.engine import execution
 from raysim.runtime.prepare import prepare
 from tests.experiments import digits, same
@@ -40,7 +41,8 @@ CHOSEN = {
     "a wide chain on large batches": ("inplace", experiment(perceptron(1000), batch=200)),
     "wide layers on large batches": ("loop", experiment(perceptron(1000, nn.GELU()), batch=200)),
     "no formula": ("loop", experiment(convolutions(8), optimizer=rs.optimizers.Armijo(lr=1.0))),
-    "no stage": ("loop", experiment(perceptron(300, nn.PReLU()))),
+    "no stage": ("loop", experiment(perceptron(300, nn.Softplus()))),
+    "a graph": ("fused", experiment(perceptron(32, nn.PReLU(), blocks.residual(32)))),
 }
 
 
@@ -50,8 +52,8 @@ def test_auto(form, sim):
 
 
 def test_a_run_resumes_in_the_form_that_it_began_with(tmp_path, monkeypatch):
-    """As one of a release whose compiled loops had no dropout."""
-    sim = experiment(perceptron(300, nn.Dropout(0.2), nn.Tanh()))
+    """As one of a release whose compiled loops had no dropout and no residual connection."""
+    sim = experiment(perceptron(300, nn.Dropout(0.2), nn.Tanh(), blocks.residual(300)))
     with monkeypatch.context() as earlier:
         earlier.setattr(execution, "suits_fused", lambda *_: False)
         uninterrupted = sim.run(None)

@@ -101,11 +101,59 @@ IMAGES = {
     "groups": S(nn.GroupNorm(2, 6), nn.Tanh(), nn.GroupNorm(6, 6)),
     "batches": S(nn.BatchNorm2d(6), nn.ReLU(), nn.MaxPool2d(2)),
 }
+
+
+class Scaled(nn.Module):
+    """Parameters and buffers as operands."""
+
+    def __init__(self):
+        super().__init__()
+        self.gain = nn.Parameter(torch.ones(6))
+        self.share = nn.Parameter(torch.tensor(0.5))
+        self.position = nn.Parameter(torch.zeros(1, 6, 8, 7))
+        self.register_buffer("spread", torch.linspace(1, 2, 6))
+
+    def forward(self, x):
+        x += self.position
+        return self.share - self.gain[:, None, None] * x / self.spread.view(1, -1, 1, 1)
+
+
+def held_norm():
+    layer = nn.BatchNorm2d(6, momentum=0.5)
+    layer(3 * torch.arange(24.0).view(1, 6, 2, 2).sin())
+    return layer.eval()
+
+
+IMAGES |= {
+    "prelu": S(nn.PReLU(), calling(lambda x: x - 1), nn.PReLU(6)),
+    "rsub": calling(lambda x: (1 - x.sigmoid()) * x - x.tanh() / (2 + x * x)),
+    "neg": calling(lambda x: x.mean(1, keepdim=True) - (-x)),
+    "sum": calling(lambda x: x.sum(2)),
+    "cat": calling(lambda x: torch.cat([x, x.relu(), x], dim=1)),
+    "concat": calling(lambda x: torch.concat((x.tanh(), x[..., :2]), -1)),
+    "getitem": calling(lambda x: x[:, [0, 0, 3], ::2, None]),
+    "chunk": calling(lambda x: torch.mul(*x.chunk(2, 1))),
+    "split": calling(lambda x: torch.cat(x.split([2, 5], dim=-1)[::-1], 3)),
+    "pad": S(
+        nn.ZeroPad2d((1, -1, 0, 2)), nn.Sigmoid(), nn.Conv2d(6, 3, 3, padding=1, padding_mode="reflect")
+    ),
+    "interpolate": nn.Upsample(scale_factor=2),
+    "transpose": S(calling(lambda x: x.transpose(1, 2)), nn.GroupNorm(2, 8)),
+    "permute": calling(lambda x: x.permute(0, 3, 1, 2).reshape(x.shape) + x),
+    "expand": calling(lambda x: x[:, :1].expand(-1, 3, -1, -1)),
+    "expand_as": calling(lambda x: x * x.mean((2, 3), keepdim=True).expand_as(x)),
+    "clone": calling(lambda x: x.clone().relu_() + x),
+    "in place": calling(lambda x: x.relu_() + x),
+    "operands": Scaled(),
+    "held in evaluation mode": held_norm(),
+    "frozen and used twice": Calling(lambda l, x: l[0](l[0](x)), nn.Conv2d(6, 6, 1).requires_grad_(False)),
+}
 DROPPING = {
     "dropout": S(nn.Dropout(0.3), calling(lambda x: F.dropout(x, 0.6)), nn.Dropout(0.0), nn.Dropout(0.1)),
     "dropout2d": S(nn.Dropout2d(0.4), nn.ReLU(), nn.MaxPool2d(2), calling(lambda x: F.dropout(x, 0.2))),
     "dropout1d": S(nn.Flatten(2), nn.Dropout1d(0.4), calling(lambda x: F.dropout1d(x, training=False))),
     "one layer twice": Calling(lambda l, x: l[0](l[0](x).tanh()), nn.Dropout(0.5)),
+    "in branches": Calling(lambda l, x: x + l[0](x.transpose(2, 3)).transpose(2, 3), nn.Dropout(0.5)),
     "everything": S(nn.Dropout(1.0), calling(lambda x: x.float() + 1)),
 }
 
@@ -117,7 +165,7 @@ def on_images(layer):
 
 def test_every_entry_is_tested():
     elsewhere = {"linear", "conv2d", "flatten", "view", "unsqueeze", "contiguous", "float", "embedding"}
-    assert set(stage_table.STAGES) <= {*VECTORS, *IMAGES, *DROPPING, *elsewhere}
+    assert set(stage_table.STAGES) <= {*VECTORS, *IMAGES, *DROPPING, *elsewhere, "detach"}
 
 
 @pytest.mark.parametrize("name", VECTORS)
@@ -242,21 +290,26 @@ def hooked():
 
 
 REFUSED = {
-    "layer '0.1' (PReLU) calls prelu": nn.PReLU(),
     "layer '0.1' (Conv2d) calls conv2d in groups": nn.Conv2d(6, 6, 3, groups=2),
-    "layer '0.1' (Conv2d) calls pad": nn.Conv2d(6, 6, 3, padding=1, padding_mode="reflect"),
-    "(Conv2d) calls conv2d with weights that are frozen": nn.Conv2d(6, 6, 3).requires_grad_(False),
     "with weights that were used before": Calling(lambda l, x: l[0](l[0](x)), nn.Conv2d(6, 6, 1)),
     "does not use its parameter '0.1.": Calling(lambda l, x: x, nn.Conv2d(6, 6, 1)),
-    "layer '0.1' (Calling) calls add on two tensors": calling(lambda x: x.relu() + x),
-    "(Calling) takes something other than the result of the layer before": calling(lambda x: x + x.relu()),
-    "takes something other": Calling(lambda l, x: [l[0](x), x][1], nn.Dropout()),
-    "calls mul on two tensors": calling(lambda x: x * x),
+    "layer '0.1' (Softplus) calls softplus": nn.Softplus(),
+    "calls pad with another value": nn.ConstantPad2d(1, 0.5),
+    "calls interpolate in the mode": nn.Upsample(scale_factor=2, mode="bilinear"),
+    "changed through a view": calling(lambda x: x.flatten(1).relu_().view(x.shape) + x),
+    "with weights that are computed": calling(lambda x: x * x.data[0]),
+    "calls getitem across examples": calling(lambda x: x[:64]),
+    "calls split across examples": calling(lambda x: x.split(64)[0]),
+    "calls transpose across examples": calling(lambda x: x[:, :2].transpose(0, 1)),
+    "calls mul across examples": calling(lambda x: x[:, :2, :2, 0] * x[:, :2, 0, 0]),
+    "both broadcast": calling(lambda x: x[:, :1] + x[:, :, :1]),
+    "on a dividend": calling(lambda x: x[:, :1] / x),
+    "computes without gradients": Calling(lambda l, x: x + torch.no_grad()(l[0])(x), nn.BatchNorm2d(6)),
+    "does not use the result of one": Calling(lambda l, x: [l[0](x), x][1], nn.Dropout()),
     "calls add with unusual arguments": calling(lambda x: x.add(1, alpha=2)),
     "calls softmax over other numbers": nn.Softmax(1),
     "calls layer_norm over a part of an example": nn.LayerNorm(7),
     "calls linear on examples that are not vectors": nn.Linear(7, 7),
-    "calls mean over other axes": calling(lambda x: x.mean(1)),
     "calls mean across examples": calling(lambda x: x.mean() * x),
     "calls view across examples": calling(lambda x: x.view(-1, 7).view(x.shape)),
     "calls dropout1d without an axis of channels": calling(lambda x: F.dropout1d(x.flatten(1), 0.5)),
@@ -267,7 +320,6 @@ REFUSED = {
     "calls register_hook": calling(watched),
     "layer '0.1' has a hook on its gradient": hooked(),
     "calls sum": calling(lambda x: x if x.sum() < 1e9 else -x),
-    "(BatchNorm2d) calls batch_norm": nn.BatchNorm2d(6).eval(),
     "(InstanceNorm2d) is not batch normalisation": nn.InstanceNorm2d(6, track_running_stats=True),
 }
 

@@ -1,6 +1,6 @@
 """The form ``fused``: small networks, client by client, in loops compiled by Numba.
 
-They apply the layers of ``network/stage_table.py`` one after the other.
+They are graphs of the layers in ``network/stage_table.py``.
 
 A stack of clients passes through memory at every operation, while a single client with its gradient and batch stays in
 the core's cache from its first step to its last. Clients share nothing, so any number of threads may train them, with
@@ -49,7 +49,7 @@ from raysim.network.batch import Batch
 from raysim.network.chain import chain_of
 from raysim.network.function import NetworkFunction
 from raysim.network.recording import NoStages, find_stages
-from raysim.network.stages import Dropout, Embedding, Shift, Stage
+from raysim.network.stages import Dropout, Embedding, Graph, Selection, Shift
 
 if TYPE_CHECKING:
     from raysim.engine.fused.program import Program
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
 _NO_STAGES = "Execution.form 'fused' cannot train this network: {}. Use 'auto' for the fastest form that can."
 
 
-def stages_of(network: NetworkFunction, training: bool = True) -> list[Stage]:
+def stages_of(network: NetworkFunction, training: bool = True) -> Graph:
     """Return the stages in which this form trains a network, or computes it outside training.
 
     Raises:
@@ -77,13 +77,13 @@ def lacks(network: NetworkFunction) -> str:
     return ""
 
 
-def _outside_training(network: NetworkFunction) -> list[Stage]:
-    """Return the stages for losses and gradients on all data; none if they would need keys, or if there are none."""
+def _outside_training(network: NetworkFunction) -> Graph | None:
+    """Return the stages for losses and gradients on all data; None if they would need keys, or if there are none."""
     try:
-        stages = stages_of(network, training=False)
+        graph = stages_of(network, training=False)
     except NoStages:
-        return []
-    return [] if any(isinstance(stage, Dropout) for stage in stages) else stages
+        return None
+    return None if any(isinstance(stage, Dropout) for stage in graph.stages) else graph
 
 
 class Fused(Form):
@@ -96,22 +96,23 @@ class Fused(Form):
     block_scale = 4  # one client at a time is in the cache, and every block costs some calls
     autocasts = False
     shared_by_trials = True
-    fast_features = frozenset({"term", "pull", "clip_norm", "factor_CKG", "accumulate"})
+    fast_features = frozenset({"term", "pull", "clip_norm", "factor_CKG", "accumulate", "frozen"})
 
     def __init__(self, network: NetworkFunction, objective: Objective | None = None) -> None:
         super().__init__(network, objective)
         try:
-            self._stages = stages_of(network)
+            self._graph = stages_of(network)
         except NoStages as error:
             raise ConfigError(_NO_STAGES.format(error)) from None
         # torch's threads keep spinning after each operation and would slow down ours
         torch.set_num_threads(1)
-        self._outside = self._stages if network.chain else _outside_training(network)
-        alike = self._outside == self._stages
-        chain = network.chain or (chain_of(self._stages, network.loss) if alike else None)
+        graph = self._graph
+        self._outside = graph if network.chain else _outside_training(network)
+        alike = self._outside is not None and self._outside.nodes == graph.nodes and not graph.constants
+        chain = network.chain or (chain_of(graph.stages, network.loss) if alike else None)
         self._other = InPlace(network, objective, chain) if chain else Loop(network, objective)
-        self._single = not chain and not any(isinstance(stage, Embedding) for stage in self._stages)
-        self._programs: dict[bool, Program] = {}
+        self._single = not chain and not any(isinstance(stage, Embedding) for stage in graph.stages)
+        self._programs: dict[tuple[bool, frozenset[int]], Program] = {}
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
@@ -121,15 +122,16 @@ class Fused(Form):
         reason = lacks(network)
         return reason and _NO_STAGES.format(reason)
 
-    def _program(self, training: bool) -> Program | None:
+    def _program(self, training: bool, frozen: Sequence[slice] | None = None) -> Program | None:
         """The compiled stages for a mode; None if the network does something outside training that they cannot."""
         from raysim.engine.fused.program import Program
 
-        stages = self._stages if training else self._outside
+        graph = self._graph if training else self._outside
+        held = frozenset(columns.start for columns in frozen or ())
         few = self.network.few
-        if stages and few is not None and training not in self._programs:
-            self._programs[training] = Program(stages, few.shape[1:], self.network.statistics)
-        return self._programs.get(training)
+        if graph and few is not None and (training, held) not in self._programs:
+            self._programs[training, held] = Program(graph, few.shape[1:], self.network.statistics, held)
+        return self._programs.get((training, held))
 
     # ---- gradients -------------------------------------------------------------------------------------------
 
@@ -225,7 +227,7 @@ class Fused(Form):
         start = training.start
         batches = training.batches
         other = self._other
-        if not isinstance(other, InPlace):
+        if not isinstance(other, InPlace) or training.step.frozen:
             return None
         if not isinstance(start, Models) or (start.model_C == start.model_C[0]).all():
             return other.summed_steps(training)
@@ -262,7 +264,7 @@ class Fused(Form):
             if not examples.in_memory:
                 x, y = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
             elif not x.is_floating_point():
-                x = _counted(x, self._stages)
+                x = _counted(x, self._graph)
             self._read = examples, self._laid_out(x, y, program)
         return self._read[1]
 
@@ -293,7 +295,7 @@ class Fused(Form):
         """
         torch.autograd.graph.increment_version([x_CP, *state.values()])  # torch does not see the loops write
         C, P = x_CP.shape
-        program = self._program(batches.keys)
+        program = self._program(batches.keys, step.frozen)
         T = P - self.network.statistics
         assert program is not None  # see ``_supports``
         term = step.term or Term()
@@ -305,7 +307,7 @@ class Fused(Form):
         batches_per_step = math.ceil(batches.width / at_once)
         scale = formulas.decay + term.scale
         whole_gradient = None
-        if step.clip_norm or batches.at_once or isinstance(step.optimizer, ByLayer):
+        if step.clip_norm or batches.at_once or step.frozen or isinstance(step.optimizer, ByLayer):
             scale = term.scale
             whole_gradient = (float(step.clip_norm or 0), batches_per_step, *formulas.runs())
         arguments = (
@@ -384,15 +386,21 @@ class _Arrays(NamedTuple):
     y_NO: np.ndarray
 
 
-def _counted(x: Tensor, stages: Sequence[Stage]) -> Tensor:
-    """Tokens as float32, shifted as the network does; unchanged if one is not in the embedding, for torch to refuse."""
+def _counted(x: Tensor, graph: Graph) -> Tensor:
+    """Tokens as float32, shifted as the network does; unchanged if one is not in its embedding, for torch to refuse."""
     shifted = x.reshape(len(x), -1)
-    for stage in stages:
+    columns = {0: np.arange(shifted.shape[1])}  # of the results that are tokens
+    for result, (stage, inputs, _) in enumerate(graph.nodes, 1):
         if isinstance(stage, Shift):
             shifted = shifted + torch.tensor(stage.offset)
-        elif isinstance(stage, Embedding) and 0 <= int(shifted.min()) <= int(shifted.max()) < stage.number:
-            return shifted.to(torch.float32).view(x.shape)
-    return x
+            columns[result] = columns[0]
+        elif isinstance(stage, Selection) and inputs[0] in columns:
+            columns[result] = columns[inputs[0]][stage.index]
+        elif isinstance(stage, Embedding):
+            lowest, highest = shifted[:, columns[inputs[0]]].aminmax()
+            if lowest < 0 or highest >= stage.number:
+                return x
+    return shifted.to(torch.float32).view(x.shape)
 
 
 def _step_keys(batches: Batches, A: int) -> Tensor:

@@ -15,7 +15,7 @@ from raysim.engine.formulas import declares, takes_any_lr
 from raysim.engine.local_training import LocalStep
 from raysim.engine.per_row import cut
 
-PLAIN, VELOCITY = 0, 1
+HELD, PLAIN, VELOCITY = -1, 0, 1
 SQUARES = ("", "", "mean", "bounded", "sum")
 """Codes of the update rules in ``engine/fused/steps.py``."""
 MOMENTS = {"velocity": "mean", "mean": "mean", "square": "square"}
@@ -107,6 +107,10 @@ class Formulas:
             state = self._joined(optimizer, state, P)
         else:
             parts, runs = [(optimizer, state)], [(T, 0, 0)]
+        self._frozen = {columns.stop for columns in step.frozen or ()}
+        if step.frozen:  # each frozen parameter becomes a run
+            ends = {*self._frozen, *(columns.start for columns in step.frozen), *(run[0] for run in runs)}
+            runs = [next((end, p, g) for last, p, g in runs if last >= end) for end in sorted(ends)]
         self._counters = [own["step"] for _, own in parts if "step" in own and len(own["step"]) == C]
         each, decays = [], []
         for of, own in parts:
@@ -124,6 +128,7 @@ class Formulas:
         """Return what ``move_layers`` takes: the runs, [R, 4], and each client's numbers for them, [C, R, 5]."""
         each, C = self._each, len(self.numbers[1])
         runs_R4 = np.array([(end, each[p][0], g, len(each[p][2]) > 0) for end, p, g in self._runs], np.int64)
+        runs_R4[[end in self._frozen for end, _, _ in self._runs], 1] = HELD
         of_parts = [
             np.c_[own[1][:, 1:], column(decay, C)] for own, decay in zip(each, self._decays, strict=True)
         ]

@@ -7,7 +7,8 @@ program.py        turns the stages of ``network/stages.py`` into records and mem
 
 The kinds of stages, each with a function that places it and a kernel for each pass:
     linear.py, convolution.py, pooling.py, normalisation.py, activations.py, dropout.py, softmax.py, embedding.py
-    moving.py     changes the order of numbers between two stages
+    joining.py    functions of two operands
+    moving.py     changes the order of numbers between two stages; branches, selections and concatenations
 
 tiles.py          small matrix products with a fixed order of summation, and loads into the cache
 arrays.py         addresses, views and copies

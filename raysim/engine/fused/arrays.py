@@ -45,3 +45,10 @@ def copy(source, target):
     """Copy contiguous numbers. An assignment to a slice would take seconds to compile."""
     for i in range(len(target)):
         target[i] = source[i]
+
+
+@inner
+def clear(numbers):
+    """Set contiguous numbers to zero."""
+    for j in range(len(numbers)):
+        numbers[j] = 0

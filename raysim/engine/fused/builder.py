@@ -9,6 +9,7 @@ import numpy as np
 
 from raysim.engine.fused.compile import Callee
 from raysim.engine.fused.tiles import LANES
+from raysim.network.stages import NONE
 
 
 def whole_number(number: int, of: int) -> int:
@@ -44,11 +45,13 @@ class Values:
         order: where each is in memory, in torch's order.
         x: the numbers.
         dx: their gradients.
+        trained: whether they depend on a parameter that is trained, and so need gradients.
     """
 
     order: np.ndarray
     x: Memory
     dx: Memory
+    trained: bool = False
 
 
 @dataclass
@@ -64,13 +67,13 @@ class Builder:
     """The stages so far.
 
     Attributes:
-        last: the outputs of the last stage.
-        trains: whether a stage so far has parameters.
+        held: the first columns of parameters in the row that are not trained.
+        last: the inputs of the next stage, which it may overwrite. Its backward kernel is the first to write their dx.
         dropouts: the purposes of each dropout's key.
     """
 
     inputs: int
-    trains: bool = False
+    held: frozenset[int] = frozenset()
     dropouts: list[tuple[tuple[int | str, ...], ...]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -105,25 +108,42 @@ class Builder:
             forward: its kernel that computes y from x.
             backward: its kernel that computes dx from dy, and the gradient of its parameters.
             out: its outputs; None if they replace its inputs.
-            trains: whether it has parameters.
+            trains: whether a further input needs gradients.
             whole: whether it takes a batch at once.
             **fields: of its record: numbers, ``Memory`` for its place, and arrays for their address.
         """
-        last, out, needed = self.last, out or self.last, self.trains or trains
+        last = self.last
+        out = out or last
+        for name in ("weight", "bias"):
+            column = fields.get(name, NONE)
+            fields[f"trains_{name}"] = column >= 0 and column not in self.held
+        needed = last.trained or trains or fields["trains_weight"] or fields["trains_bias"]
         if whole:
             last.x.each = last.dx.each = out.x.each = out.dx.each = True
-        fields |= {"x": last.x, "y": out.x, "size": self.size, "passes": self.trains}
-        fields |= {"dx": last.dx if self.trains else 0, "dy": out.dx if needed else 0}
+        fields |= {"x": last.x, "y": out.x, "size": self.size, "passes": last.trained}
+        fields |= {"dx": last.dx if last.trained else 0, "dy": out.dx if needed else 0}
         if out is last:
             fields["dx"] = fields["dy"]
         self._stages.append(_Stage(record, fields, (forward, backward if needed else None), whole))
-        self.last, self.trains = out, needed
+        out.trained |= needed
+        self.last = out
+
+    def _keep_across_batches(self) -> None:
+        """Give each example its own copy of what is written before a stage that takes the batch, and read after it."""
+        first_used: dict[Memory, int] = {}
+        batches = 0
+        for stage in self._stages:
+            batches += stage.whole
+            for memory in stage.fields.values():
+                if isinstance(memory, Memory) and first_used.setdefault(memory, batches) != batches:
+                    memory.each = True
 
     def finish(self) -> Built:
         """Compile the kernels or load them, and place all memory. The loss replaces the outputs by their gradient."""
         self.last.x.each = True
         for stage in self._stages:
             stage.fields = {name: self.last.x if v is self.last.dx else v for name, v in stage.fields.items()}
+        self._keep_across_batches()
         used = (v for stage in self._stages for v in stage.fields.values() if isinstance(v, Memory))
         memories, end, shared = dict.fromkeys([self._first.x, *used]), 0, 0
         for each in (False, True):

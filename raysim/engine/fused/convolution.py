@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 
 from raysim.engine.fused import tiles
-from raysim.engine.fused.arrays import integers_at, numbers_at, positions_at
+from raysim.engine.fused.arrays import clear, integers_at, numbers_at, positions_at
 from raysim.engine.fused.builder import Builder, Memory, channels_last, whole_number
 from raysim.engine.fused.compile import inner
 from raysim.engine.fused.moving import arrange
-from raysim.engine.fused.passes import add_gradient, at, kernel, record, seen
+from raysim.engine.fused.passes import add_gradient, at, kernel, record, seen, weights_at
 from raysim.engine.fused.pooling import largest_of, pool
 from raysim.engine.fused.tiles import HALF, LANES, PIECES, PLACES, TALL
 from raysim.network.stages import NONE, Convolution, Pooling
@@ -79,7 +79,7 @@ def place(builder: Builder, stage: Convolution, pooling: Pooling | None = None) 
     listed = O * pooled["pooled"] if pooling else 0
     builder.add(
         CONVOLUTION, convolve, pooled_back if pooling else dense_back,
-        builder.values(channels_last(O, pooled["pooled"])), trains=True,
+        builder.values(channels_last(O, pooled["pooled"])),
         outputs=O, places=Q, padded=C * stage.padded, kernel=K, runs=len(run), pitch=pitch, weight=stage.weight,
         bias=stage.bias, run=run, count=np.arange(O), pieces=len(run) * len(piece),
         panels=Memory(whole_number(O, LANES) * (K + 1)), filters=Memory(O * len(run) * pitch),
@@ -111,23 +111,17 @@ def _scatter(w, positions, target):
         target[position[j]] = w[j]
 
 
-@inner
-def _clear(numbers):
-    for j in range(len(numbers)):
-        numbers[j] = 0
-
-
 @kernel(CONVOLUTION)
 def convolve(stage, now, i):
     """Apply the filters, which the first example copies from the client's row."""
     O, K, panel = stage.outputs, stage.kernel, LANES * (stage.kernel + 1)
     if i == 0:
-        w, panels = numbers_at(now.w + 4 * stage.weight, O * K), seen(now, stage.panels, 0, O * panel)
+        w, panels = numbers_at(weights_at(now, stage.weight), O * K), seen(now, stage.panels, 0, O * panel)
         _scatter(w, stage.panel_of, panels)
         if stage.passes:
             _scatter(w, stage.filter_of, seen(now, stage.filters, 0, O * K))
         for o in range(O if stage.bias != NONE else 0):
-            panels[o // LANES * panel + o % LANES] = numbers_at(now.w + 4 * stage.bias, O)[o]
+            panels[o // LANES * panel + o % LANES] = numbers_at(weights_at(now, stage.bias), O)[o]
     x, z, filters = (
         at(now, stage.x, i),
         at(now, stage.z if stage.of else stage.y, i),
@@ -143,11 +137,11 @@ def _begin_back(stage, now, i):
     """Clear the gradients that this example is the first to add to, and add that of the biases."""
     O, biases = stage.outputs, seen(now, stage.biases, 0, stage.outputs)
     if i == 0:
-        _clear(seen(now, stage.changes, 0, -(-O // HALF) * HALF * stage.runs * stage.pitch))
-        _clear(biases)
+        clear(seen(now, stage.changes, 0, -(-O // HALF) * HALF * stage.runs * stage.pitch))
+        clear(biases)
     if stage.passes:
-        _clear(seen(now, stage.dx, i, stage.padded))
-    if stage.bias != NONE:
+        clear(seen(now, stage.dx, i, stage.padded))
+    if stage.trains_bias:
         add_rows(O, stage.pooled, at(now, stage.dy, i), at(now, stage.biases, 0))
 
 
@@ -162,9 +156,9 @@ def _end_back(stage, now, i):
         numbers_at(now.source + 4 * stage.weight, size),
         numbers_at(now.target + 4 * stage.weight, size),
     )
-    for j in range(size):
+    for j in range(size if stage.trains_weight else 0):
         target[j] = alpha * changes[position[j]] + (beta * source[j] if beta != 0 else np.float32(0))
-    for o in range(stage.outputs if stage.bias != NONE else 0):
+    for o in range(stage.outputs if stage.trains_bias else 0):
         add_gradient(now, stage.bias + o, seen(now, stage.biases, 0, stage.outputs)[o])
 
 
@@ -174,7 +168,7 @@ def dense_back(stage, now, i):
     _begin_back(stage, now, i)
     O, Q, x, dy = stage.outputs, stage.places, at(now, stage.x, i), at(now, stage.dy, i)
     changes, size = at(now, stage.changes, 0), stage.runs * stage.pitch
-    for q in range(0, Q, STRIP):
+    for q in range(0, Q if stage.trains_weight else 0, STRIP):
         window, dy_q = stage.window + 8 * q, dy + 4 * q * O
         _sum_products(
             stage.kernel, O, min(STRIP, Q - q), x, stage.reads, window, dy_q, O, LANES, 0, changes, stage.change_row
@@ -215,7 +209,8 @@ def pooled_back(stage, now, i):
             n += one if dy[j] != 0 else none
             j += np.uint64(O)
     begins[O] = n
-    _add_filters(stage, now, at(now, stage.x, i), place, begins)
+    if stage.trains_weight:
+        _add_filters(stage, now, at(now, stage.x, i), place, begins)
     if stage.passes:
         _add_inputs(stage, now, at(now, stage.dx, i), place, begins)
     _end_back(stage, now, i)

@@ -6,7 +6,8 @@ import numpy as np
 
 from raysim.engine.fused.arrays import numbers_at
 from raysim.engine.fused.builder import Builder
-from raysim.engine.fused.passes import kernel, record, seen
+from raysim.engine.fused.moving import arrange
+from raysim.engine.fused.passes import kernel, record, seen, weights_at
 from raysim.network.stages import Embedding
 
 EMBEDDING = record("number width weight padding")
@@ -14,14 +15,15 @@ EMBEDDING = record("number width weight padding")
 
 def place(builder: Builder, stage: Embedding) -> None:
     """Add an embedding, whose inputs are tokens as float32."""
+    arrange(builder, np.arange(builder.size))
     out = builder.values(np.arange(builder.size * stage.width))
-    builder.add(EMBEDDING, look_up, look_up_back, out, trains=True, whole=True, **vars(stage))
+    builder.add(EMBEDDING, look_up, look_up_back, out, whole=True, **vars(stage))
 
 
 @kernel(EMBEDDING)
 def look_up(stage, now, _):
     """Write the vectors of the tokens side by side."""
-    width, w = stage.width, numbers_at(now.w + 4 * stage.weight, stage.number * stage.width)
+    width, w = stage.width, numbers_at(weights_at(now, stage.weight), stage.number * stage.width)
     for i in range(now.examples):
         x, y = seen(now, stage.x, i, stage.size), seen(now, stage.y, i, stage.size * width)
         for j in range(len(x)):

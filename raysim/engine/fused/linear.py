@@ -15,7 +15,7 @@ from raysim.engine.fused.arrays import numbers_at
 from raysim.engine.fused.builder import Builder, Memory
 from raysim.engine.fused.compile import inner, separate
 from raysim.engine.fused.moving import arrange
-from raysim.engine.fused.passes import at, kernel, record, seen
+from raysim.engine.fused.passes import at, kernel, record, seen, weights_at
 from raysim.engine.fused.tiles import DOTS, LANES, MARKS, ROWS, RUN
 from raysim.network.stages import NONE, Linear
 
@@ -34,9 +34,7 @@ def place(builder: Builder, stage: Linear, sparse: bool) -> None:
     """Add a linear layer; with ``sparse`` its backward pass skips the gradients that are zero."""
     arrange(builder, np.arange(stage.inputs))
     out, sums = builder.values(np.arange(stage.outputs)), Memory(stage.outputs)
-    builder.add(
-        LINEAR, apply, apply_back, out, trains=True, whole=True, sparse=sparse, sums=sums, **vars(stage)
-    )
+    builder.add(LINEAR, apply, apply_back, out, whole=True, sparse=sparse, sums=sums, **vars(stage))
 
 
 @separate(*[int64] * 8)
@@ -95,7 +93,7 @@ def mix(M, K, I, a, am, ak, y, ly, source, target, lt, beta, alpha, sparse, comi
 @kernel(LINEAR)
 def apply(stage, now, _):
     """Y <- x w^T + b."""
-    B, O, bias = now.examples, stage.outputs, numbers_at(now.w + 4 * stage.bias, stage.outputs)
+    B, O, bias = now.examples, stage.outputs, numbers_at(weights_at(now, stage.bias), stage.outputs)
     for i in range(B):
         y = seen(now, stage.y, i, O)
         for j in range(O):
@@ -106,7 +104,7 @@ def apply(stage, now, _):
         O,
         at(now, stage.x, 0),
         now.row,
-        now.w + 4 * stage.weight,
+        weights_at(now, stage.weight),
         at(now, stage.y, 0),
         now.row,
     )
@@ -119,10 +117,12 @@ def apply_back(stage, now, _):
     x, dy, column, zero = at(now, stage.x, 0), at(now, stage.dy, 0), 4 * stage.weight, np.float32(0)
     if stage.passes:  # before the weight can change
         dx = at(now, stage.dx, 0)
-        mix(B, O, I, dy, row, 1, now.w + column, I, dx, dx, row, zero, np.float32(1), stage.sparse, 0, 0)
+        w = weights_at(now, stage.weight)
+        mix(B, O, I, dy, row, 1, w, I, dx, dx, row, zero, np.float32(1), stage.sparse, 0, 0)
     old, new, ahead = now.source + column, now.target + column, now.ahead if stage.x == now.shared else 0
-    mix(O, B, I, dy, 1, row, x, row, old, new, I, beta, alpha, stage.sparse, now.coming, ahead)
-    if stage.bias == NONE:
+    if stage.trains_weight:
+        mix(O, B, I, dy, 1, row, x, row, old, new, I, beta, alpha, stage.sparse, now.coming, ahead)
+    if not stage.trains_bias:
         return
     sums = seen(now, stage.sums, 0, O)
     for i in range(B):

@@ -12,7 +12,7 @@ from raysim.engine.fused.arrays import doubles_at, numbers_at
 from raysim.engine.fused.builder import Builder, Memory, channels_last
 from raysim.engine.fused.compile import inlined, inner
 from raysim.engine.fused.moving import arrange
-from raysim.engine.fused.passes import add_gradient, at, kernel, record, seen
+from raysim.engine.fused.passes import add_gradient, at, kernel, record, seen, weights_at
 from raysim.network.stages import NONE, Normalisation
 
 NORMALISATION = record(
@@ -33,7 +33,7 @@ def place(builder: Builder, stage: Normalisation) -> None:
     arrange(builder, channels_last(C, size // C))
     width = next((w for w in range(C, size, C) if w >= WIDTH and size % w == 0), size)
     builder.add(
-        NORMALISATION, normalise, normalise_back, trains=(stage.weight, stage.bias) != (NONE, NONE),
+        NORMALISATION, normalise, normalise_back,
         whole=stage.running != NONE, rows=size // width, width=width, normal=Memory(size, each=True),
         scales=Memory(width, each=True), sums=Memory(8 * width), floats=Memory(4 * width), **vars(stage),
     )  # fmt: skip
@@ -76,7 +76,7 @@ def _average(stage, sums, examples, means):
 @inner
 def _read(stage, now, column, otherwise, values):
     """Copy a parameter for each column."""
-    given = numbers_at(now.w + 4 * column, stage.channels)
+    given = numbers_at(weights_at(now, column), stage.channels)
     for begin in range(0, stage.width, stage.channels):
         to = values[begin:]
         for c in range(stage.channels):
@@ -171,5 +171,5 @@ def normalise_back(stage, now, first):
             for j in range(W):
                 dy[j] = (dy[j] * gain[j] - mean[j] - normal[j] * slope[j]) * scale[j]
     if last == now.examples:
-        _write(stage, now, stage.weight, of_gain)
-        _write(stage, now, stage.bias, of_bias)
+        _write(stage, now, stage.weight if stage.trains_weight else NONE, of_gain)
+        _write(stage, now, stage.bias if stage.trains_bias else NONE, of_bias)

@@ -18,6 +18,7 @@ from numba.extending import intrinsic
 
 from raysim.engine.fused.arrays import address, numbers_at
 from raysim.engine.fused.compile import Callee, inlined, inner
+from raysim.network.stages import FROZEN
 
 
 def fields(integers: str, floats: str = "") -> np.dtype:
@@ -26,7 +27,7 @@ def fields(integers: str, floats: str = "") -> np.dtype:
     return np.dtype([(name, kind) for names, kind in kinds for name in names.split()], align=True)
 
 
-PASS = fields("memory shared row examples w source target keys after coming ahead", "beta alpha")
+PASS = fields("memory shared row examples w source target keys after constants coming ahead", "beta alpha")
 """What all stages of a pass have in common. It computes target <- beta source + alpha gradient at the parameters w.
 
 memory            address of ``shared`` numbers that examples use in turn, followed by a ``row`` of numbers for each
@@ -34,6 +35,7 @@ examples          their number
 w, source, target addresses of rows, which may be the same
 keys              address of a key for each dropout
 after             address for the running statistics after the batch
+constants         address of the frozen parameters
 coming            address of the addresses of the next batch's inputs, ``ahead`` of them, to load into the cache
 """
 RECORD, FORWARD, BACKWARD, WHOLE = range(4)
@@ -44,9 +46,9 @@ def record(integers: str = "", floats: str = "") -> np.dtype:
     """Return the type of a stage's record, with further fields.
 
     All have the places of an example's inputs x and outputs y, which may be the same, and of their gradients dx and dy;
-    the ``size`` of x; and ``passes``, which is 1 if an earlier stage needs dx.
+    the ``size`` of x; ``passes``, which is 1 if an earlier stage needs dx; and whether it trains weight and bias.
     """
-    return fields(f"x y dx dy size passes {integers}", floats)
+    return fields(f"x y dx dy size passes trains_weight trains_bias {integers}", floats)
 
 
 def kernel(stage: np.dtype) -> Callable[[Callable[..., None]], Callee]:
@@ -64,6 +66,12 @@ def at(now, place, i):
 def seen(now, place, i, size):
     """View the numbers at a place in memory, for example i."""
     return numbers_at(at(now, place, i), size)
+
+
+@inner
+def weights_at(now, column):
+    """Return the address of a parameter, in the client's row or among the constants."""
+    return now.w + 4 * column if column >= 0 else now.constants + 4 * (FROZEN - column)
 
 
 @inner

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
+import torch
 from torch import Tensor
 
 from raysim.core import streams
@@ -16,17 +17,19 @@ from raysim.engine.fused import (
     convolution,
     dropout,
     embedding,
+    joining,
     linear,
+    moving,
     normalisation,
     pooling,
     softmax,
 )
-from raysim.engine.fused.builder import Builder
+from raysim.engine.fused.builder import Builder, Values
 from raysim.engine.fused.moving import arrange
 from raysim.engine.fused.passes import PASS
 from raysim.engine.fused.tiles import LANES
 from raysim.network import stages
-from raysim.network.stages import Activation, Convolution, Dropout, Linear, Pooling, Stage
+from raysim.network.stages import Activation, Convolution, Dropout, Graph, Linear, Pooling, Stage
 
 PLACE: dict[type, Callable[..., None]] = {
     stages.Linear: linear.place,
@@ -37,6 +40,9 @@ PLACE: dict[type, Callable[..., None]] = {
     stages.Dropout: dropout.place,
     stages.Softmax: softmax.place,
     stages.Embedding: embedding.place,
+    stages.Selection: moving.place_selection,
+    stages.Concatenation: moving.place_concatenation,
+    stages.Combination: joining.place,
     stages.Shift: lambda builder, stage: None,  # the form shifts the training set once
 }
 """Kind of stage -> the function that adds it."""
@@ -48,20 +54,18 @@ class Program:
     """The compiled stages of a network.
 
     Args:
-        found: the stages.
+        graph: the stages.
         shape: of an example's inputs.
         statistics: running statistics at the end of a row.
+        held: the first columns of parameters in the row that get no gradient.
     """
 
-    def __init__(self, found: Sequence[Stage], shape: Sequence[int], statistics: int) -> None:
-        builder, todo = Builder(math.prod(shape)), _pooled_early(found)
-        while todo:
-            stage, more = todo.pop(0), []
-            if isinstance(stage, Convolution) and todo and _pools(todo[0], stage.outputs):
-                more = [todo.pop(0)]
-            elif isinstance(stage, Linear):
-                more = [_mostly_zeros(todo)]
-            PLACE[type(stage)](builder, stage, *more)
+    def __init__(
+        self, graph: Graph, shape: Sequence[int], statistics: int, held: frozenset[int] = frozenset()
+    ) -> None:
+        builder = Builder(math.prod(shape), held)
+        _place_graph(builder, graph)
+        self._constants = torch.cat([torch.empty(0), *(t.detach().reshape(-1) for t in graph.constants)])
         arrange(builder, np.arange(builder.size))
         self.inputs, self.outputs, self.statistics = builder.inputs, builder.size, statistics
         self.dropouts, self._built = builder.dropouts, builder.finish()
@@ -82,6 +86,7 @@ class Program:
             built.row,
             after_S.ctypes.data,
         )
+        now["constants"] = self._constants.data_ptr()
         rows_BR = memory[built.shared : built.shared + examples * built.row].reshape(examples, built.row)
         return built.stages, now, rows_BR, (built.out, built.out + self.outputs), after_S
 
@@ -96,6 +101,38 @@ class Program:
                 key = streams.key(key, *purpose)
             keys.append(key.numpy())
         return np.stack(keys, -1)
+
+
+def _place_graph(builder: Builder, graph: Graph) -> None:
+    """Add all stages. The last one that takes a result gets its memory, and those before it get copies."""
+    uses = graph.uses()
+    results = {0: builder.last}
+    number = 0
+    for chain in graph.chains():
+        inputs = []
+        for result in chain[0].inputs:
+            builder.last = results[result]
+            uses[result] -= 1
+            if uses[result]:
+                moving.fork(builder)
+            inputs.append(builder.last)
+        _place_chain(builder, [node.stage for node in chain], *inputs)
+        number += len(chain)
+        results[number] = builder.last
+
+
+def _place_chain(builder: Builder, chain: list[Stage], first: Values, *others: Values) -> None:
+    builder.last = first
+    todo = _pooled_early(chain)
+    more: list[Any] = list(others)
+    while todo:
+        stage = todo.pop(0)
+        if isinstance(stage, Convolution) and todo and _pools(todo[0], stage.outputs):
+            more = [todo.pop(0)]
+        elif isinstance(stage, Linear):
+            more = [_mostly_zeros(todo)]
+        PLACE[type(stage)](builder, stage, *more)
+        more = []
 
 
 def _pools(stage: Stage, channels: int) -> bool:

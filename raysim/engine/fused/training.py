@@ -13,7 +13,7 @@ from raysim.engine.fused.compile import inlined, inner, kept
 from raysim.engine.fused.losses import mean_loss
 from raysim.engine.fused.passes import backward, forward
 from raysim.engine.fused.steps import finish, step
-from raysim.engine.fused.whole_gradient import LANES, clip_factor, move_layers
+from raysim.engine.fused.whole_gradient import LANES, clear_held, clip_factor, move_layers
 
 TOGETHER = 96
 """Examples of clients with the same model that ``sum_gradients`` takes at once, unless one client has more."""
@@ -144,6 +144,8 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
                 loss_C[c] += whole_gradient(
                     network, examples, places, room, keys_AD, parameters[0], own_term, grad_P
                 )
+                if most:
+                    clear_held(runs_R4, grad_P)
                 factor = clip_factor(grad_P[:T], most, sums) if most else np.float32(1)
                 runs, lr = (runs_R4, numbers_CR5[c]), (numbers[0], factor_G)
                 move_layers(parameters, state, runs, lr, own_pull, grad_P, factor, t)

@@ -1,18 +1,29 @@
 """Steps that need their whole gradient before anything moves, compiled by Numba.
 
-These are steps with clipping, with several batches or with settings by layer. Other steps (``steps.py``) can add the
-gradient to the parameters as the backward pass computes it.
+These are steps with clipping, several batches, settings by layer or layers that a rule holds. Other steps
+(``steps.py``) can add the gradient to the parameters as the backward pass computes it.
 """
 
 from __future__ import annotations
 
 import numpy as np
 
+from raysim.engine.fused.arrays import clear
 from raysim.engine.fused.compile import inlined, inner
 from raysim.engine.fused.steps import PIECE, PLAIN, begin_from, corrections, finish, update
 
 LANES = 64
 """Sums that grow side by side, so that the processor can use vectors and the order stays the same on all machines."""
+HELD = -1
+"""The rule of a run that does not move."""
+
+
+@inner
+def clear_held(runs_R4, grad):
+    """Set the gradient of the runs that do not move to zero; see ``move_layers``."""
+    for r in range(len(runs_R4)):
+        if runs_R4[r, 1] == HELD:
+            clear(grad[runs_R4[r - 1, 0] if r else 0 : runs_R4[r, 0]])
 
 
 @inner
@@ -70,6 +81,10 @@ def move_layers(parameters, state, runs, lr, pull, grad, factor, t):
         end, rule, own, size = runs_R4[r, 0], runs_R4[r, 1], numbers_R5[r], lr[0] * lr[1][runs_R4[r, 2]]
         numbers = own[0], own[1], own[2], own[3]
         corrected = corrections(numbers, t * runs_R4[r, 3])
+        if rule == HELD:
+            begin_from(at[start:end], w[start:end])
+            finish(w[start:end], strength, z[:0], begin[start:end])
+            start = end
         for a in range(start, end, PIECE):
             e = min(end, a + PIECE)
             if factor != 1 or own[4] != 0:

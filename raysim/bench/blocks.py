@@ -1,0 +1,104 @@
+"""Blocks that make a drawn network a graph. Each takes vectors or images, and returns the shape that it takes."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+
+def weighted(inputs: int, outputs: int, kernel: int) -> nn.Module:
+    """Return a convolution that keeps the size of images; a linear layer if ``kernel`` is 0."""
+    return nn.Conv2d(inputs, outputs, kernel, padding=kernel // 2) if kernel else nn.Linear(inputs, outputs)
+
+
+class Block(nn.Module):
+    """Layers, and a function of the input and of them."""
+
+    def __init__(self, function: Callable[..., Tensor], *layers: nn.Module) -> None:
+        super().__init__()
+        self.function = function
+        self.layers = nn.ModuleList(layers)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Call the function."""
+        return self.function(x, *self.layers)
+
+
+def residual(width: int, kernel: int = 0) -> nn.Module:
+    """Return x + relu(f(x))."""
+    return Block(lambda x, f: x + F.relu(f(x)), weighted(width, width, kernel))
+
+
+def basic(width: int, kernel: int = 0) -> nn.Module:
+    """Return the block of a ResNet, with group or layer normalisation."""
+    norm = lambda: nn.GroupNorm(math.gcd(width, 2), width) if kernel else nn.LayerNorm(width)
+    layer = lambda: weighted(width, width, kernel)
+    inner = nn.Sequential(layer(), norm(), nn.ReLU(inplace=True), layer(), norm())
+    return Block(lambda x, f: f(x).add_(x).relu_(), inner)
+
+
+def dense(width: int, kernel: int = 0) -> nn.Module:
+    """Return two layers of a DenseNet and a transition."""
+
+    def forward(x: Tensor, first: nn.Module, second: nn.Module, transition: nn.Module) -> Tensor:
+        for layer in (first, second):
+            x = torch.cat([x, F.relu(layer(x))], 1)
+        return transition(x)
+
+    growth = width // 2
+    layers = (weighted(width + k * growth, growth, kernel) for k in range(2))
+    return Block(forward, *layers, weighted(width + 2 * growth, width, min(kernel, 1)))
+
+
+def branches(width: int, kernel: int = 0) -> nn.Module:
+    """Return two layers side by side, as in Inception."""
+    layers = weighted(width, width // 2, kernel), weighted(width, width - width // 2, min(kernel, 1))
+    return Block(lambda x, f, g: torch.cat([F.relu(f(x)), torch.tanh(g(x))], 1), *layers)
+
+
+def gate(width: int, kernel: int = 0) -> nn.Module:
+    """Return a highway layer, or for images a squeeze and excitation."""
+
+    def highway(x: Tensor, f: nn.Module, g: nn.Module) -> Tensor:
+        share = torch.sigmoid(g(x))
+        return share * F.relu(f(x)) + (1 - share) * x
+
+    def excite(x: Tensor, f: nn.Module, g: nn.Module) -> Tensor:
+        return x * torch.sigmoid(g(F.relu(f(x.mean((2, 3))))))[:, :, None, None]
+
+    return Block(excite if kernel else highway, nn.Linear(width, width), nn.Linear(width, width))
+
+
+def adapter(width: int, kernel: int = 0) -> nn.Module:
+    """Return a frozen layer with a trained one of low rank beside it (LoRA)."""
+    low = nn.Sequential(weighted(width, 4, kernel), weighted(4, width, min(kernel, 1)))
+    return Block(lambda x, f, g: f(x) + 2 * g(x), weighted(width, width, kernel).requires_grad_(False), low)
+
+
+def twice(width: int, kernel: int = 0) -> nn.Module:
+    """Return one layer that is applied twice."""
+    return Block(lambda x, f: f(F.relu(f(x))), weighted(width, width, kernel))
+
+
+GRAPHS: dict[str, Callable[..., nn.Module]] = {
+    "residual": residual,
+    "basic": basic,
+    "dense": dense,
+    "branches": branches,
+    "gate": gate,
+    "adapter": adapter,
+    "prelu": lambda width, kernel=0: nn.PReLU(width if kernel else 1),
+}
+"""Blocks that the form ``fused`` takes, by name. Each is made from its width or channels, and a ``kernel``."""
+UNUSUAL: dict[str, Callable[..., nn.Module]] = {
+    "twice": twice,
+    "softplus": lambda width, kernel=0: nn.Softplus(),
+    "separate": lambda width, kernel=0: (
+        nn.Conv2d(width, width, kernel, padding="same", groups=width) if kernel else nn.RMSNorm(width)
+    ),
+}
+"""Those that it does not take."""
