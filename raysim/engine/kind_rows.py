@@ -79,9 +79,9 @@ class KindRows(RowStore):
         """See ``RowStore``."""
         return np.sort(np.concatenate([store.keeping() for store in self._stores]))
 
-    def peek(self, ids: Sequence[int] | np.ndarray) -> Kept:
+    def peek(self, ids: Sequence[int] | np.ndarray, owners: Sequence[str] | None = None) -> Kept:
         """See ``RowStore``."""
-        return self._named(lambda store: store.peek(ids))
+        return self._named(lambda store: store.peek(ids, owners))
 
     def give(self, ids: Sequence[int] | np.ndarray) -> Kept:
         """See ``RowStore``."""

@@ -10,6 +10,7 @@ import torch
 from pydantic import Field
 
 from raysim.channel.clients import Clients
+from raysim.channel.encoding import FLOAT
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
 from raysim.core.interfaces import Topology
@@ -96,7 +97,7 @@ def offer(cohort: Cohort, compressor: Compressor | None = None) -> None:
     for name in ("change", "mixed"):
         sent_CP, bits = compressor.apply(own(cohort, name).clone(), Sender.of(cohort, name))
         own(cohort, name).copy_(sent_CP)
-        cohort.bits_C += bits
+        cohort.bits_C += FLOAT * sent_CP.shape[1] if bits is None else bits
 
 
 def outer_step(

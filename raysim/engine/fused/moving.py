@@ -37,7 +37,8 @@ def gather(builder: Builder, index: np.ndarray, order: np.ndarray) -> None:
         arrange(builder, order)
         return
     runs = _runs(builder.last.order[index[index != NONE]], order[index != NONE])
-    builder.add(MOVE, select, select_back, builder.values(order), **runs | {"outputs": len(order)})
+    runs["outputs"] = len(order)
+    builder.add(MOVE, select, select_back, builder.values(order), **runs)
 
 
 def place_selection(builder: Builder, stage: Selection) -> None:
