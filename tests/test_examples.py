@@ -38,7 +38,6 @@ def test_there_are_examples():
     rs.Simulation.from_yaml((EXAMPLES / "quickstart.yaml").read_text())
 
 
-@pytest.mark.filterwarnings("ignore:DESLOC with first=3")  # low_communication keeps the paper's periods
 @pytest.mark.parametrize("file", STUDIES, ids=lambda file: file.stem)
 def test_a_study_runs_and_has_its_columns_and_figure(file, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -64,9 +63,9 @@ def test_the_large_study_of_language_models_has_the_small_ones_methods_and_equal
     )
     studies = [Study.from_yaml(text, name="lm").variants for text in (small, large)]
     assert list(studies[0]) == list(studies[1])
-    for variants, steps in zip(studies, (720, 5760), strict=True):
+    for variants, steps in zip(studies, (510, 5760), strict=True):
         assert {sim.rounds * sim.local.steps for sim in variants.values()} == {steps}
-    assert {sim.local.shuffle for sim in studies[1].values()} == {"across rounds"}
+        assert {sim.local.shuffle for sim in variants.values()} == {"across rounds"}
     (np.arange(40_000) % 61).astype(np.uint16).tofile(tmp_path / "train.bin")
     data = [f"data.path={tmp_path}", "data.vocabulary=64", "data.length=8", "data.test_tokens=64"]
     shrunk = [

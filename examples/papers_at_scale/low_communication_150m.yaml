@@ -39,6 +39,7 @@ study:
   target: {loss: 3.5}
   variants:
     data-parallel AdamW:
+      uplink: [Cast]
       rule:
         name: Averaging
         weighting: uniform
@@ -53,6 +54,7 @@ study:
       checkpoint_every: 480
       devices.overlap: 0.08       # the backward pass of the last of eight batches
     data-parallel Muon:
+      uplink: [Cast]
       rule:
         name: Averaging
         weighting: uniform
@@ -74,17 +76,20 @@ study:
       evaluate_every: 60
       checkpoint_every: 480
       devices.overlap: 0.08
-    DiLoCo: {}
+    DiLoCo: {uplink: [Cast]}
     MuLoCo:
+      uplink: [Cast]
       local.optimizer:
         name: Muon
         lr: {name: WarmUp, steps: 300, then: {name: Cosine, lr: 0.01, steps: 5460}}
         weight_decay: 0.1
     SparseLoCo: {rule: SparseLoCo}
-    Streaming DiLoCo: {rule: {name: StreamingDiLoCo, fragments: 3, delay: 5, mix: 0.5}}
-    NoLoCo: {rule: NoLoCo}
-    DES-LOC: {rule: {name: DESLOC, second: 3}}  # with the paper's 6, the embeddings of rare tokens blow up
+    Streaming DiLoCo: {rule: {name: StreamingDiLoCo, fragments: 3, delay: 5, mix: 0.5, compressor: Cast}}
+    NoLoCo: {rule: {name: NoLoCo, compressor: Cast}}
+    DES-LOC: {rule: {name: DESLOC, second: 3, compressor: Cast}}  # with the paper's 6, the embeddings of rare tokens blow up
     schedule-free, averaged:
+      uplink: [Cast]
       rule: {name: Averaging, weighting: uniform}
+      local.keep_state: false     # its kept state needs the exact mean of all workers
       local.optimizer: {name: ScheduleFreeAdamW, lr: {name: WarmUp, steps: 300, then: 2.0e-3}, beta2: 0.95, weight_decay: 0.1}
   plot: {metric: loss, against: [tokens_seen, bandwidth]}
