@@ -31,6 +31,12 @@ def reuse(on: bool) -> None:
     _freed = [] if on else None
 
 
+def release() -> None:
+    """Return the freed vectors to the system. A server's step frees more of them than the next training needs."""
+    if (freed := _freed) is not None:
+        freed.clear()
+
+
 def empty(like: Tensor, shape: Sequence[int] | None = None) -> Tensor:
     """Return uninitialised contiguous memory with the type and device of a tensor, and by default its shape."""
     shape = like.shape if shape is None else shape

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import re
 import warnings
 from collections.abc import Callable, Sequence
@@ -29,7 +30,7 @@ from raysim.network.tensors import as_tensor
 
 LOSS, GRADIENT = 1e-3, 1e-2
 """Relative tolerances for a stack: errors are far larger than rounding."""
-PIECE = 1 << 20  # columns that are compared at once, so that large gradients are not copied
+PIECE = 1 << 20  # numbers of a gradient that are kept for the comparison; see ``_folded``
 WITHOUT_RULE = "torch has no batching rule for "
 
 
@@ -51,8 +52,8 @@ def failure_on(
     try:
         moved_network = NetworkFunction(module, dataset.loss, device, network.facts, few)
         examples = examples_of(dataset, shards, moved_network.device, streamed=True)
-        rows_3P, batch = _two_clients(moved_network, examples)
-        Loop(moved_network).gradient(rows_3P[:2], batch)[1].cpu()
+        x_2P, batch = _two_clients(moved_network, examples)
+        Loop(moved_network).gradient(x_2P, batch)[1].cpu()
     except Exception as error:
         return _reason(error)
     return ""
@@ -98,10 +99,9 @@ def disagreement(network: NetworkFunction, examples: Examples, form: Form) -> st
     """
     if network.hooked:  # a trial may not show it: a hook that clips does nothing to most gradients
         return f"its parameter '{network.hooked[0]}' has a hook on its gradient"
-    rows_3P, batch = _two_clients(network, examples)
-    x_CP = rows_3P[:2]
+    x_CP, batch = _two_clients(network, examples)
     alone = None if network.autocast else _Alone.of(network, x_CP, batch)
-    stack = lambda order: form.gradient(rows_3P[order[0] :][: len(order)], batch.picked(torch.tensor(order)))
+    stack = functools.partial(_in_order, form, x_CP, batch)
     off = lambda order, got: alone and alone.distances(order, got)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -160,7 +160,6 @@ ORDERS = ([0, 1], [1, 0], [1])
 def _two_clients(network: NetworkFunction, examples: Examples) -> tuple[Tensor, Batch]:
     """Two rows of different parameters, and a batch with the first four examples of two clients.
 
-    The first row is repeated after the second, so that no stack in ``ORDERS`` needs a copy.
     The second client's last example is padding, which a loop leaves out, unless the loss takes a batch as a whole.
     """
     ids = np.arange(2) % examples.shards.number
@@ -173,14 +172,42 @@ def _two_clients(network: NetworkFunction, examples: Examples) -> tuple[Tensor, 
     if not network.loss.of_batch:
         weight_CB = torch.tensor([[1 / 4] * 4, [1 / 3] * 3 + [0.0]], device=examples.device)
     batch = Batch(x_CB, y_CB, weight_CB, key_C)
-    rows_3P = torch.empty(3, network.P, device=network.device)
-    rows_3P[::2] = trial_parameters(network, 0)
-    rows_3P[1] = trial_parameters(network, 1)
-    return rows_3P, batch
+    x_2P = torch.empty(2, network.P, device=network.device)
+    for c, x_P in enumerate(x_2P):
+        x_P.copy_(trial_parameters(network, c))
+    return x_2P, batch
+
+
+def _in_order(form: Form, x_2P: Tensor, batch: Batch, order: list[int]) -> tuple[Tensor, Tensor]:
+    """Return losses and gradients of one of ``ORDERS``. The rows change places, since a copy may be large."""
+
+    def swap() -> None:
+        for piece in x_2P.split(PIECE, 1) if order[0] else ():
+            piece.copy_(piece.flip(0))
+
+    swap()
+    try:
+        return form.gradient(x_2P[: len(order)], batch.picked(torch.tensor(order)))
+    finally:
+        swap()
+
+
+def _folded(rows_CP: Tensor) -> Tensor:
+    """Return the sum of the rows' pieces with random signs, [C, at most PIECE].
+
+    This count sketch keeps lengths and distances, typically within a thousandth. Every number still counts.
+    """
+    first, *others = rows_CP.split(PIECE, 1)
+    total = first.clone()
+    if others:
+        signs = (2.0 * streams.integers(streams.key("folded"), 2, PIECE + len(others)) - 1).to(total.device)
+        for k, piece in enumerate(others):
+            total[:, : piece.shape[1]].addcmul_(piece, signs[k : k + piece.shape[1]])
+    return total
 
 
 class _Alone(NamedTuple):
-    """Losses [C] and gradients [C, P] of single clients, and for which of them both are finite."""
+    """Losses [C] and folded gradients of single clients, and for which of them both are finite."""
 
     loss_C: Tensor
     grad_CP: Tensor
@@ -189,15 +216,15 @@ class _Alone(NamedTuple):
     @classmethod
     def of(cls, network: NetworkFunction, x_CP: Tensor, batch: Batch) -> _Alone:
         """Compute them in a loop."""
-        loss_C, grad_CP = Loop(network).gradient(x_CP, batch)
-        finite_C = torch.stack([part.isfinite().all(1) for part in grad_CP.split(PIECE, 1)]).all(0)
-        return cls(loss_C, grad_CP, loss_C.isfinite() & finite_C)
+        loop = Loop(network)
+        each = (loop.gradient(x_CP[c : c + 1], batch.rows(c, c + 1)) for c in range(len(x_CP)))
+        found = [(loss_1, _folded(grad_1P)) for loss_1, grad_1P in each]
+        loss_C, grad_CP = map(torch.cat, zip(*found, strict=True))
+        return cls(loss_C, grad_CP, loss_C.isfinite() & grad_CP.isfinite().all(1))
 
     def distances(self, order: list[int], got: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
         """The distances to the losses and to the gradients of a stack with the clients ``order``, [C] each."""
-        pairs = zip(self.grad_CP.split(PIECE, 1), got[1].split(PIECE, 1), strict=True)
-        lengths = torch.stack([(own[order] - other).norm(dim=1) for own, other in pairs])
-        return (self.loss_C[order] - got[0]).abs(), lengths.norm(dim=0)
+        return (self.loss_C[order] - got[0]).abs(), (self.grad_CP[order] - _folded(got[1])).norm(dim=1)
 
     def is_close(
         self, order: list[int], far: Sequence[Tensor], noise: Sequence[Tensor] | None = None

@@ -38,6 +38,11 @@ def reuse_memory() -> None:
 def give_back() -> None:
     """Return to the system what is no longer in use, such as the copies of a large network after its checks."""
     gc.collect()  # networks refer to themselves
+    trim()
+
+
+def trim() -> None:
+    """Return the heap's free pages to the system."""
     if library := _glibc():
         library.malloc_trim(0)
 

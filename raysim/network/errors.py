@@ -220,6 +220,8 @@ def _cut(longer: Tensor, like: Tensor) -> Tensor:
 def _close(x: Tensor, y: Tensor, tolerance: float) -> bool:
     if x.shape != y.shape or not x.numel():
         return x.shape == y.shape
+    if torch.equal(x, y):  # without copies
+        return True
     x, y = (t.nan_to_num() if t.is_floating_point() else t for t in (x, y))
     if tolerance == 0 or not x.is_floating_point():
         return torch.equal(x, y)

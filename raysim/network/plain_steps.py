@@ -73,6 +73,8 @@ class PlainSteps:
                 loss.backward()
                 optimizer.step()
                 losses.append(loss.item())
+            optimizer.zero_grad()
+            optimizer.state.clear()  # both make room for the row
             return sum(losses) / len(losses), torch.cat([t.detach().reshape(-1) for t in self.row])
 
     def gradient(self, x_P: Tensor, step: Step) -> Tensor:

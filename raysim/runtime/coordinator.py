@@ -23,6 +23,7 @@ from raysim.channel.clients import Clients
 from raysim.channel.groups import top_bits
 from raysim.clock.kinds import NoMoreRounds
 from raysim.clock.round_clock import times_of
+from raysim.core import vectors
 from raysim.core.own_code import NOT_ON_ROWS
 from raysim.core.plain_values import require_storable
 from raysim.core.plugin import ConfigError, shown
@@ -242,6 +243,7 @@ class Coordinator:
     def _train(self) -> _Trained:
         """Choose the next round's clients and run the rule, with the measurements that need the server before it."""
         begin = time.perf_counter()
+        vectors.release()
         server = self.server
         with self._seeded(server.round, "cohort"):
             clients = self.clients()

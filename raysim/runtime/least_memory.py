@@ -23,7 +23,7 @@ from raysim.network.function import NetworkFunction, layer_outputs
 from raysim.network.proof import few_examples
 from raysim.runtime.sizes import LIBRARIES, PROCESS
 
-CHECKS = 10
+CHECKS = 8
 """Vectors that the checks of a network take before the run, with its copies."""
 ERROR = 1.2
 """Factor by which the estimate may be too high."""

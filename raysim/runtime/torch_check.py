@@ -208,7 +208,8 @@ class _Trial:
                 )
         except Exception:  # a user's network may raise anything
             return None
-        ends = _Ends(torch.tensor(losses), torch.stack(rows).sub_(x_P))
+        end_CP = rows[0].unsqueeze(0) if len(rows) == 1 else torch.stack(rows)
+        ends = _Ends(torch.tensor(losses), end_CP.sub_(x_P))
         return ends if all(bool(t.sum().isfinite()) for t in ends) else None
 
     def _by_form(self, form: str, point: int) -> _Ends:
