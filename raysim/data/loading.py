@@ -199,7 +199,7 @@ def _is_unshared(array: AnyArray, dataset: Dataset) -> bool:
 def _reorder_in_place(array: np.ndarray, order: np.ndarray) -> np.ndarray:
     """Reorder rows in place, a strip of columns at a time, which needs little extra memory."""
     rows = array.reshape(len(array), -1)
-    width = max(16, PIECE // len(rows))
+    width = max(1, min(16, rows.shape[1] // 4), PIECE // len(rows))
     for a in range(0, rows.shape[1], width):
         rows[:, a : a + width] = rows[order, a : a + width]
     return array

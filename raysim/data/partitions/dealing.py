@@ -13,7 +13,7 @@ from raysim.engine.round_plan import IndexVectors
 
 def index_vectors(owner: np.ndarray, clients: int) -> IndexVectors:
     """Return the sorted examples of each client, given the client of each example ([n], -1 for none)."""
-    order = np.argsort(owner, kind="stable").astype(np.int64)
+    order = np.argsort(owner, kind="stable").astype(np.int64, copy=False)
     unassigned, *_ = ends = np.cumsum(np.bincount(owner + 1, minlength=clients + 1))
     return IndexVectors(order[unassigned:], ends - unassigned)
 

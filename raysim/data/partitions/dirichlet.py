@@ -53,6 +53,7 @@ class Dirichlet(Partition):
             end = at + int(sizes.sum())
             owner[order[at:end]] = np.repeat(np.tile(np.arange(self.clients), len(sizes)), sizes.ravel())
             at = end
+        del order  # as large as what follows
         return index_vectors(_fill_up(owner, self.clients, self.min_examples, seed), self.clients)
 
     def _sizes(self, label_K: np.ndarray, examples_K: np.ndarray, seed: int) -> np.ndarray:
@@ -75,6 +76,8 @@ def _fill_up(owner: np.ndarray, clients: int, least: int, seed: int) -> np.ndarr
     """Move examples from the largest clients to those with fewer than ``least``; return the new owners, [n]."""
     size = np.bincount(owner, minlength=clients)
     wanted = np.maximum(least - size, 0)
+    if not wanted.any():
+        return owner
     given = _numbers_to_give(size, int(wanted.sum()))
     # Examples client by client, in random order within a client; the last ones of each donor move.
     order = by_label(owner, seed, "given examples")
