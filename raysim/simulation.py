@@ -236,9 +236,7 @@ class Simulation(Plugin):
                 "clients, more data, or a more even partition (a larger alpha, min_examples=1)."
             )
         shards, order = hold_out(self.evaluation, shards, order, dataset.y_train, self.seed)
-        self._fit(shards.number)
-        warn_of_draws(self.devices, shards.number)
-        memory.require_steps(self.local, shards.sizes_N)
+        fit_shards(self, shards)
         dataset = loading.stored(dataset, order, self.data)
         shifts = shifts_in(self.partition)
         clean = own_items.marks(dataset) if items and (self.uplink or shifts) else None
@@ -351,6 +349,13 @@ class Simulation(Plugin):
         ):
             return dataclasses.replace(self, **fields)
         return spec.changed(self, {**(changes or {}), **fields})
+
+
+def fit_shards(simulation: Simulation, shards: Shards) -> None:
+    """Check that an experiment can train these clients."""
+    simulation._fit(shards.number)
+    warn_of_draws(simulation.devices, shards.number)
+    memory.require_steps(simulation.local, shards.sizes_N)
 
 
 def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True) -> nn.Module:

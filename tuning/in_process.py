@@ -11,6 +11,7 @@ from typing import Any
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.runtime.reuse import Reuse
 from raysim.simulation import Simulation
 
 from .definition import SweepDefinition
@@ -71,7 +72,7 @@ def run(definition: SweepDefinition, kept: list[Run], keep: Callable[[Run], None
     """
     warn_of_earlier(definition, kept)
     stacks = _remaining(definition, kept, watch)
-    with processes(definition.base.placement, watch.say) as each:
+    with processes(definition.base.placement, watch.say) as each, Reuse().active():
         if on_workers(definition.base.placement):
             calls = [functools.partial(_ran_elsewhere, definition, stack) for stack in stacks]
             results = (runs for _, runs in each(calls))

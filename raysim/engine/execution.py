@@ -37,11 +37,12 @@ class Execution(Plugin):
     """Settings for computing local training. They change the speed, and results only within rounding.
 
     ``auto`` depends on the kind of device, the network and the sizes alone, so the same experiment always runs the same
-    way. On a CPU, small networks that apply the usual layers one after the other run as ``fused``, unless a round takes
-    only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as ``loop``, or as
-    ``stacked`` if they are small, train four clients or more in a block, and have no convolutions, recurrent layers or
-    batch normalisation. On a GPU networks run as ``stacked``, or as ``loop`` if a block is a single client with about
-    a million parameters or more. The doctor names an experiment's form, and the layer that rules out ``fused``.
+    way. On a CPU, small networks of the usual layers run as ``fused``, also with residual connections or frozen layers,
+    unless a round takes only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as
+    ``loop``, or as ``stacked`` if they are small, train four clients or more in a block, and have no convolutions,
+    recurrent layers or batch normalisation. On a GPU networks run as ``stacked``, or as ``loop`` if a block is a single
+    client with about a million parameters or more.
+    The doctor names an experiment's form, and the layer that rules out ``fused``.
     ``fastest`` times the forms on the first block instead and records its choice.
     A torch optimiser or a training function in ``Local`` always runs client by client, in the form ``own``, and
     ``Local.privacy`` in the form ``private``.
@@ -242,7 +243,8 @@ def choose_form(
         batch = usual_batch(examples.shards, local)
         form = "inplace" if cpu_float32 and network.chain else _by_torch(network, device, batch, stack)
         form = "fused" if cpu_float32 and suits_fused(network, local, batch, passes, form) else form
-    if FORMS[form].stacks and not can_stack(network, examples, FORMS[form](network), device):
+    check = lambda: can_stack(network, examples, FORMS[form](network), device)
+    if FORMS[form].stacks and not network.checked_once(("stack", form, device), check):
         return "loop"
     if refusal:
         form = FORMS[form].fallback

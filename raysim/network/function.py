@@ -213,10 +213,17 @@ class NetworkFunction:
     def set_facts(self, facts: NetworkFacts) -> None:
         """Call the network in this way from now on."""
         self.facts = facts
+        self._verdicts: dict[tuple[Any, ...], Any] = {}
         self.on_cpu.channels_last, self.on_cpu.replaced = facts.channels_last, facts.replaced
         for layer, axes in zip(self.dropouts.values(), facts.dropouts, strict=False):
             layer.axes = axes
         self._reused = [layer for layer in self.dropouts.values() if len(layer.axes) > 1]
+
+    def checked_once(self, what: tuple[Any, ...], check: Callable[[], T]) -> T:
+        """Return the result of a check, which is not repeated for further trials that share this network."""
+        if what not in self._verdicts:
+            self._verdicts[what] = check()
+        return self._verdicts[what]
 
     def require_calls(self, what: str) -> None:
         """Raise ConfigError if raysim cannot call the network, which ``what`` needs."""

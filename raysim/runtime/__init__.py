@@ -4,7 +4,8 @@ launch.py         the user's process: run and resume, listeners, the result
 conduct.py        the run's process: opens its folder, prepares, starts the clients' hosts
 restarts.py       begins again when training changes a buffer or a frozen parameter
 prepare.py        loads the data, builds and checks the network, chooses form and block
-client_kinds.py   does the same for each kind of client, if they have different networks
+reuse.py          shares data and checked networks among the trials of a sweep
+client_kinds.py   prepares a network for each kind of client, if they have different networks
 sizes.py          counts the memory of a client, the server and the data
 footprint.py      estimates the memory of a run with a large model; least_memory.py refuses before the checks
 device.py         chooses CPU or GPU; device_advice.py says what a run uses, and what it could

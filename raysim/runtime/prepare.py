@@ -6,7 +6,7 @@ import functools
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import torch
@@ -19,6 +19,7 @@ from raysim.core import streams, vectors
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
 from raysim.engine import memory
+from raysim.engine.allocator import give_back
 from raysim.engine.blocks import shares_of
 from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
 from raysim.engine.gpu_choice import training_flops
@@ -47,7 +48,7 @@ from raysim.network.hub_kernels import use_torch_kernels
 from raysim.privacy import planned
 from raysim.rule import Rule
 from raysim.rules.asynchronous import pace_of
-from raysim.runtime import least_memory, restarts
+from raysim.runtime import least_memory, restarts, reuse
 from raysim.runtime.client_groups import client_groups
 from raysim.runtime.client_kinds import built_kinds, kinds_of, require_fixed_rows
 from raysim.runtime.device import choose_device, device_of
@@ -58,10 +59,8 @@ from raysim.runtime.statistics_fit import fit_statistics
 from raysim.runtime.torch_check import agreeing_forms
 from raysim.runtime.uncalled import network_of
 from raysim.selection import fitting
+from raysim.simulation import Simulation, fit_shards
 from raysim.stopping import stops_of
-
-if TYPE_CHECKING:
-    from raysim.simulation import Simulation
 
 
 @dataclass(frozen=True)
@@ -222,18 +221,8 @@ def prepare(
     require_portable()
     sim = simulation
     known = known or {}
-    dataset, shards = sim.load(read)
-    given = _fitting_model(sim, dataset, shards)
-    module = copy_network(given)
-    if not sim.local.is_own:
-        require_plain_layers(given)
-    found = restarts.FOUND.get() if sim.local.is_own else None
-    state = found and found.keeping(module, sim.keep)
-    state = state and replace(state, drops_buffers=not sim.rule.averages)
-    require_fixed_rows(sim, state)
-    use_torch_kernels(module)
-    network = network_of(sim, module, dataset, known.get("network"), state)
-    share_initial(network, module)
+    dataset, shards = _loaded(sim, read)
+    given, module, network = reuse.shared("network", sim, lambda: _checked(sim, dataset, shards, known))
     keep = sim.keep or kept_by_rule(sim.rule, network)
     layout = layout_of(network, keep)
     layout.local(sim.local)  # refuses settings for layers that the network does not have
@@ -305,7 +294,34 @@ def prepare(
     ready = Prepared(sim, setup, network, channel, device, form, block, cohort, times, unused, tuple(forms))
     if form == "fastest" and not sim.placement.actors:  # forms are timed before the coordinator checks this
         ready.require_step()
+    if ready.large:
+        give_back()
     return ready
+
+
+def _loaded(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
+    loader, (dataset, shards) = reuse.shared("data", sim, lambda: (sim, sim.load(read)))
+    if loader is not sim:
+        fit_shards(sim, shards)
+    return dataset, shards
+
+
+def _checked(
+    sim: Simulation, dataset: Dataset, shards: Shards, known: Mapping[str, Any]
+) -> tuple[nn.Module, nn.Module, NetworkFunction]:
+    """Return the network as the model builds it, raysim's copy, and that as a function which has passed its checks."""
+    given = _fitting_model(sim, dataset, shards)
+    module = copy_network(given)
+    if not sim.local.is_own:
+        require_plain_layers(given)
+    found = restarts.FOUND.get() if sim.local.is_own else None
+    state = found and found.keeping(module, sim.keep)
+    state = state and replace(state, drops_buffers=not sim.rule.averages)
+    require_fixed_rows(sim, state)
+    use_torch_kernels(module)
+    network = network_of(sim, module, dataset, known.get("network"), state)
+    share_initial(network, module)
+    return given, module, network
 
 
 def _execution(
@@ -379,7 +395,8 @@ def _held_to_torch(
     forms = ["loop"] if network.hooked else forms  # an earlier release may have chosen another
     tried = forms if device == "cpu" else ["loop"]  # a GPU holds its own stacks to the loop
     try:
-        agreeing = agreeing_forms(given, network, dataset, sim.local, tried)
+        check = lambda: agreeing_forms(given, network, dataset, sim.local, tried)
+        agreeing = network.checked_once(("torch", sim.local.batch_size, *tried), check)
     except ConfigError as error:
         if not resumed:
             raise

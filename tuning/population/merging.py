@@ -7,13 +7,14 @@ a plug-in with different numbers becomes a copy that holds columns.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.core.equality import same
 from raysim.core.plugin import Plugin, fields_of
 from raysim.engine.per_row import varied
 from raysim.engine.table import Table
@@ -150,32 +151,6 @@ def differing(plugins: Sequence[Any]) -> list[str]:
     if not names and not all(same(plugins[0], p) for p in plugins[1:]):
         raise NotStackable(f"{type(plugins[0]).__name__} differs, and has no fields that show how")
     return [n for n in names if any(not same(getattr(plugins[0], n), getattr(p, n)) for p in plugins[1:])]
-
-
-def same(a: Any, b: Any) -> bool:
-    """Return whether two values are equal; values that cannot be compared are not."""
-    if a is b:
-        return True
-    if type(a) is not type(b):
-        return False
-    compare = _COMPARE.get(type(a))
-    if compare is not None:
-        return compare(a, b)
-    if dataclasses.is_dataclass(a):
-        return all(same(getattr(a, f.name), getattr(b, f.name)) for f in dataclasses.fields(a))
-    try:
-        return bool(a == b)
-    except (TypeError, ValueError, RuntimeError):
-        return False
-
-
-_COMPARE: dict[type, Callable[[Any, Any], bool]] = {
-    Tensor: lambda a, b: a.dtype == b.dtype and a.shape == b.shape and torch.equal(a, b),
-    np.ndarray: lambda a, b: a.dtype == b.dtype and np.array_equal(a, b),
-    tuple: lambda a, b: len(a) == len(b) and all(map(same, a, b)),
-    list: lambda a, b: len(a) == len(b) and all(map(same, a, b)),
-    dict: lambda a, b: a.keys() == b.keys() and all(same(a[k], b[k]) for k in a),
-}
 
 
 def _kinds(values: Sequence[Any]) -> str:

@@ -18,6 +18,7 @@ import torch
 
 from raysim.channel.exchange import Exchange
 from raysim.channel.transforms import ALL_ROUNDS, Transform
+from raysim.core.equality import same
 from raysim.core.kinds import ModelWithKinds
 from raysim.core.plugin import Plugin, Schedule, fields_of, shown
 from raysim.core.server import Server
@@ -40,7 +41,7 @@ from raysim.runtime.sizes import state_width
 from raysim.selection import Uniform
 from raysim.simulation import Simulation
 
-from .merging import NotStackable, same
+from .merging import NotStackable
 from .stack import StackedHost
 from .trial import Request, Trial
 

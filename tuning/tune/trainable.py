@@ -22,6 +22,7 @@ from raysim.runtime.checkpoint_timer import CheckpointTimer
 from raysim.runtime.cluster import local_ray, placement_groups
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.incremental import IncrementalRun
+from raysim.runtime.reuse import Reuse
 from raysim.stored import storage
 from raysim.stored.manifest import CheckpointError, Damaged, parse_json
 
@@ -66,6 +67,7 @@ class SweepTrial(tune.Trainable):
         if definition.block.gpus and not definition.base.placement.actors and torch.cuda.is_available():
             gpu_memory.limit(definition.block.gpus)
         self.definition, self.ended = definition, ended or {}
+        self.reuse = Reuse(1 if definition.apart else len(definition.seeds))
         self.runs: list[IncrementalRun] = []
         self._take(config)
 
@@ -98,7 +100,8 @@ class SweepTrial(tune.Trainable):
         )
         for i, seed in enumerate(self.seeds):
             simulation = self.definition.simulation(self.values, seed)
-            with self.driver.reading(), placement_groups.lent(i * size) if size else contextlib.nullcontext():
+            room = placement_groups.lent(i * size) if size else contextlib.nullcontext()
+            with self.driver.reading(), self.reuse.active(), room:
                 self.runs.append(IncrementalRun(simulation))
 
     # ---- Ray Tune's side ---------------------------------------------------------------------------------------
