@@ -238,7 +238,9 @@ class Batches:
             order_CEM = self._orders(batch, torch.as_tensor(size_1C1[0]))
             order_CEM = order_CEM.numpy() if on_cpu else order_CEM
             client_1C1 = count(len(start_C)).reshape(1, -1, 1)
-            epoch_KC1 = step_K11 // per_epoch_1C1
+            epoch_KC1 = (step_K11 // per_epoch_1C1).clip(
+                max=order_CEM.shape[1] - 1
+            )  # after a client's last step
             chosen_KCB = order_CEM[client_1C1, epoch_KC1, place_KCB.clip(max=order_CEM.shape[2] - 1)]
         if padded:
             valid_KCB = place_KCB < size_1C1
@@ -265,7 +267,7 @@ class Batches:
         device = self.key_C.device
         longest = int(self.size_C.max())
         shortest = int(self.size_C.min())
-        epochs = (self.steps - 1) // -(-shortest // batch) + 1
+        epochs = int(((self.steps_C - 1) // -(-self.size_C // batch)).max()) + 1
         key_CE = streams.key(self.key_C[:, None], "order", torch.arange(epochs, device=device))
         draw = streams.bits(key_CE, longest)  # a client's draws do not depend on its stack
         if shortest != longest:

@@ -16,7 +16,7 @@ from raysim.engine.forms.fused import stages_of
 from raysim.engine.forms.fused_formulas import has_formula
 from raysim.network.function import NetworkFunction
 from raysim.network.recording import NoStages
-from raysim.network.stages import Convolution, Linear, Stage
+from raysim.network.stages import FROZEN, Convolution, Linear, Stage
 
 COMPILED_FROM = 1.5e9
 """Operations in a round, about 30 ms, above which loading compiled loops pays off.
@@ -27,6 +27,8 @@ FROM_THE_LOOP, TINY = 4e8, 1 << 14
 """The same where short rounds would be slower than a loop by hand: in a loop, or in a stack of more parameters."""
 STEP = 5e7
 """Python's part of a client's step through torch's layers, which the loops save."""
+STAGES = 14
+"""Stages beyond which that part grows with the network."""
 APART = 1.8
 """For each multiplication by a weight, what the loops save in a convolution, and lose in a linear layer."""
 PASSES = 24
@@ -80,10 +82,11 @@ def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: fl
 
 def _saved(stages: Sequence[Stage], batch: float, moments: int) -> float:
     """Return what the loops save in a client's step; below zero where torch is faster."""
-    saved = STEP
+    saved = STEP * max(1, len(stages) / STAGES)
     for stage in stages:
         if isinstance(stage, Linear):
-            saved += APART * stage.products * (PASSES * (1 + moments) - batch)
+            vectors = 1 if stage.weight <= FROZEN else 1 + moments
+            saved += APART * stage.products * (PASSES * vectors - batch)
         elif isinstance(stage, Convolution):
             saved += APART * stage.products * batch
             saved -= stage.weights * (REORDERING + LOADING * batch * (stage.weights > CACHED))

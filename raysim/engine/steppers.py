@@ -9,7 +9,6 @@ from __future__ import annotations
 import functools
 import itertools
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Protocol, runtime_checkable
 
 import torch
@@ -19,10 +18,12 @@ from raysim.core import vectors
 from raysim.core.gpu_arithmetic import gpu_arithmetic
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.core.server_step import RunJobs, Stepped, Stepper
+from raysim.engine.allocator import trim
 from raysim.engine.formulas import by_coordinate
 from raysim.engine.host import Host
 from raysim.engine.server_on_device import StateOnDevice, on_host
 from raysim.engine.stacks import out_of_memory
+from raysim.engine.threads import run_jobs
 
 SLICE = 1 << 18
 """Numbers that a thread steps at once.
@@ -58,6 +59,8 @@ class CoreStepper(Stepper):
         self, optimizer: Optimizer, x_P: Tensor, grad_P: Tensor, state: Mapping[str, Tensor], lr: float
     ) -> Stepped:
         """See ``Stepper``. If the experiment gives torch several threads, these already divide the step."""
+        if x_P.nbytes >= vectors.LARGE:
+            trim()  # the copies of model and state take the place of the gradients of training
         if _is_usual(optimizer, x_P, grad_P) and torch.get_num_threads() == 1:
             if isinstance(optimizer, DividesItsStep):
                 return self._in_jobs(optimizer, x_P, grad_P, _begun(optimizer, x_P, state), lr)
@@ -97,10 +100,7 @@ class CoreStepper(Stepper):
         return Stepped(x_1P[0], {name: value[0] for name, value in named.items()})
 
     def _run(self, jobs: Iterable[Callable[[], Any]]) -> list[Any]:
-        if self.threads == 1:
-            return [job() for job in jobs]
-        with ThreadPoolExecutor(self.threads, "server", torch.set_num_threads, (1,)) as pool:
-            return list(pool.map(lambda job: job(), jobs))
+        return run_jobs(jobs, self.threads)
 
 
 class DeviceStepper(CoreStepper):

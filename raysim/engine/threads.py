@@ -6,19 +6,30 @@ Forms that train clients in parallel, with the same bits on any number of thread
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from typing import TypeVar
 
 import torch
 
 from raysim.core.cores import cores
 
+T = TypeVar("T")
 _clients = 1
 
 
 def for_clients() -> int:
     """Number of threads that train clients in parallel."""
     return _clients
+
+
+def run_jobs(jobs: Iterable[Callable[[], T]], number: int) -> list[T]:
+    """Return the results of jobs of torch, from this many threads. If torch has several, they divide each job."""
+    if number == 1 or torch.get_num_threads() > 1:
+        return [job() for job in jobs]
+    with ThreadPoolExecutor(number, "jobs", torch.set_num_threads, (1,)) as pool:
+        return list(pool.map(lambda job: job(), jobs))
 
 
 def use(asked: int | None) -> tuple[int, int]:

@@ -80,8 +80,8 @@ def _recorded(network: NetworkFunction, x_n: Tensor) -> Graph:
 def _inputs(network: NetworkFunction) -> Tensor:
     """Return a few inputs, after checking what a recording would not show."""
     facts, x_n = network.facts, network.few
-    if x_n is None or facts.inputs or facts.series:
-        raise NoStages("the network takes its inputs by name, or as a series")
+    if x_n is None or facts.inputs:
+        raise NoStages("the network takes its inputs by name")
     if x_n.dtype not in (torch.float32, torch.int64):
         raise NoStages(f"the inputs are {x_n.dtype}")
     if any(itertools.chain(facts.draws, *facts.dropouts)):
@@ -91,7 +91,7 @@ def _inputs(network: NetworkFunction) -> Tensor:
     for name, layer in network.module.named_modules():
         if layer._backward_hooks or layer._backward_pre_hooks:
             raise NoStages(f"layer '{name or type(layer).__name__}' has a hook on its gradient")
-    return x_n
+    return x_n.squeeze(1) if facts.series else x_n
 
 
 class _Result(NamedTuple):
@@ -184,7 +184,7 @@ class _Recorder(TorchFunctionMode):
     def _add(self, stages: list[Stage], inputs: tuple[int, ...], out: Tensor) -> None:
         """Note stages that follow each other, and their result."""
         for stage in stages:
-            self._nodes.append(Node(stage, inputs, out.numel() // len(out)))
+            self._nodes.append(Node(stage, inputs))
             inputs = (len(self._nodes),)
         self._results[id(out)] = _Result(inputs[0], out, out.grad_fn, out._version)
 

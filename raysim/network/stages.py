@@ -230,11 +230,10 @@ Stage = (
 
 
 class Node(NamedTuple):
-    """A stage, the results that it takes, and the size of its own. Result 0 is the example, and k + 1 is of node k."""
+    """A stage and the results that it takes. Result 0 is the example, and k + 1 is of node k."""
 
     stage: Stage
     inputs: tuple[int, ...]
-    size: int
 
 
 @dataclass(frozen=True, eq=False)

@@ -121,8 +121,21 @@ class IncrementalRun:
             self._begin(state)
         if saved.manifest.get("made_by") != self._made_by:
             self._made_by = ""
+        self._take_form(saved.manifest)
         self._keep_copy(saved)
         self.coordinator.restore()
+
+    def _take_form(self, facts: dict[str, Any]) -> None:
+        """Go on in a checkpoint's form: ``auto`` may have chosen another in the release that wrote it."""
+        ready = self.coordinator.ready
+        forms = {ready.form, facts.get("form")}
+        chosen = self.simulation.execution.form == "auto" and forms <= {"loop", "stacked", "inplace", "fused"}
+        if chosen and len(forms) > 1 and facts.get("device") == ready.device and not ready.setup.kinds:
+            self.close()
+            self.simulation = self.simulation.replaced(
+                {f"execution.{k}": facts[k] for k in ("form", "block")}
+            )
+            self._begin(restarts.NOTHING)
 
     def _keep_copy(self, saved: checkpoint.Checkpoint) -> None:
         """After the loss of an actor the run goes back to this checkpoint, when the original may be gone."""

@@ -10,8 +10,10 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import parts
 from raysim.bench import blocks
+from raysim.engine import fused_choice
 from raysim.engine.forms import Form
 from raysim.engine.forms.fused import lacks
+from raysim.runtime.incremental import IncrementalRun
 from raysim.runtime.prepare import prepare
 from tests.engine.test_fused_stages import assert_equals_torch, seeded  # noqa: F401
 from tests.experiments import digits
@@ -121,3 +123,26 @@ def test_layers_that_a_rule_holds(local, only):
         return moved_CP - x_P + cohort.update(moved_CP, only=only)
 
     assert_as_the_loop(experiment(calling(update), local=rs.Local(steps=3, batch_size=4, **local)))
+
+
+def test_series_that_are_stored_as_images():
+    block = lambda: Calling(lambda l, x: x + l[0](x).tanh(), nn.Conv1d(8, 8, 3, padding=2, dilation=2))
+    sim = digits(model=lambda: S(block(), nn.Flatten(), nn.Linear(64, 10)), rounds=2)
+    fused, loop = (sim.replaced({"execution.form": form}) for form in ("fused", "loop"))
+    ready = prepare(fused)
+    assert (ready.form, ready.network.facts.series) == ("fused", True)
+    torch.testing.assert_close(fused.run(None).x_P, loop.run(None).x_P)
+
+
+def test_a_trial_resumes_in_the_form_that_it_began_with(tmp_path, monkeypatch):
+    sim = digits(model=lambda: S(blocks.residual(1, 3), nn.Flatten(), nn.Linear(64, 10)), rounds=2)
+    monkeypatch.setattr(fused_choice, "FROM_THE_LOOP", float("inf"))  # as in earlier releases
+    begun = IncrementalRun(sim)
+    begun.advance(1)
+    begun.save(tmp_path)
+    monkeypatch.setattr(fused_choice, "FROM_THE_LOOP", 0)
+    resumed = IncrementalRun(sim)
+    assert resumed.coordinator.ready.form == "fused"
+    resumed.load(tmp_path)
+    assert torch.equal(resumed.advance(1).server.x_P, begun.advance(1).server.x_P)
+    resumed.close()

@@ -8,8 +8,10 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
+from raysim.engine import threads
 from raysim.engine.torch_defaults import torch_defaults
 from tests.plain import with_batches
+from tuning.population import Population
 
 
 class Dropping(nn.Module):
@@ -52,3 +54,22 @@ def test_the_callers_precision_is_restored():
         assert torch.get_default_dtype() == torch.float64
     finally:
         torch.set_default_dtype(torch.float32)
+
+
+def test_a_stack_of_trials_has_the_same_bits_on_any_number_of_threads(monkeypatch):
+    data = rs.data.Digits(copies=3).load()  # five chunks of test examples
+    sim = rs.Simulation(
+        data=rs.data.Arrays(data.x_train, data.y_train, data.x_train, data.y_train),
+        partition=rs.partitions.Dirichlet(40, alpha=0.3),
+        model=rs.models.MLP(hidden=(16,)),
+        local=rs.Local(rs.optimizers.SGD(0.1), epochs=2, batch_size=7),
+        execution=rs.Execution("fused"),
+        rounds=2,
+    )
+
+    def on(number):
+        monkeypatch.setattr(threads, "for_clients", lambda: number)
+        results = Population([sim, sim.replaced({"local.optimizer.lr": 0.02})]).run()
+        return [(result.x_P.tolist(), result.metrics.loss.tolist()) for result in results]
+
+    assert on(1) == on(2) == on(3) == on(7)

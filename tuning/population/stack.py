@@ -7,8 +7,9 @@ Since clients with fewer steps come last, a block is a rectangle: some clients t
 
 from __future__ import annotations
 
+import functools
 import itertools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -22,6 +23,7 @@ from raysim.core.gpu_arithmetic import with_gpu_arithmetic
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import Rate, counts_steps
+from raysim.engine import threads
 from raysim.engine.batches import Batches
 from raysim.engine.by_layer import with_layers
 from raysim.engine.client_state import ClientState
@@ -373,10 +375,20 @@ class StackedHost:
             return [self.host.evaluate(x_P, numbers, part) for x_P in x_TP]
         results: list[list[tuple[float, float | None, int]]] = []
         for models in x_TP.split(MODELS):
-            measure = lambda x_n, y_n, models=models: _sums(network, models, x_n, y_n)
-            pieces = self.host.by_examples(numbers, part, measure)
+            pieces = self._by_chunk(numbers, part, functools.partial(_sums, network, models))
             results += [list(of_trial) for of_trial in zip(*pieces, strict=True)]
         return results
+
+    def _by_chunk(self, numbers: list[int], part: str, measure: Callable[[Tensor, Tensor], Any]) -> list[Any]:
+        """As ``Host.by_examples``, with a chunk for each core at a time."""
+        cores = min(threads.for_clients(), len(numbers))
+        if cores < 2 or self.device.type != "cpu":
+            return self.host.by_examples(numbers, part, measure)
+        pieces = []
+        for first in range(0, len(numbers), cores):
+            read = [self.host.measured.chunk(part, c) for c in numbers[first : first + cores]]
+            pieces += threads.run_jobs([functools.partial(measure, *chunk) for chunk in read], cores)
+        return pieces
 
 
 def _sums(

@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import cache, partial
+from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -189,7 +189,7 @@ class Fused(Form):
             loss_C,
             None,
         )
-        _deal(partial(_train, program, B, given), size_C1[:, 0], (0, C), threads.for_clients())
+        _train(program, B, given, (0, C))
         if S := self.network.statistics:  # their values after the batch, not their change
             grad_CP[:, -S:] += x_CP[:, -S:].detach()
         return torch.from_numpy(loss_C), grad_CP
@@ -321,7 +321,7 @@ class Fused(Form):
         key_CKD = program.keys(_step_keys(batches, batches_per_step) if program.dropouts else None)
         for clients, arrays, index_KCB in self._seen(batches, program):
             given = tuple(arrays), (index_KCB, size_CK, steps_C, key_CKD), *arguments
-            _deal(partial(_train, program, at_once, given), steps_C, clients, threads.for_clients())
+            _train(program, at_once, given, clients)
         formulas.finish(steps_C)
         return torch.from_numpy(loss_C)
 
@@ -390,7 +390,7 @@ def _counted(x: Tensor, graph: Graph) -> Tensor:
     """Tokens as float32, shifted as the network does; unchanged if one is not in its embedding, for torch to refuse."""
     shifted = x.reshape(len(x), -1)
     columns = {0: np.arange(shifted.shape[1])}  # of the results that are tokens
-    for result, (stage, inputs, _) in enumerate(graph.nodes, 1):
+    for result, (stage, inputs) in enumerate(graph.nodes, 1):
         if isinstance(stage, Shift):
             shifted = shifted + torch.tensor(stage.offset)
             columns[result] = columns[0]
@@ -409,11 +409,20 @@ def _step_keys(batches: Batches, A: int) -> Tensor:
     return torch.stack([key_of(key_CK, number) for number in range(A)], 2).flatten(1)
 
 
-def _train(program: Program, examples: int, given: Sequence[Any], first: int, end: int) -> None:
-    """Train some clients on batches of at most this many examples, in memory of this thread's own."""
+def _train(program: Program, examples: int, given: Sequence[Any], clients: tuple[int, int]) -> None:
+    """Train a range of clients on batches of at most this many examples. Each thread takes the next client."""
     from raysim.engine.fused.training import train
 
-    train(program.with_memory(examples), *given, (first, end))
+    left = np.array(clients, np.int64)
+    work = lambda: train(program.with_memory(examples), *given, left)
+    most = threads.for_clients()
+    others = [_pool(most - 1).submit(work) for _ in range(1, min(most, len(range(*clients))))]
+    try:
+        work()
+    finally:
+        for other in others:
+            if not other.cancel():
+                other.result()
 
 
 def _real_examples(batch: Batch) -> np.ndarray | None:
@@ -437,16 +446,3 @@ def _sizes(batches: Batches) -> tuple[np.ndarray, np.ndarray]:
 @cache
 def _pool(number: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(number, thread_name_prefix="clients")
-
-
-def _deal(work: Callable[[int, int], None], steps_C: np.ndarray, clients: tuple[int, int], most: int) -> None:
-    """Call ``work(a, b)`` for these clients on a limited number of threads, with about equal numbers of steps."""
-    first, end = clients
-    number = min(most, end - first)
-    if number == 1:
-        work(first, end)
-        return
-    done_C = np.cumsum(steps_C[first:end])
-    cuts = first + np.searchsorted(done_C, done_C[-1] * np.arange(1, number) / number)
-    cuts = [first, *cuts, end]
-    list(_pool(number).map(work, cuts[:-1], cuts[1:]))

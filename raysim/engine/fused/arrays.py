@@ -40,6 +40,20 @@ integers_at, positions_at = (
 )  # Numba need not look for positions below zero
 
 
+@intrinsic
+def _claim(context: Any, counter: Any) -> Any:
+    """Return the int64 at an address and add one to it, so that no two threads get the same number."""
+
+    def emit(context: Any, b: Any, signature: Any, given: Any) -> Any:
+        integer = given[0].type
+        return b.atomic_rmw("add", b.inttoptr(given[0], integer.as_pointer()), integer(1), "monotonic")
+
+    return types.int64(types.int64), emit
+
+
+claim: Any = _claim  # Numba supplies its first argument
+
+
 @inner
 def copy(source, target):
     """Copy contiguous numbers. An assignment to a slice would take seconds to compile."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from raysim.engine.fused.arrays import address, copy, numbers_at
+from raysim.engine.fused.arrays import address, claim, copy, numbers_at
 from raysim.engine.fused.compile import inlined, inner, kept
 from raysim.engine.fused.losses import mean_loss
 from raysim.engine.fused.passes import backward, forward
@@ -105,14 +105,17 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
         loss_C: receives the sum of each client's losses.
         whole: None, or for steps that need their whole gradient: its largest norm, or 0; A; and the runs of
             ``move_layers``, with numbers for each client. Each case is compiled by itself.
-        part: the clients begin..end-1.
+        part: [2], the next client that no thread has taken, and the one after the last.
     """
     (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh, P) = batches, rows
     (rule, numbers_C5, taken_C, factor_CKG), (s_C, linear), (strength, towards) = formula, term, pull
     (K, _, B), room, this = index_KCB.shape, room_for(network, examples), network[1][0]
     grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
     own, sums = (np.empty_like(fresh[0]), np.empty_like(fresh[1])), np.empty(LANES, np.float32)
-    for c in range(part[0], part[1]):
+    following = claim(address(part))
+    while following < part[1]:
+        c = following
+        following = c if steps_C[c] else claim(address(part))
         w, own_term, own_pull = x_CP[c, :P], (s_C[c], row_of(linear, c)), (strength, row_of(towards, c))
         begin = numbers_at(start_C[c], P) if len(start_C) else w[:0]
         moments = first[c, :P] if len(first) else own[0], second[c, :P] if len(second) else own[1]
@@ -124,7 +127,8 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
             now, last = min(k, K - 1), k + 1 == steps_C[c]  # full batches are listed once for all steps
             n = size_CK[c, now]
             # The next batch: this client's, or else the first of the next client.
-            then, d, coming = (0, c + 1, 0) if last else (min(k + 1, K - 1), c, 0)
+            following = claim(address(part)) if last else c
+            then, d, coming = (0, following, 0) if last else (min(k + 1, K - 1), c, 0)
             if d < part[1]:
                 coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)
             this.coming, this.ahead = address(coming_B), coming
