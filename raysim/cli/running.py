@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raysim.cli.common import DIVERGED, STOPPED, expanded, read
+from raysim.core.imports import preload
 from raysim.report.output import lasting
 
 if TYPE_CHECKING:
@@ -42,6 +43,7 @@ def run(
     ] = False,
 ) -> None:
     """Run an experiment."""
+    preload("raysim.runtime.launch")
     from raysim.runtime import launch
     from raysim.stored import reading, storage
 
@@ -72,6 +74,7 @@ def resume(
 
     Overrides can add rounds or change the stop rules.
     """
+    preload("raysim.runtime.launch")
     from raysim.runtime import launch
 
     _finish(launch.resume(folder, overrides=overrides or [], progress=not quiet), quiet)

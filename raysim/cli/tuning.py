@@ -9,6 +9,7 @@ import typer
 
 from raysim.cli.common import DIVERGED, FAILED, STOPPED, config_error, expanded, text
 from raysim.cli.files import Out, figure_file, save, target
+from raysim.core.imports import preload
 from raysim.files.folder_names import command
 from raysim.report.output import lasting
 
@@ -50,6 +51,7 @@ def sweep(
     ] = False,
 ) -> None:
     """Try many values of an experiment's fields, and save the best."""
+    preload("raysim.tuning")
     from raysim.tuning import sweep_folder
 
     if continue_ and fresh:

@@ -1,4 +1,4 @@
-"""MNIST, FashionMNIST, CIFAR-10 and CIFAR-100, read by torchvision."""
+"""MNIST, FashionMNIST, CIFAR-10 and CIFAR-100, in the folders that torchvision keeps them in."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import numpy as np
 from raysim import vision
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
-from raysim.data import vision_files
+from raysim.data import idx_files, vision_files
 from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
@@ -64,7 +64,7 @@ class MNIST(Data):
     normalize: bool = True
 
     def load(self) -> Dataset:
-        """Read the images with ``torchvision.datasets.MNIST``."""
+        """Read the images as ``torchvision.datasets.MNIST`` does."""
         return _images(self)
 
 
@@ -94,7 +94,7 @@ class FashionMNIST(Data):
     normalize: bool = True
 
     def load(self) -> Dataset:
-        """Read the images with ``torchvision.datasets.FashionMNIST``."""
+        """Read the images as ``torchvision.datasets.FashionMNIST`` does."""
         return _images(self)
 
 
@@ -182,8 +182,9 @@ def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
 
 
 def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
-    """Return torchvision's training and test set."""
-    kind = getattr(vision.datasets(), type(data).__name__)
+    """Return the training and test set."""
+    name = type(data).__name__
+    kind = idx_files.READERS.get(name) or getattr(vision.datasets(), name)
     root = expanded(data.root)
     root = root.parent if root.is_file() else root  # the download itself was named
     needed = vision_files.needed(kind, root)

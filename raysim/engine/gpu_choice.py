@@ -11,7 +11,6 @@ import numpy as np
 import torch
 from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils.flop_counter import flop_registry
 
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
@@ -33,6 +32,12 @@ class _Operations(TorchDispatchMode):
 
     number, flops = 0, 0
 
+    def __init__(self) -> None:
+        from torch.utils.flop_counter import flop_registry  # imports Triton
+
+        super().__init__()
+        self._formulas = flop_registry
+
     @classmethod
     def _should_skip_dynamo(cls) -> bool:
         return False  # torch would import its compiler first, which takes seconds
@@ -41,7 +46,7 @@ class _Operations(TorchDispatchMode):
         kwargs = kwargs or {}
         result = function(*args, **kwargs)
         self.number += not function.is_view
-        if count := flop_registry.get(getattr(torch.ops.aten, function.__name__.partition(".")[0], None)):
+        if count := self._formulas.get(getattr(torch.ops.aten, function.__name__.partition(".")[0], None)):
             self.flops += count(*args, **kwargs, out_val=result)
         return result
 

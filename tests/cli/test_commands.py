@@ -155,8 +155,9 @@ def test_doctor_exits_1_on_a_problem(tiny, capsys, monkeypatch):
         assert "Call it back." in capsys.readouterr().out
 
 
-def test_help_as_installed():
-    command = [sys.executable, "-m", "raysim.cli", "--help"]
+@pytest.mark.parametrize("module", ["raysim", "raysim.cli"])
+def test_help_as_installed(module):
+    command = [sys.executable, "-m", module, "--help"]
     out = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
     for name in ("run", "resume", "plot", "compare", "describe", "doctor"):
         assert f"  {name} " in out.stdout

@@ -12,6 +12,7 @@ from raysim import vision
 from raysim.core import streams
 from raysim.core.interfaces import DataError
 from raysim.data import CIFAR10, CIFAR100, MNIST, FashionMNIST
+from raysim.data.idx_files import READERS
 
 
 def pixels(purpose, *shape):
@@ -63,6 +64,18 @@ def test_idx_files(kind, tmp_path):
     np.testing.assert_allclose(data.x_train[:, 0], (raw - raw.mean()) / raw.std(), atol=1e-6)
     np.testing.assert_array_equal(data.y_test, np.arange(12) % 10)
     assert data.y_test.dtype == np.int64
+
+
+@pytest.mark.parametrize("train", [True, False])
+@pytest.mark.parametrize("name", READERS)
+def test_idx_files_are_read_as_by_torchvision(name, train, tmp_path):
+    write_idx(tmp_path / name / "raw")
+    ours = READERS[name](tmp_path, train, download=False)
+    theirs = getattr(vision.datasets(), name)(tmp_path, train)
+    np.testing.assert_array_equal(ours.data, theirs.data)
+    np.testing.assert_array_equal(ours.targets, theirs.targets)
+    assert list(ours.classes) == theirs.classes
+    assert list(dict(ours.resources)) == list(dict(theirs.resources))
 
 
 @pytest.mark.parametrize(("kind", "classes", "files"), [(CIFAR10, 10, 5), (CIFAR100, 100, 1)])

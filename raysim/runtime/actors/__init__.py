@@ -8,3 +8,7 @@ transport.py          sends calls and arrays through Ray, or through a socket an
 coordinator_actor.py  a run's coordinator in a Ray actor
 waiting_actors.py     keeps actors alive for the next run
 """
+
+from raysim.core.imports import preload
+
+preload("raysim.channel.answer")  # only a new actor gets here without torch
