@@ -311,3 +311,17 @@ def test_reloaded_rows_keep_their_version(tmp_path, monkeypatch):
     assert index.entries["a"].log.columns is None
     assert index.columns("a").log.version == told
     assert len(rows_of(index, "a")["loss"]) == 20
+
+
+def test_an_idle_index_scans_for_less_than_a_twentieth_of_the_time(tmp_path, monkeypatch):
+    MadeRun(tmp_path / "a").add(falling(3))
+    index = RunIndex(tmp_path)
+    index.scan.pause = 0.0  # as with thousands of runs
+    turns = []
+    monkeypatch.setattr(
+        index._end, "wait", lambda pause: turns.append((index._took, pause)) or len(turns) == 3
+    )
+    index.start()
+    index.close()
+    busy, idle = (took / pause for took, pause in turns[1:])
+    assert idle < 0.05 < busy

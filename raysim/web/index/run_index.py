@@ -20,6 +20,7 @@ from raysim.web.index.folder_scan import Found, Stamp
 from raysim.web.index.run_entry import Config, Entry, Trials, configuration
 
 SHARE = 0.1  # fraction of the thread's time spent scanning
+IDLE_SHARE = 0.025  # the same after a scan that found no change
 NICENESS = 10  # niceness of the thread: answering browsers comes first
 FINISH = 5.0  # seconds to wait for the thread to finish a scan
 KEPT = 40_000_000
@@ -94,12 +95,14 @@ class RunIndex:
             os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICENESS)
         pause = 0.0
         while not self._end.wait(pause):
+            before = self.number
             try:
                 self.look()
                 self.trouble = ""
             except Exception as error:  # storage may be reachable again later
                 self.trouble = str(error)
-            pause = max(self.scan.pause, self._took / SHARE)
+            share = IDLE_SHARE if self.number == before else SHARE
+            pause = max(self.scan.pause, self._took / share)
 
     def look(self) -> None:
         """Scan the folder once and read the changes: first the status of all runs, newest first, then their metrics."""
