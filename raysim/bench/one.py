@@ -87,7 +87,11 @@ def main() -> None:
         print(json.dumps({"updates_per_s": rate, "flops": machine.flops(w)}))  # noqa: T201
     elif args.workload == "pair":
         changes = {"rounds": args.rounds} if args.rounds else {}
-        print(json.dumps(paired.pair(args.of, args.form, **changes)))  # noqa: T201
+        found = paired.pair(args.of, args.form, **changes)
+        w = (WORKLOADS | NETWORKS)[args.of]
+        if len(w.shape) == 3:  # images; torch does not count the operations of recurrent layers
+            found["of_sgemm"] = found["updates_per_s"] * machine.flops(w) / (1e9 * machine.sgemm(1))
+        print(json.dumps(found))  # noqa: T201
     else:
         found = measure(args.workload, args.actors, args.form, args.block, args.rounds, args.threads)
         print(json.dumps(found))  # noqa: T201

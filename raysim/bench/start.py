@@ -28,6 +28,17 @@ import sys, raysim
 from raysim.report.events import RoundDone
 raysim.Simulation.from_yaml(sys.argv[1]).run(on_event=lambda event: isinstance(event, RoundDone) and {REPORT})
 """
+BARE_RAY = f"""
+import ray, torch
+from raysim.runtime.cluster import local_ray
+local_ray.start()
+class Actor:
+    def load(self):
+        import torch
+actors = [ray.remote(num_cpus=0)(Actor).remote() for _ in range(3)]
+ray.get([actor.load.remote() for actor in actors])
+{REPORT}
+"""
 
 
 def measure(program: str, experiment: dict[str, Any], folder: Path) -> tuple[float, float]:
@@ -64,6 +75,7 @@ def in_csv(folder: Path, rows: int) -> dict[str, Any]:
 def cases(folder: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
     """Yield the name, program and experiment of each measurement."""
     yield "import torch alone", f"import torch; {REPORT}", {}
+    yield "torch, Ray and three actors that import torch", BARE_RAY, {}
     yield "digits, in process", RUN, TINY
     yield "digits, 2 actors", RUN, TINY | {"placement": {"actors": 2}}
     table = in_csv(folder, 500_000)

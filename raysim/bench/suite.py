@@ -122,14 +122,18 @@ def markdown(rows: list[dict[str, Any]]) -> str:
 
 def table_of_networks(rows: list[dict[str, Any]]) -> str:
     """Return the measurements of networks as a Markdown table, with the geometric mean of the ratios."""
-    lines = ["| network | loop by hand | raysim | ratio | form |", "| --- | ---: | ---: | ---: | --- |"]
+    lines = [
+        "| network | loop by hand | raysim | ratio | form | of sgemm limit |",
+        "| --- | ---: | ---: | ---: | --- | ---: |",
+    ]
+    share = lambda row: f"{100 * row['of_sgemm']:.0f} %" if "of_sgemm" in row else ""
     lines += [
         f"| {row['workload']} | {row['by_hand_per_s']:,.1f} | {row['updates_per_s']:,.1f} | {row['ratio']:.2f} | "
-        f"{row['form']} |"
+        f"{row['form']} | {share(row)} |"
         for row in rows
     ]
     mean = statistics.geometric_mean(row["ratio"] for row in rows)
-    return "\n".join([*lines, f"| geometric mean | | | {mean:.2f} | |"])
+    return "\n".join([*lines, f"| geometric mean | | | {mean:.2f} | | |"])
 
 
 def table_of_drawn(rows: list[dict[str, Any]]) -> str:

@@ -81,8 +81,11 @@ def doctor(
         raise typer.Exit(1)
 
 
-BENCHMARKS = ("decoder", "large", "losses", "own_code", "private", "selection")
-"""Modules of ``raysim.bench`` that have their own options."""
+BENCHMARKS = {"sweep": "raysim.tuning.sweep_bench"} | {
+    name: f"raysim.bench.{name}"
+    for name in ("decoder", "large", "losses", "own_code", "private", "selection")
+}
+"""The modules of the benchmarks that have their own options."""
 
 
 class BenchCommand(TyperCommand):
@@ -128,10 +131,10 @@ def bench(
     trains 26 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
     perceptrons and small convolutional networks that it draws from seeds, and prints the lowest and the median ratio.
 
-    Five more benchmarks have their own options, which ``raysim bench NAME --help`` lists: ``decoder`` (a language
-    model), ``large`` (memory of large models), ``losses`` (MOON and FedProto),
-    ``own_code`` (a training function), ``private`` (DP-SGD beside Opacus)
-    and ``selection`` (selections among many clients).
+    More benchmarks have their own options, which ``raysim bench NAME --help`` lists: ``sweep`` (a whole sweep, beside
+    PyTorch in Ray Tune), ``decoder`` (a language model), ``large`` (memory of large models), ``losses`` (MOON and
+    FedProto), ``own_code`` (a training function), ``private`` (DP-SGD beside Opacus) and ``selection`` (selections
+    among many clients).
     """
     import importlib
     import json
@@ -141,7 +144,7 @@ def bench(
     if first in BENCHMARKS:
         if actors != 2 or blocks or json_file or form != "auto" or unusual or graphs:
             raise ConfigError(f"The benchmark {first} has its own options. Write them after its name.")
-        importlib.import_module(f"raysim.bench.{first}").main(names[1:])
+        importlib.import_module(BENCHMARKS[first]).main(names[1:])
         return
 
     from raysim.bench import suite

@@ -2,7 +2,11 @@
 
 import re
 
-from tuning import bench
+import pytest
+
+from tests.commands import call
+from tests.data.test_vision import write_idx
+from tuning import bench, sweep_bench
 from tuning.population import stackable
 
 
@@ -22,3 +26,16 @@ def test_a_line_names_both_times(monkeypatch):
 
 def test_trivial_trials_are_a_hundred():
     assert "100 trials in" in bench.timed("trials", bench.trivial(how="population"))
+
+
+@pytest.mark.slow
+def test_both_programs_of_the_sweep_learn_in_as_many_rounds(tmp_path, monkeypatch, capsys):
+    raw = tmp_path / "MNIST" / "raw"
+    write_idx(raw, train=100)
+    for file in list(raw.glob("train*")):  # noise can only be learnt by heart
+        file.with_name(file.name.replace("train", "t10k")).write_bytes(file.read_bytes())
+    monkeypatch.setitem(sweep_bench.EXPERIMENT, "partition", {"name": "IID", "clients": 4})
+    monkeypatch.setitem(sweep_bench.EXPERIMENT, "cohort", 4)
+    monkeypatch.setattr(sweep_bench, "OVER", {"local.optimizer.lr": [1e-4, 0.1], "local.batch_size": [5]})
+    assert call("bench", "sweep", "grid", "--root", tmp_path, "--rounds", 12) == 0
+    assert capsys.readouterr().out.count("for 24 rounds, best accuracy 100.0 %") == 2
