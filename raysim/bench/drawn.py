@@ -179,7 +179,7 @@ class Draft:
                 i for i, layer in enumerate(self.layers) if layer.kind in ("conv", "linear", *blocks.GRAPHS)
             ]
             for i in weighted[: pick(1, 2, len(weighted))]:
-                self.layers[i] = self.layers[i]._replace(frozen=True)
+                self.layers[i] = Layer(self.layers[i].kind, self.layers[i].arguments, frozen=True)
 
     def block(self, pick: Picker, *kinds: str) -> None:
         """Add a block that keeps the shape, behind the last convolution or the last hidden layer."""

@@ -18,7 +18,7 @@ def experiment(layer, steps=20, **changes):
 
 SAID = {
     "in the form 'fused'": experiment(nn.GELU),
-    "'loop', not 'fused': layer '2' (PReLU) calls prelu": experiment(nn.PReLU),
+    "'loop', not 'fused': layer '2' (Softplus) calls softplus": experiment(nn.Softplus),
     "'inplace', not 'fused': a round is too short": experiment(nn.ReLU),
     "no formula for Armijo": experiment(nn.GELU, local=rs.Local(rs.optimizers.Armijo(lr=1.0), steps=9)),
     "the loss is Focal": experiment(nn.GELU, loss=rs.losses.Focal()),

@@ -58,9 +58,9 @@ def test_auto_is_a_function_of_the_network(tmp_path):
     cases = {
         "inplace": rs.models.MLP(hidden=(8,)),
         "fused": rs.models.CNN(),
-        "loop": lambda: nn.Sequential(nn.Conv2d(1, 4, 3), nn.PReLU(), nn.Flatten(), nn.Linear(144, 10)),
+        "loop": lambda: nn.Sequential(nn.Conv2d(1, 4, 3), nn.Softplus(), nn.Flatten(), nn.Linear(144, 10)),
         "stacked": rs.models.Custom(
-            factory=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 8), nn.PReLU(), nn.Linear(8, 10))
+            factory=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 8), nn.Softplus(), nn.Linear(8, 10))
         ),
     }
     for form, model in cases.items():
@@ -80,7 +80,7 @@ def test_auto_is_a_function_of_the_network(tmp_path):
 )
 def test_auto_stacks_only_several_small_clients(width, batch, clients, norm, form):
     net = lambda: nn.Sequential(
-        nn.Flatten(), nn.Linear(64, width), norm(width), nn.PReLU(), nn.Linear(width, 10)
+        nn.Flatten(), nn.Linear(64, width), norm(width), nn.Softplus(), nn.Linear(width, 10)
     )
     local, partition = rs.Local(MOMENTUM, steps=2, batch_size=batch), rs.partitions.IID(clients)
     sim = digits(model=rs.models.Custom(net), local=local, partition=partition, cohort=None)

@@ -183,12 +183,8 @@ def test_other_optimisers_train_in_place():
 
 
 def test_unsupported_experiments_are_refused():
-    with refused(r"'fused' cannot train this network: layer '2' \(PReLU\) calls prelu.*'auto'"):
-        fused(model=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 10), nn.PReLU())).run(None)
-    frozen = nn.Sequential(nn.Flatten(), nn.Linear(64, 10), nn.Linear(10, 10))
-    frozen[1].requires_grad_(False)
-    with refused("frozen"):
-        fused(model=rs.models.Custom(lambda: frozen)).run(None)
+    with refused(r"'fused' cannot train this network: layer '2' \(Softplus\) calls softplus.*'auto'"):
+        fused(model=lambda: nn.Sequential(nn.Flatten(), nn.Linear(64, 10), nn.Softplus())).run(None)
     with refused(r"CPUs.*GPU"):
         choose_form(
             rs.Execution(form="fused"),

@@ -84,7 +84,7 @@ def test_a_run_takes_only_the_cores_that_it_has(width, given, asked, divided):
             simulation.run()
     finally:
         threading.setprofile(None)
-    assert ("server_0" in names) == divided
+    assert ("jobs_0" in names) == divided
 
 
 def test_the_benchmark_times_each_stepper():

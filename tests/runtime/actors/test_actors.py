@@ -65,7 +65,7 @@ def test_the_server_steps_on_no_more_cores_than_its_actors_have(on_two):
         result = on_two(sim)
     finally:
         threading.setprofile(None)
-    assert "server_0" not in names  # each has half a CPU
+    assert "jobs_0" not in names  # each has half a CPU
     assert same(sim.run(None), result)
 
 
