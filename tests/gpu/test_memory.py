@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import torch
+from raysim.tuning.definition import SweepConfig, SweepDefinition
 from raysim.tuning.population import Population
 from raysim.tuning.tune.trainable import SweepTrial
 from torch import nn
@@ -218,7 +219,6 @@ def test_a_share_has_room_for_the_context(share):
 
 
 def test_trials_that_share_a_gpu_are_limited():
-    place, block = SimpleNamespace(threads=None, actors=0), SimpleNamespace(gpus=0.25)
-    definition = SimpleNamespace(base=SimpleNamespace(placement=place, checkpoint_seconds=0), block=block)
+    definition = SweepDefinition(digits(), SweepConfig({"local.optimizer.lr": [0.1, 0.3]}, gpus=0.25))
     object.__new__(SweepTrial).setup({"point": {"trial": 0, "seeds": "0"}}, definition)
     assert 0.125 < torch.cuda.get_per_process_memory_fraction() < 0.25
