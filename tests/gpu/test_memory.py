@@ -219,6 +219,7 @@ def test_a_share_has_room_for_the_context(share):
 
 
 def test_trials_that_share_a_gpu_are_limited():
-    definition = SweepDefinition(digits(), SweepConfig({"local.optimizer.lr": [0.1, 0.3]}, gpus=0.25))
+    block = SweepConfig({"local.optimizer.lr": [0.1, 0.3]}, how="tune", gpus=0.25)
+    definition = SweepDefinition(digits(placement=CUDA), block)
     object.__new__(SweepTrial).setup({"point": {"trial": 0, "seeds": "0"}}, definition)
     assert 0.125 < torch.cuda.get_per_process_memory_fraction() < 0.25
