@@ -1,8 +1,8 @@
-"""A plug-in of pytest: ``-m first`` runs tests of every package, in five minutes on two cores.
+"""A plug-in of pytest: ``-m first`` runs tests of every package but the loggers, in five minutes on two cores.
 
 The tier has whole files, but for their slow tests. So other files need not be imported, and a test's sample of cases is
 the same as without tiers. Its tests may take about 430 seconds in all, by ``--seconds``. Leave out files that start
-Ray, compile loops or import large optional packages.
+Ray, compile loops or need more than the extra ``test``.
 """
 
 from pathlib import Path
@@ -21,8 +21,8 @@ NAMES = {
     "cluster": "kuberay launchers",
     "compressors": "bits by_layer feedback formats naive refusals rounding stochastic_sign topk",
     "core": "callable_parts job_memory memory norms own_loss server streams values vectors",
-    "data": "arrays augment convert digits image_files image_folder images leaf loading on_disk own_data "
-    "partitions sphere synthetic text torch_dataset untidy_files",
+    "data": "arrays augment convert digits image_files image_folder images leaf loading own_data "
+    "partitions sphere synthetic text torch_dataset",
     "data/tables": "broken_tables encoding table_runs",
     "devices": "devices held_out_clients tables",
     "doctor": "cluster experiment",
@@ -32,7 +32,6 @@ NAMES = {
     "evaluation": "guessed_loss held_out test_sets",
     "files": "file_systems",
     "files/tables": "reading",
-    "loggers": "odd_names",
     "losses": "batch_loss trained_labels",
     "metrics": "metrics",
     "models": "copies tabular theory",

@@ -1,6 +1,11 @@
 """The examples on README.md run as printed, and CI calls its test command."""
 
+import re
+from importlib import metadata
+
 import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 import raysim as rs
 from tests import docs
@@ -14,16 +19,30 @@ def blocks(language):
 
 
 def test_ci_runs_all_test_commands():
-    install, tests = (block.strip() for block in blocks("sh")[:2])
-    assert "raysim run examples/quickstart.yaml" in install
-    first, quick, slow = tests.splitlines()
-    pytest = slow.removesuffix(" -m slow")
-    assert first.endswith(f"&& {pytest} -m first")
-    assert quick == f'{pytest} -m "not first and not slow"'
+    install, first = (block.strip() for block in blocks("sh")[:2])
+    assert install.endswith("raysim run examples/quickstart.yaml")
+    assert first.endswith("-m first")
+    assert all("pip install -c tests/constraints.txt" in line for line in (install, first))
     ci = (ROOT / ".ci" / "run").read_text()
-    assert "&& .venv/bin/pytest" in ci  # which it takes from the page
+    for pattern, line in zip(re.findall(r"^  from_readme '(.+)'", ci, re.M), (install, first), strict=True):
+        assert [each for each in README.splitlines() if pattern in each] == [line]
+    later = docs.blocks((ROOT / "docs" / "development.md").read_text(encoding="utf-8"), "sh")[0].code
+    _, quick, slow = later.strip().splitlines()
     assert quick in ci
     assert slow in ci
+
+
+def test_the_tested_versions_fit_the_ranges_and_leave_torch_open():
+    lines = (ROOT / "tests" / "constraints.txt").read_text().splitlines()[1:]
+    pins = [pin for pin in map(Requirement, lines) if pin.marker is None or pin.marker.evaluate()]
+    versions = {canonicalize_name(pin.name): next(iter(pin.specifier)).version for pin in pins}
+    for needed in map(Requirement, metadata.requires("raysim")):
+        if needed.name in ("torch", "torchvision", "raysim"):
+            assert needed.name not in versions
+        else:  # else run .ci/pin
+            assert needed.specifier.contains(versions[canonicalize_name(needed.name)], prereleases=True), (
+                needed
+            )
 
 
 def test_the_python_example(tmp_path, monkeypatch):

@@ -8,6 +8,8 @@ def test_its_files_exist():
 
 
 def test_it_has_a_file_of_every_folder():
-    """The tests of GPUs need a process of their own, and those of advice parse all the source when collected."""
+    """Tests of GPUs need a process of their own, those of advice parse all the source, and loggers need trackers."""
     folders = {file.parent for file in TESTS.rglob("test_*.py")}
-    assert folders - {file.parent for file in FILES} == {TESTS / "gpu", TESTS / "advice"}
+    assert folders - {file.parent for file in FILES} == {
+        TESTS / name for name in ("gpu", "advice", "loggers")
+    }
