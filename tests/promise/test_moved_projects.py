@@ -43,6 +43,7 @@ MISREAD = {
     "0a81547": ("marked", "spaced", "book", "rotated"),
     "2910da0": ("marked", "spaced", "book", "rotated"),
     "210cbca3": ("book",),
+    "81c7064e": (),
 }
 NO_SHAPES = [
     ("d55aaed", "npz"),

@@ -24,7 +24,7 @@ from tests.promise import make_runs
 from tests.promise.old_ends import resumed
 
 HERE = Path(__file__).parent
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e"]
 pytestmark = pytest.mark.filterwarnings(
     "ignore:.*The run began on other hardware or libraries"
 )  # other CPUs, other builds
@@ -97,11 +97,11 @@ def test_a_run_goes_on_and_ends_as_it_would_have_ended(old, release, name):
     if (release, name) in CORRECTED:
         assert differences
         assert any(CORRECTED[release, name] in fault for fault in faults), differences
-    elif name in CORRECTED_SINCE_THIRD and release != "210cbca3":
+    elif name in CORRECTED_SINCE_THIRD and release in RELEASES[:3]:
         assert differences
         assert faults, differences
     elif (
-        name == "sharpness" and release != "210cbca3"
+        name == "sharpness" and release in RELEASES[:3]
     ):  # the experiment does not show whether a gradient was tiny
         assert (differences, ["uphill" in fault for fault in faults]) == ({}, [True])
     else:
