@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import warnings
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -32,6 +33,7 @@ class Stepper:
         self._local, self._network = local, network
         self._optimizer = local.optimizer.of_model()
         self._scheduler = local.scheduler and local.scheduler.bound()
+        self._settings = repr([_numbers_in(local.optimizer), _numbers_in(local.scheduler)])
 
     def train(
         self,
@@ -55,7 +57,7 @@ class Stepper:
         optimizer, scheduler = self._created(model, client, float(step.lr), kept)
         rates = [group.get("lr") for group in optimizer.param_groups]
         wants_closure, total = _wants_closure(type(optimizer)), torch.zeros((), device=client.device)
-        gradients = 0
+        gradients = steps = 0
         _switch(optimizer, "train")
         for k, (x_B, y_B) in enumerate(batches):
             if step.factor_CKG is not None:
@@ -73,9 +75,12 @@ class Stepper:
             additions.move()
             total += losses[0]
             gradients += len(losses)
+            steps += 1
         _switch(optimizer, "eval")
         if self._local.keep_state:
             kept["optimizer"] = optimizer.state_dict()
+            kept["settings"] = self._settings
+            kept["steps"] = kept.get("steps", 0) + steps
             if scheduler is not None:  # its constructor makes its functions again
                 kept["scheduler"] = {k: v for k, v in scheduler.state_dict().items() if not callable(v)}
         return total, gradients
@@ -121,15 +126,49 @@ class Stepper:
                 "Local.scheduler takes a step after every batch, but ReduceLROnPlateau needs a validation loss. Use "
                 "another scheduler, or write the loop yourself as Local.train."
             )
-        if "optimizer" in kept:
-            rates = [group.get("lr") for group in optimizer.param_groups]
-            optimizer.load_state_dict(kept["optimizer"])
-            if scheduler is not None:
-                scheduler.load_state_dict(kept["scheduler"])
-            for group, rate in zip(optimizer.param_groups, rates, strict=True):
-                if scheduler is None and rate is not None:  # this round's, not the last one's
-                    group["lr"] = rate
+        if "optimizer" in kept and kept.get("settings", self._settings) != self._settings:
+            _restore_with_new_settings(optimizer, scheduler, kept)
+        elif "optimizer" in kept:
+            _restore(optimizer, scheduler, kept)
         return optimizer, scheduler
+
+
+def _restore(optimizer: Any, scheduler: Any, kept: dict[str, Any]) -> None:
+    rates = [group.get("lr") for group in optimizer.param_groups]
+    optimizer.load_state_dict(kept["optimizer"])
+    if scheduler is not None:
+        scheduler.load_state_dict(kept["scheduler"])
+    for group, rate in zip(optimizer.param_groups, rates, strict=True):
+        if scheduler is None and rate is not None:  # this round's, not the last one's
+            group["lr"] = rate
+
+
+def _restore_with_new_settings(optimizer: Any, scheduler: Any, kept: dict[str, Any]) -> None:
+    """Continue after population-based training has changed numbers, which torch's state would overwrite.
+
+    The scheduler takes all its steps again, so that it is where its new settings would have led.
+    """
+    if scheduler is not None:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # that it steps before the optimiser
+            for _ in range(kept["steps"]):
+                scheduler.step()
+    arguments = inspect.signature(type(optimizer)).parameters
+    # Other defaults are state, such as the count of steps of a schedule-free optimiser.
+    is_setting = lambda name: name != "params" and (name in arguments or name not in optimizer.defaults)
+    settings = [
+        {name: v for name, v in group.items() if is_setting(name)} for group in optimizer.param_groups
+    ]
+    optimizer.load_state_dict(kept["optimizer"])
+    for group, new in zip(optimizer.param_groups, settings, strict=True):
+        group.update(new)
+
+
+def _numbers_in(part: Any) -> list[Any]:
+    """Return those of a part's fields that are numbers, or lists of them."""
+    is_number = lambda value: isinstance(value, (int, float))
+    values = vars(part).values() if part is not None else ()
+    return [v for v in values if is_number(v) or (isinstance(v, tuple) and all(map(is_number, v)))]
 
 
 def _checked(field: str, create: Callable[[], Any]) -> Any:
