@@ -125,7 +125,8 @@ raysim.runtime.folder.clients_file raysim.stored.reading read=read_clients
 raysim.runtime.folder.data_notes raysim.stored.reading read=read_data_notes
 raysim.runtime.folder.digests  raysim.stored.origin of_file=raysim.stored.manifest.file_digest
 raysim.runtime.folder.experiment_file raysim.stored.origin written=experiment_text headed=with_versions
-raysim.runtime.folder.experiment_file prints=comparable_yaml read=parse_experiment changed=changed_fields
+raysim.runtime.folder.experiment_file prints=comparable_yaml read=parse_experiment
+raysim.runtime.folder.experiment_file changed=raysim.stored.identity.changed_fields
 raysim.runtime.folder.experiment_file Another=raysim.core.plugin.ConfigError
 raysim.runtime.folder.foreign_files raysim.stored.owner harmless=is_system_file refused=not_empty
 raysim.runtime.folder.foreign_files remove=remove_run

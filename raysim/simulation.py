@@ -226,8 +226,7 @@ class Simulation(Plugin):
         dataset = with_public(dataset, self.public, self.data, read, self.loss, self.seed)
         del read  # its arrays may be replaced by copies
         fit_metrics(self.evaluation.metrics, dataset)
-        for rule in self.stop:
-            rule.fit_loss(dataset.loss, by_function=self.evaluation.function is not None)
+        fit_stop_rules(self, dataset)
         shards, order = Shards.of(self.split(dataset))
         empty = np.flatnonzero(shards.sizes_N == 0)
         if len(empty):
@@ -349,6 +348,12 @@ class Simulation(Plugin):
         ):
             return dataclasses.replace(self, **fields)
         return spec.changed(self, {**(changes or {}), **fields})
+
+
+def fit_stop_rules(simulation: Simulation, dataset: Dataset) -> None:
+    """Check that an experiment measures on these data what its stop rules watch."""
+    for rule in simulation.stop:
+        rule.fit_loss(dataset.loss, by_function=simulation.evaluation.function is not None)
 
 
 def fit_shards(simulation: Simulation, shards: Shards) -> None:

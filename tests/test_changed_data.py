@@ -91,8 +91,10 @@ def test_a_sweep_over_data_files(here, field):
     first = sweep(experiment, over, metric="loss", folder="w").trials()
     assert again().trials()["loss"].equals(first["loss"])
     data(2, "e.npz")
-    with pytest.raises(rs.ConfigError, match=r"data files of .*e\.npz"):
-        again()
+    with pytest.warns(UserWarning, match=r"repeats 1 run.*e\.npz"):
+        second = again().trials()
+    assert second["loss"].equals(sweep(experiment, over, metric="loss", folder=None).trials()["loss"])
+    assert list(second["wall_seconds"] == first["wall_seconds"]) == [True, False]
 
 
 def test_a_sweep_without_a_stored_digest_resumes(here, tmp_path):

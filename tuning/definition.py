@@ -8,7 +8,7 @@ The block ``sweep`` of an experiment's YAML:
         local.batch_size: {grid: [8, 32]}
       metric: accuracy        # a column of the metrics; loss if not given
       mode: max               # min or max; only needed for metrics that raysim does not know
-      at: last                # the value after the last round, the best one, or that at a target:
+      at: last                # the value after the last round, the best one, that within a budget, or at a target:
                               # metric: sim_seconds, at: {accuracy: 0.9} finds the fastest way there
       seeds: 3                # runs of every configuration
       samples: 16             # draws for each combination of the grids
@@ -29,34 +29,39 @@ from pathlib import Path
 from typing import Any, Literal
 
 from raysim import spec
+from raysim.core.equality import same
+from raysim.core.interfaces import DataError
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
 from raysim.evaluation.evaluation import Evaluation
-from raysim.files.file_paths import absolute, anchored, located, whole
+from raysim.evaluation.metric import Metric
+from raysim.files.file_paths import absolute, anchored
 from raysim.report.headline import caution, is_personal, meant, tests_clients
-from raysim.report.targets import in_words, require_target
-from raysim.report.units import Mode, better, direction
+from raysim.report.units import Mode, better, direction, is_cost
 from raysim.runtime.guessed_loss import is_guessed
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import change, is_number, merged, require_apart
 from raysim.stopping import why_over
 from raysim.stored import origin
+from raysim.stored.digests import Digests
+from raysim.stored.effects import field_of
 from raysim.stored.moved_files import followed, with_moved_code
-from raysim.stored.origin import of_device_files, of_test_files
 from raysim.study.variants import require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
-from . import spaces
+from . import comparable, ranking, spaces
+from .field_spaces import read_spaces
 from .processes import on_workers
 from .records import Run, by_validation
-from .spaces import KINDS, Listed, Range, Space, label
-from .sweep_folder import DATA, OWNERS
+from .spaces import KINDS, Listed, Range, label
+from .sweep_folder import DATA, IN_DATA_LINE, OWNERS
 from .tune import schedulers
 from .tune.schedulers import PBT, Scheduler
 
 SAMPLES = 16  # default number of draws
 _OVER = "sweep.over."
+_RECENT = 32  # kinds of runs that another is compared with; a repeated kind only costs time
 _FIXED = {
     "seed": "Every configuration runs with the same seeds: set their number with sweep.seeds.",
     "name": "The name does not affect results.",
@@ -75,12 +80,14 @@ class SweepConfig(Plugin):
         over: search spaces by dotted field path.
         metric: column of the metrics to rank by. If ``evaluation.validation`` holds examples out, metrics such as loss
             and accuracy are measured on them (``val_loss``), and the test set is kept for the end. Where clients use
-            models of their own, they are measured on those (``client_loss``).
+            models of their own, they are measured on those (``client_loss``). If the sweep varies the loss, a metric
+            that all configurations share takes its place.
         mode: "min" or "max"; needed only if the metric is not a built-in loss, accuracy, cost or distance.
-        at: "last" or "best" value of a run; or a target such as {accuracy: 0.9}, for the value when a run first reaches
-            it.
+        at: the "last" or the "best" value of a run; {last: 5} for the mean of its last five evaluations; a budget such
+            as {bits_up: 1e9}, {rounds: 50} or {epsilon: 2}, for the last measurement within it; or a target such as
+            {accuracy: 0.9}, for the value when a run first reaches it.
         seeds: runs of each configuration, with seeds that count up from the experiment's.
-        samples: draws for each combination of the grids; 16 if not given.
+        samples: draws for each combination of the grids, or configurations that Optuna tries; 16 if not given.
         seed: seed of the draws.
         scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
             such a ``name`` and the scheduler's fields.
@@ -110,29 +117,30 @@ class SweepConfig(Plugin):
 
     @property
     def which(self) -> str:
-        """The qualifier to put before the metric's name: "final", "best" or the target."""
-        if isinstance(self.at, dict):
-            return f"at {in_words(self.at)}:"
-        return "final" if self.at == "last" else "best"
+        """The qualifier to put before the metric's name, such as "final", "best" or the target."""
+        return ranking.qualifier(self.at)
 
     @property
     def columns(self) -> tuple[str, ...]:
-        """The metric, and that of the target if there is one."""
-        return (self.metric, *(self.at if isinstance(self.at, dict) else ()))
+        """The metric, and that of the target or the budget if there is one."""
+        budget = ranking.budget_of(self.at)
+        return (self.metric, *(ranking.target_of(self.at) or ()), *(budget[:1] if budget else ()))
 
     def check(self) -> None:
-        """Refuse a block that varies nothing, and targets with a scheduler."""
+        """Refuse a block that varies nothing, and targets and budgets with a scheduler."""
         if not self.over:
             raise ConfigError(
                 "over is empty. Name a field: over: {local.optimizer.lr: {log_uniform: [1e-3, 1]}}."
             )
-        if isinstance(self.at, dict):
-            require_target("sweep.at", self.at)
-            if self.scheduler not in ("none", None):
-                raise ConfigError(
-                    "sweep.at is a target, which trials that a scheduler stops may not have reached. Write "
-                    "scheduler: none."
-                )
+        if not isinstance(self.at, dict):
+            return
+        ranking.require_at(self.at)
+        if self.scheduler not in ("none", None) and not ranking.window_of(self.at):
+            kind = "target" if ranking.target_of(self.at) else "budget"
+            raise ConfigError(
+                f"sweep.at is a {kind}, which trials that a scheduler stops may not have reached. Write "
+                "scheduler: none."
+            )
 
 
 def read_block(tree: Any) -> SweepConfig:
@@ -157,8 +165,8 @@ def read_tree(text: str, overrides: list[str]) -> dict[str, Any]:
     require_apart(overrides)
     for override in overrides:
         path, equals, value = override.partition("=")
-        over = tree.get("sweep", {}).get("over") if isinstance(tree.get("sweep"), dict) else None
-        if not path.strip().startswith(_OVER) or not isinstance(over, dict):
+        over = _spaces_in(tree) if path.strip().startswith(_OVER) else None
+        if not isinstance(over, dict):
             change(tree, override)
             continue
         field = path.strip().removeprefix(_OVER)
@@ -168,6 +176,18 @@ def read_tree(text: str, overrides: list[str]) -> dict[str, Any]:
         change(holder, f"{name}{field[len(key) :]}{equals}{value}")
         over[key] = holder[name]
     return tree
+
+
+def _spaces_in(tree: dict[str, Any]) -> Any:
+    """Return what a file has under ``sweep.over``, which is added if it is missing."""
+    node: Any = tree
+    for name in ("sweep", "over"):
+        if not isinstance(node, dict):
+            return None
+        if node.get(name) is None:
+            node[name] = {}
+        node = node[name]
+    return node
 
 
 def _inside(key: str, field: str) -> bool:
@@ -196,20 +216,6 @@ def _built(tree: dict[str, Any]) -> Simulation:
     built = spec.build(Simulation, tree, "experiment", named=False)
     assert isinstance(built, Simulation)
     return built
-
-
-def _space_of(base: Simulation, path: str, written: Any, folder: Path | None) -> Space:
-    """Return the space of a field; the field's type decides between integers and real numbers."""
-    try:
-        hint = spec.hint(base, path)
-    except ConfigError as error:
-        raise ConfigError(f"sweep.over: {error}") from None
-    takes_int, takes_float = spec.admits(hint, int), spec.admits(hint, float)
-    space = spaces.read(path, written, lambda ends: takes_int and (ends or not takes_float))
-    if located(hint) and isinstance(space, Listed):
-        resolved = (whole(v, f"sweep.over.{path}", folder) if isinstance(v, str) else v for v in space.values)
-        return replace(space, values=tuple(resolved))
-    return space
 
 
 def _plain(tree: Any) -> Any:
@@ -247,51 +253,105 @@ class SweepDefinition:
         self.name = name or base.name or "sweep"
         self.base = absolute(base.replaced(name=self.name))
         self.block = block
-        self.spaces = {path: _space_of(base, path, written, folder) for path, written in block.over.items()}
+        self.spaces = read_spaces(base, block.over, folder)
         self.scheduler: Scheduler | None = schedulers.read(block.scheduler)
         self._require_few()
         self.points = spaces.points(self.spaces, self.samples, block.seed) if block.search == "random" else []
         self.how = self._route()
         self._check()
         self._kinds = self._kinds_of_runs()
+        self._shared_metric = self._find_shared_metric()
         self.block = self.resolved(block)
 
     def _kinds_of_runs(self) -> list[Simulation]:
         """Build every known configuration, and return one for each way in which their models are measured."""
-        kinds = {}
-        for each in self._known_experiments():
-            evaluation = each.evaluation
-            kinds[is_personal(each), tests_clients(each), frozenset(evaluation.measured)] = each
-        return list(kinds.values()) or [self.base]
+        kinds: list[tuple[Any, Simulation]] = []
+        for each in self.known_experiments():
+            way = each.evaluation, each.evaluate_every, each.loss, is_personal(each), tests_clients(each)
+            if not any(same(way, other) for other, _ in kinds[-_RECENT:]):
+                kinds.append((way, each))
+        return [each for _, each in kinds] or [self.base]
 
-    def _known_experiments(self) -> Iterator[Simulation]:
-        """The experiments of all configurations; for a search, one with each listed value."""
-        for i, point in enumerate(self.points):
+    @property
+    def first_point(self) -> dict[str, Any]:
+        """The first configuration; for a search, the first value of every space."""
+        return (
+            self.points[0]
+            if self.points
+            else {p: space.coded(space.first) for p, space in self.spaces.items()}
+        )
+
+    def known_points(self) -> Iterator[dict[str, Any]]:
+        """Yield all configurations; for a search, the first with each listed value."""
+        yield from self.points or [self.first_point]
+        for path, space in () if self.points else self.spaces.items():
+            for value in space.every()[1:] if isinstance(space, Listed) else ():
+                yield self.first_point | {path: value}
+
+    def known_experiments(self) -> Iterator[Simulation]:
+        """Yield the experiments of ``known_points``."""
+        for i, point in enumerate(self.known_points()):
             try:
                 yield self.simulation(point)
             except ConfigError as error:
-                raise ConfigError(f"Configuration {i} ({label(point)}): {error}") from None
-        if self.points:
-            return
-        for path, space in self.spaces.items():
-            for value in space.every() if isinstance(space, Listed) else ():
-                with contextlib.suppress(ConfigError):  # it may need another field's value
-                    yield self.simulation({path: value})
+                if self.points:  # a search may never draw this combination
+                    raise ConfigError(f"Configuration {i} ({label(point)}): {error}") from None
+
+    def _find_shared_metric(self) -> str | None:
+        """Return a column to rank by in place of a loss that the sweep varies, and have the runs measure it."""
+        by_function = self.base.evaluation.function is not None
+        if (
+            by_function
+            or not comparable.is_of_loss(self.block.metric)
+            or not comparable.fields_of_loss(self.spaces)
+        ):
+            return None
+        shared = comparable.shared_metric(self._kinds)
+        if not isinstance(shared, Metric):
+            return shared
+        if shared not in self.base.evaluation.metrics:
+            self.base = self.base.replaced({"evaluation.metrics": (*self.base.evaluation.metrics, shared)})
+            self._kinds = self._kinds_of_runs()
+        return shared.column
 
     def resolved(self, block: SweepConfig) -> SweepConfig:
         """Return a block with the metrics of the models that are used, on validation examples if some are held out."""
+        if self._shared_metric and comparable.is_of_loss(block.metric):
+            [own] = [m.better for m in self.base.evaluation.metrics if m.column == self._shared_metric] or [
+                None
+            ]
+            metric = block.metric.removeprefix("train_").replace("loss", self._shared_metric)
+            block = replace(block, metric=metric, mode=own)
         at = block.at
-        if isinstance(at, dict):
-            at = {self._column(metric): value for metric, value in at.items()}
+        if target := ranking.target_of(at):
+            at = {self._column(metric): value for metric, value in target.items()}
         metric = self._column(block.metric)
-        return replace(block, metric=metric, at=at, mode=block.mode or self.base.evaluation.direction(metric))
+        return replace(
+            block, metric=metric, at=at, mode=block.mode or self._kinds[0].evaluation.direction(metric)
+        )
 
     def _column(self, metric: str) -> str:
-        return by_validation(meant(metric, self._kinds), self.base.evaluation)
+        column = meant(metric, self._kinds)
+        columns = {by_validation(column, each.evaluation) for each in self._kinds}
+        return columns.pop() if len(columns) == 1 else column
 
     def cautions(self) -> list[str]:
-        """Return a warning if the sweep has to judge the server's model, although clients use their own."""
-        return [text for column in self.block.columns if (text := caution("The sweep", column, self._kinds))]
+        """Return warnings of a metric that judges the wrong model, or whose meaning a varied field changes."""
+        by_function = self.base.evaluation.function is not None
+        texts = [caution("The sweep", column, self._kinds) for column in self.block.columns]
+        texts += [comparable.caution(column, self.spaces, by_function) for column in self.block.columns]
+        return list(filter(None, texts))
+
+    def substitution(self) -> str:
+        """Return a sentence if the sweep ranks by another metric than the loss that was asked for, else ""."""
+        return comparable.explanation(self.block.metric, self.spaces) if self._shared_metric else ""
+
+    @functools.cached_property
+    def period(self) -> int:
+        """Rounds whose multiples are those in which a scheduler can compare all configurations."""
+        periods = {(each.evaluate_every, each.evaluation.every or 1) for each in self._kinds}
+        counted = 2 if len(periods) > 1 and ranking.is_of_clients(self.block.metric) else 1
+        return math.lcm(*(rounds for pair in periods for rounds in pair[:counted]))
 
     @classmethod
     def from_yaml(
@@ -336,6 +396,10 @@ class SweepDefinition:
         values = {path: self.spaces[path].meant(value) for path, value in point.items()}
         if seed is not None:
             values["seed"] = seed
+        return self.with_values(values)
+
+    def with_values(self, values: dict[str, Any]) -> Simulation:
+        """Return the experiment with values by dotted path."""
         changed = spec.changed(self.base, values)
         return changed if self._stored_in is None else followed(changed, self._stored_in)
 
@@ -355,6 +419,9 @@ class SweepDefinition:
             raise ConfigError(
                 f"sweep.metric is {self.block.metric!r}, which no run measures. Known: {', '.join(columns)}."
             )
+        if (budget := ranking.budget_of(self.block.at)) and budget[0] not in (*columns, "round"):
+            costs = ", ".join(["rounds", *filter(is_cost, columns)])
+            raise ConfigError(f"sweep.at is a budget of {budget[0]}, which no run counts. Known: {costs}.")
         self.require_direction()
 
     def require_direction(self) -> None:
@@ -376,12 +443,12 @@ class SweepDefinition:
     @property
     def stops(self) -> bool:
         """True if the experiment has stop rules."""
-        return bool(self.base.stop)
+        return bool(self.base.stop) or any(field_of(path) == "stop" for path in self.spaces)
 
     @property
     def evaluation(self) -> Evaluation:
         """The experiment's evaluation."""
-        return self.base.evaluation
+        return self._kinds[0].evaluation
 
     @property
     def mode(self) -> Mode:
@@ -401,7 +468,7 @@ class SweepDefinition:
     @property
     def total(self) -> int:
         """Number of runs in the whole sweep."""
-        return (len(self.points) or self.samples) * len(self.seeds)
+        return (len(self.points) or int(min(self.samples, spaces.size(self.spaces)))) * len(self.seeds)
 
     def without_effect(self) -> list[str]:
         """Return a sentence for each field of the placement that is set, and that this sweep cannot use."""
@@ -427,17 +494,20 @@ class SweepDefinition:
         """True if a run that diverged may continue from another's model."""
         return isinstance(self.scheduler, PBT)
 
-    def text(self) -> str:
-        """Return the sweep's identity: its YAML and a digest of its data files."""
-        devices = of_device_files(self.base.devices).get("devices")
-        files = origin.file_digests(self.base.data)
-        prints = [
-            files and files.examples,
-            devices and devices["digest"],
-            of_test_files(self.base.evaluation, self.base.public),
-        ]
-        data = " ".join(filter(None, prints))
-        owners = f"{OWNERS}{files.owners}\n" if files else ""
+    def text(self, digests: Digests | None = None) -> str:
+        """Return sweep.yaml: the sweep, and digests of its experiment's files.
+
+        Raises:
+            DataError: files that every run needs cannot be read.
+        """
+        try:
+            inputs = (digests or Digests()).of_inputs(self.base)
+        except DataError:
+            if not any(path.startswith(origin.READERS) for path in self.spaces):
+                raise
+            inputs = {}  # the runs may read other files
+        data = " ".join(inputs[name] for name in IN_DATA_LINE if name in inputs)
+        owners = f"{OWNERS}{inputs['owners']}\n" if "owners" in inputs else ""
         return self.written() + owners + (f"{DATA}{data}\n" if data else "")
 
     def written(self) -> str:

@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import json
+import re
 import warnings
 from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
@@ -83,6 +89,27 @@ def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
     for run, simulation in _up_to(UNRECORDED, definition, kept):
         earlier.reused(simulation, may_stack=not run.history)  # only Ray Tune writes a history
     warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(FOURTH, definition, kept)))
+
+
+def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:
+    """Warn if a release up to 0.5.0 wrote other iterations for the regimes in a folder, before they are replaced.
+
+    Args:
+        folder: the folder on this machine.
+        table: the present result, with variant and value in its first columns.
+        shown: the folder's name in messages.
+    """
+    with contextlib.suppress(OSError, ValueError, KeyError, TypeError):  # there are no such results
+        release = json.loads((folder / "regimes.json").read_text(encoding="utf-8"))["raysim"]
+        earlier = pd.read_csv(folder / "regimes.csv", dtype={"variant": str})
+        both = table.merge(earlier, on=list(table.columns[:2]), suffixes=("", "_earlier"))
+        is_same = np.allclose(both["iterations"], both["iterations_earlier"], rtol=1e-3, equal_nan=True)
+        if re.match(r"0\.[1-5]\.", release) and not is_same:
+            warnings.warn(
+                f"raysim {release} reported other costs in {shown}. Its search depended on max_rounds, evaluate_every "
+                "and the steps in a round, so the new costs replace them.",
+                stacklevel=3,
+            )
 
 
 def _up_to(format: int, definition: SweepDefinition, kept: list[Run]) -> Iterator[tuple[Run, Simulation]]:

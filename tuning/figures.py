@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +16,7 @@ from raysim.report import plots
 from raysim.report.notebook_figure import Figure
 from raysim.report.plots import literal
 from raysim.report.units import axis_label, scale, shown
+from raysim.spec.fields import value_text
 
 from . import table as tables
 from .spaces import Listed, label, names
@@ -41,6 +43,9 @@ class Drawing:
     def __init__(self, runs: list[Run], definition: AnySweep) -> None:
         self.runs, self.definition, self.metric = runs, definition, definition.block.metric
         self.table = tables.summarised(runs, definition)
+        for field in definition.spaces:
+            if not self.numeric(field):  # pandas would leave null out of groups
+                self.table[field] = [value_text(value) for value in self.table[field]]
         finite = [abs(v) for v in self.table[self.metric] if math.isfinite(v)]
         self.divisor, unit = scale(self.metric, max(finite, default=1.0))
         at = definition.block.which
@@ -56,7 +61,8 @@ class Drawing:
         for name, end in (("_low", min), ("_high", max)):
             self.table[name] = [min(end(values[trial]), self.cap) for trial in self.table["trial"]]
         self.missed = self.table.get("missed", 0) == self.table["runs"]
-        self.lost = (self.table["diverged"] + self.table["failed"] > 0) | self.missed
+        self.lost = self.table[self.metric].isna()
+        self.unmeasured = self.lost & ~self.missed & (self.table["diverged"] + self.table["failed"] == 0)
 
     def _cap(self) -> float:
         """The largest value to draw: twice that before training."""
@@ -134,6 +140,7 @@ class Drawing:
             "diverged": lost["diverged"],
             "failed": lost["failed"],
             "target missed": self.missed[lost.index],
+            tables.NO_VALUE: self.unmeasured[lost.index],
         }
         return " or ".join(word for word, of in words.items() if of.any())
 
@@ -186,6 +193,7 @@ def quiet(panel: Any) -> None:
 
 
 _LINES = 8  # maximum values of a field that each get their own line
+_FATES = ("", "diverged", "missed", "no value")
 _CELLS = 20  # maximum values along an axis for a heat map with numbers
 
 
@@ -230,7 +238,7 @@ def _lines(drawing: Drawing, field: str, by: str) -> Figure:
     panel = out.subplots()
     short = names(list(drawing.definition.spaces))[by]
     for i, (value, part) in enumerate(drawing.table.groupby(by, sort=True)):
-        drawing.drawn(panel, part, field, i, f"{short}={_text(value)}")
+        drawing.drawn(panel, part, field, i, f"{short}={value_text(value)}")
     drawing.framed(panel, field)
     panel.legend(frameon=False, fontsize="small")
     return drawing.titled(out)
@@ -261,11 +269,10 @@ def _map(drawing: Drawing, fields: list[str]) -> Figure:
         if len(set(map(drawing.numeric, fields))) > 1
         else fields
     )
-    order = {f: [_coded(drawing.table[f], v) for v in drawing.definition.spaces[f].every()] for f in (x, y)}  # type: ignore[union-attr]
+    order = {field: _order(drawing, field) for field in (x, y)}
+    fate = drawing.lost.astype(int) + drawing.missed + 2 * drawing.unmeasured  # positions in _FATES
     grids = [
-        drawing.table.assign(_lost=drawing.lost.astype(int) + drawing.missed).pivot_table(
-            index=y, columns=x, values=v, dropna=False, sort=False
-        )
+        drawing.table.assign(_lost=fate).pivot_table(index=y, columns=x, values=v, dropna=False, sort=False)
         for v in ("_mean", "_lost")
     ]
     mean, lost = (
@@ -276,8 +283,8 @@ def _map(drawing: Drawing, fields: list[str]) -> Figure:
     panel = out.subplots()
     image = _coloured(drawing, panel, mean, lost)
     panel.set(xlabel=x, ylabel=y)
-    panel.set_xticks(range(mean.shape[1]), [literal(_text(v), 40) for v in mean.columns])
-    panel.set_yticks(range(mean.shape[0]), [literal(_text(v), 40) for v in mean.index])
+    panel.set_xticks(range(mean.shape[1]), [literal(value_text(v), 40) for v in mean.columns])
+    panel.set_yticks(range(mean.shape[0]), [literal(value_text(v), 40) for v in mean.index])
     panel.tick_params(length=0)
     out.colorbar(image, ax=panel).set_label(literal(drawing.label))
     return drawing.titled(out)
@@ -294,16 +301,8 @@ def _coloured(drawing: Drawing, panel: Any, mean: pd.DataFrame, lost: pd.DataFra
     written = lambda value: _digits(value, value if drawing.norm else largest)
     best = values.max() if drawing.definition.mode == "max" else values.min()
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
-        gone = float(lost.to_numpy(np.float64)[i, j])
-        text = (
-            written(value)
-            if math.isfinite(value)
-            else "missed"
-            if gone > 1
-            else "diverged"
-            if gone > 0
-            else ""
-        )
+        fate = int(np.nan_to_num(lost.to_numpy(np.float64)[i, j]))
+        text = written(value) if math.isfinite(value) else _FATES[fate]
         text = f"> {text}" if value >= drawing.cap else text
         bright = not math.isfinite(value) or sum(image.cmap(image.norm(value))[:3]) > 1.4
         look = {"color": "black" if bright else "white", "size": 8 if math.isfinite(value) else 6}
@@ -341,13 +340,12 @@ def _kept(order: list[Any], there: Any) -> list[Any]:
     return [value for value in order if value in list(there)]
 
 
-def _coded(column: Any, value: Any) -> Any:
-    """Return a value as the table stores it: as text unless all values are numbers."""
-    return str(value) if column.dtype == object and value is not None else value
-
-
-def _text(value: Any) -> str:
-    return f"{value:g}" if isinstance(value, float) else str(value)
+def _order(drawing: Drawing, field: str) -> list[Any]:
+    """Return the listed values of a field as the drawing's table has them."""
+    there = dict(zip(drawing.table["trial"], drawing.table[field], strict=True))
+    drawn = {json.dumps(run.values[field]): there[run.trial] for run in drawing.runs}
+    listed = map(json.dumps, drawing.definition.spaces[field].every())  # type: ignore[union-attr]
+    return [drawn[value] for value in listed if value in drawn]
 
 
 def _digits(value: float, like: float) -> str:
@@ -383,6 +381,7 @@ def parallel_coordinates(runs: list[Run], definition: AnySweep) -> Figure:
     sound = (~drawing.lost & np.isfinite(drawing.table["_mean"])).to_numpy()
     if not sound.all():
         fate = "diverged or failed" + " or target missed" * bool(drawing.missed.any())
+        fate += f" or {tables.NO_VALUE}" * bool(drawing.unmeasured.any())
         lost = LineCollection(list(lines[~sound]), colors="0.8", linewidths=1, label=fate)
         panel.add_collection(lost)
     if sound.any():

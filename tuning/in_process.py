@@ -19,6 +19,7 @@ from .earlier_runs import warn_of_earlier
 from .population import population
 from .processes import on_workers, processes
 from .progress import Watch
+from .ranking import budget_of
 from .records import Run, rows_of, status_of
 
 Job = tuple[int, int, Simulation]
@@ -44,8 +45,10 @@ def try_metric(definition: SweepDefinition) -> None:
         KeyboardInterrupt: on Ctrl-C.
     """
     place = definition.base.placement
-    if definition.block.metric not in _USUAL and not place.actors and not on_workers(place):
-        point = definition.points[0] if definition.points else {}
+    budget = budget_of(definition.block.at)
+    is_usual = definition.block.metric in _USUAL and (budget is None or budget[0] in (*_USUAL, "round"))
+    if not is_usual and not place.actors and not on_workers(place):
+        point = definition.first_point
         rows: list[dict[str, Any]] = []
         try:
             one = definition.simulation(point).replaced(rounds=1, evaluate_every=1, loggers=())

@@ -17,6 +17,7 @@ from raysim.report.units import duration
 from raysim.runtime.logged_runs import configuration, grouped
 
 from . import table as tables
+from .ranking import target_of
 from .records import Run
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ class Watch:
     def _advise(self) -> None:
         """Advise on comparing runs that end at a target, whose last values differ only by chance."""
         target = next((rule.target for rule in self.definition.base.stop if rule.target), None)
-        if target and isinstance(self.definition.block.at, str):
+        if target and not target_of(self.definition.block.at):
             wanted = ", ".join(f"{metric}: {value:g}" for metric, value in target.items())
             self.once(
                 f"Runs end at {{{wanted}}}, so their last {self.definition.block.metric} says little. To rank by "

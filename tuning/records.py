@@ -14,9 +14,10 @@ from pydantic import TypeAdapter, ValidationError
 
 from raysim.core.plugin import ConfigError
 from raysim.evaluation.evaluation import Evaluation
-from raysim.report.targets import spent
 from raysim.report.units import Mode, direction, label, shown
 from raysim.stored.manifest import FORMAT, Damaged, parse_json, trial_digest
+
+from .ranking import At, Row, budget_of, deciding_rows, mean_of, number, reached, target_of
 
 
 @dataclass
@@ -32,8 +33,9 @@ class Run:
         seconds: duration; runs that trained together share theirs.
         error: traceback if it failed.
         history: [round, values] for each phase, if the values changed during the run.
-        data: digest of its data files, if the sweep varies the data.
+        data: digest of its data files, if a release up to 0.5.0 made it in a sweep that varies the data.
         format: identifies the release that made the run: see ``manifest.FORMAT``.
+        record: its whole experiment but for the seed, as ``ExperimentRecord.to_json``; None up to 0.5.0.
     """
 
     trial: int
@@ -46,6 +48,7 @@ class Run:
     history: list[Any] = field(default_factory=list)
     data: str | None = None
     format: int = FORMAT
+    record: dict[str, Any] | None = None
 
     @property
     def key(self) -> tuple[int, int]:
@@ -57,15 +60,29 @@ class Run:
         """The last round with metrics."""
         return int(self.rows[-1]["round"]) if self.rows else 0
 
-    def value(self, metric: str, mode: str, at: str | dict[str, float]) -> float:
-        """Return the value of a metric; NaN if the run diverged or failed.
+    def value(self, metric: str, mode: str, at: At) -> float:
+        """Return the value of a metric; NaN if it is missing, or if the run diverged or failed.
 
         Args:
             metric: a column of the metrics.
             mode: "min" or "max".
-            at: "last", "best", or a target.
+            at: see ``ranking.At``.
         """
-        return reached(self.rows, metric, mode, at) if self.status in ("finished", "stopped") else math.nan
+        return mean_of(self.deciding_rows(metric, mode, at), metric)
+
+    def deciding_rows(self, metric: str, mode: str, at: At) -> list[Row]:
+        """Return the rows whose mean is ``value``."""
+        return (
+            deciding_rows(self.rows, metric, mode, at)
+            if self.status_at(at) in ("finished", "stopped")
+            else []
+        )
+
+    def status_at(self, at: At) -> str:
+        """Return the status that counts for the rank: what happens after a budget is spent does not."""
+        budget = budget_of(at)
+        is_beyond = budget is not None and bool(self.rows) and number(self.rows[-1], budget[0]) > budget[1]
+        return "finished" if is_beyond and self.status == "diverged" else self.status
 
 
 _RUN = TypeAdapter(Run)
@@ -109,17 +126,24 @@ def read(line: str) -> tuple[Run, str | None]:
     return run, sweep
 
 
-def reached(rows: list[dict[str, Any]], metric: str, mode: str, at: str | dict[str, float]) -> float:
-    """Return the last, best or target value of a metric; NaN if there is none, or the last one is not finite."""
-    if isinstance(at, dict):
-        return spent(rows, at, metric)
-    if metric.endswith("epsilon") and rows and rows[-1].get(metric) is None:
-        return math.nan  # the guarantee was withdrawn, and earlier values are not the final model's
-    every = [float(row[metric]) for row in rows if row.get(metric) is not None]
-    values = [value for value in every if math.isfinite(value)]
-    if not values or (at == "last" and not math.isfinite(every[-1])):
-        return math.nan
-    return values[-1] if at == "last" else min(values) if mode == "min" else max(values)
+def group_by_trial(runs: Iterable[Run]) -> dict[int, list[Run]]:
+    """Return the runs of each configuration by its number, in the order of their seeds."""
+    groups: dict[int, list[Run]] = {}
+    for run in sorted(runs, key=lambda run: run.key):
+        groups.setdefault(run.trial, []).append(run)
+    return groups
+
+
+def ended_together(runs: list[Run]) -> bool:
+    """Return whether a scheduler stopped all of a configuration's runs at once, or none.
+
+    Their last rounds may still differ by a stop rule, which the rows do not show. Runs that trained together share
+    their time equally, and others do not.
+    """
+    stopped = [run for run in runs if run.status == "stopped"]
+    if not stopped or len({run.round for run in runs}) == 1:
+        return True
+    return all(run.status != "finished" for run in runs) and len({run.seconds for run in stopped}) == 1
 
 
 def nearest(rows: list[dict[str, Any]], target: dict[str, float]) -> float:
@@ -167,9 +191,7 @@ def in_common(metric: str, evaluations: Iterable[Evaluation]) -> str:
     return next(iter(columns), metric)
 
 
-def tested(
-    runs: list[Run], metric: str, at: str | dict[str, float], mode: Mode, evaluation: Evaluation
-) -> str:
+def tested(runs: list[Run], metric: str, at: At, mode: Mode, evaluation: Evaluation) -> str:
     """Compare the best configuration's test metric with the result of selecting on the test set.
 
     Returns:
@@ -183,11 +205,11 @@ def tested(
         if evaluation.validation:
             advice = f"For clients, client_{metric.partition('_')[2]} is measured on validation examples too."
         return f"Chosen on test examples, so the best result is optimistic. {advice}"
-    if isinstance(at, dict):
+    if target_of(at):
         return ""
-    by_trial: dict[int, list[Run]] = {}
-    for run in runs:
-        by_trial.setdefault(run.trial, []).append(run)
+    by_trial = group_by_trial(runs)
+    whole = {t: group for t, group in by_trial.items() if all(run.status != "stopped" for run in group)}
+    by_trial = whole or by_trial  # as in the table, where the stopped ones rank below
     mean = lambda group, of: float(np.mean([of(run) for run in group]))
     sign = 1 if mode == "max" else -1
     best = lambda values: max((v for v in values.items() if math.isfinite(v[1])), key=lambda v: sign * v[1])
@@ -195,14 +217,8 @@ def tested(
     tests = {t: mean(group, lambda run: run.value(test, mode, at)) for t, group in by_trial.items()}
     if not any(map(math.isfinite, values.values())) or not any(map(math.isfinite, tests.values())):
         return ""
-    chosen = mean(by_trial[best(values)[0]], lambda run: _beside(run, metric, mode, at, test))
+    chosen = mean(by_trial[best(values)[0]], lambda run: mean_of(run.deciding_rows(metric, mode, at), test))
     return (
         f"Chosen by {label(metric)}; its {label(test)} is {shown(test, chosen)}. Choosing on the test set would have "
         f"claimed {shown(test, best(tests)[1])}."
     )
-
-
-def _beside(run: Run, metric: str, mode: str, at: str, other: str) -> float:
-    """Return another column's value in the round that determines a metric."""
-    value = reached(run.rows, metric, mode, at)
-    return next((float(row[other]) for row in reversed(run.rows) if row.get(metric) == value), math.nan)

@@ -6,7 +6,7 @@ import contextlib
 import functools
 import hashlib
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
 
 import pandas as pd
@@ -15,7 +15,6 @@ import pyarrow.parquet as pq
 from pyarrow import ArrowException
 
 from raysim import spec
-from raysim.core.interfaces import Data
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
@@ -23,22 +22,25 @@ from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
 from raysim.runtime.folder.run_folder import storable
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, storage
+from raysim.stored.digests import READ_BY, Digests
+from raysim.stored.effects import NO_NUMBER, with_defaults
 from raysim.stored.manifest import FORMAT, file_digest
 from raysim.stored.moved_files import followed
-from raysim.stored.origin import of_device_files, of_test_files
 from raysim.user_code.header import without_folders
 
 from .earlier_runs import EarlierRuns
 from .population.population import grouped, run_all
 from .processes import Each, here
 from .released_fields import OF_0A81547, OF_D55AAED, written_then
-from .sweep_folder import OWNERS
+from .sweep_folder import IN_DATA_LINE, OWNERS
 
 DIGITS = 16  # length of a digest in a file's name
 _TEXT = b"raysim.experiment"
 """Metadata key under which a file stores its experiment, for later releases to read."""
 _FORMAT = b"raysim.format"
 """Metadata key for ``manifest.FORMAT``. Files without it are of release 0.3.0 or earlier."""
+_SINCE_SIXTH = ("own data", "model files")
+"""Digests that releases up to 0.5.0 did not store."""
 _NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
 
 
@@ -66,7 +68,7 @@ class RunCache:
         shown: Path | str | None = None,
     ) -> None:
         self.folder, self.found, self._tell = folder and folder / "tried", 0, tell
-        self._data: dict[Data, origin.FileDigests | None] = {}  # digests of the files' contents
+        self._digests = Digests()
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
         self._shown = shown or folder
@@ -119,29 +121,19 @@ class RunCache:
         return [tables[i] for i in range(len(simulations))]
 
     def _text(self, simulation: Simulation) -> str:
-        """Everything that an experiment's metrics depend on."""
+        """The experiment's record as YAML: all fields that change numbers, with digests of code and data."""
         hidden = spec.opaque(simulation)
         if hidden:
             raise ConfigError(
                 f"Runs cannot be stored: {', '.join(hidden)} exists only in Python and could not be recognised later. "
                 "Leave out the folder."
             )
-        text = origin.experiment_text(_without_paths(simulation.replaced(name="", placement=Placement())))
-        files = self._files(simulation)
-        data = self._data[simulation.data]
-        return without_folders(text) + files + (f"{OWNERS}{data.owners}\n" if data else "")
+        text = origin.experiment_text(_without_paths(with_defaults(simulation, NO_NUMBER)))
+        return without_folders(text) + self._digest_lines(simulation, READ_BY)
 
-    def _files(self, simulation: Simulation) -> str:
-        if simulation.data not in self._data:
-            self._data[simulation.data] = origin.file_digests(simulation.data)
-        data = self._data[simulation.data]
-        devices = of_device_files(simulation.devices)
-        digests = {
-            "data": data and data.examples,
-            "devices": devices and devices["devices"]["digest"],
-            "test sets": of_test_files(simulation.evaluation, simulation.public),
-        }
-        return "".join(f"# {name} {digest}\n" for name, digest in digests.items() if digest)
+    def _digest_lines(self, simulation: Simulation, names: Collection[str]) -> str:
+        digests = self._digests.of_inputs(simulation)
+        return "".join(f"# {name} {digest}\n" for name, digest in digests.items() if name in names)
 
     def _kept(self) -> dict[str, list[Path]]:
         """Files with metrics by the first part of their names."""
@@ -157,7 +149,8 @@ class RunCache:
             files = [file for files in kept.values() for file in files]
             self._others = _read_again(files, self.folder or "")
             self._unread = len(files) > sum(map(len, self._others.values()))
-        texts = dict.fromkeys((text, _with_paths(text, simulation)))
+        fewer = _without_lines(text, _SINCE_SIXTH)
+        texts = dict.fromkeys((text, fewer, _with_paths(fewer, simulation)))
         others = [file for each in texts for file in (self._others or {}).get(each, [])]
         for file in [*kept.get(_name(text), []), *others]:
             if (table := self._reused(file, simulation)) is not None:
@@ -187,7 +180,7 @@ class RunCache:
         plain = simulation.replaced(name="", placement=Placement())
         code = without_folders(origin.own_code(plain))
         then = spec.write_yaml(written_then(plain, OF_0A81547))
-        yield _name(f"raysim 0.1.0\n{code}{then}{self._files(simulation)}")
+        yield _name(f"raysim 0.1.0\n{code}{then}{self._digest_lines(simulation, IN_DATA_LINE)}")
         plain = plain.replaced(placement=Placement(threads=1))
         yield _name(f"raysim 0.1.0\n{spec.write_yaml(written_then(plain, OF_D55AAED))}")
 
@@ -234,6 +227,12 @@ def _without_paths(simulation: Simulation) -> Simulation:
     return with_paths(simulation, lambda path: (Path(path).name or path) if path in files else path)
 
 
+def _without_lines(text: str, digests: Collection[str]) -> str:
+    """The text without the comments that hold these digests."""
+    prefixes = tuple(f"# {name} " for name in digests)
+    return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(prefixes))
+
+
 def _with_paths(text: str, simulation: Simulation) -> str:
     """The text for files of earlier releases, which have no digest of the owners, so that the paths must agree."""
     return text.partition(OWNERS)[0] + "".join(paths(simulation.data))
@@ -246,13 +245,9 @@ def _read_again(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
         with contextlib.suppress(OSError, ArrowException, ConfigError, UnicodeDecodeError):
             text = (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
             comments = [line for line in text.splitlines(keepends=True) if line.startswith("#")]
-            code = [
-                line
-                for line in comments
-                if not line.startswith(("# data", "# devices", "# test sets", OWNERS))
-            ]
+            code = _without_lines("".join(comments), READ_BY).splitlines(keepends=True)
             if text:
-                simulation = Simulation.from_yaml(text)
+                simulation = with_defaults(Simulation.from_yaml(text), NO_NUMBER)
                 again = "".join(code) + spec.dump(_without_paths(simulation)) + "".join(comments[len(code) :])
                 key = again if OWNERS in again else _with_paths(again, followed(simulation, folder))
                 by_text.setdefault(key, []).append(file)

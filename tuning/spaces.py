@@ -16,9 +16,11 @@ import itertools
 import json
 import math
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
+
+import numpy as np
 
 from raysim import spec
 from raysim.core import streams
@@ -48,6 +50,15 @@ class Listed(Plugin):
     def first(self) -> Any:
         """The first value of the space."""
         return self.values[0]
+
+    @property
+    def size(self) -> float:
+        """The number of values."""
+        return len(self.values)
+
+    def holds(self, coded: Any) -> bool:
+        """Return whether a coded value is one of the list."""
+        return json.dumps(coded) in map(json.dumps, self.every())
 
     def draw(self, u: float) -> Any:
         """Return the value at position ``u`` of the list, 0 <= u < 1."""
@@ -93,6 +104,15 @@ class Range(Plugin):
         """The low end of the range."""
         return int(self.low) if self.whole else self.low
 
+    @property
+    def size(self) -> float:
+        """The number of values; infinite for real numbers."""
+        return self.high - self.low + 1 if self.whole else math.inf
+
+    def holds(self, coded: Any) -> bool:
+        """Return whether a value is in the range."""
+        return type(coded) is (int if self.whole else float) and self.low <= coded <= self.high
+
     def draw(self, u: float) -> float:
         """Return the number at position ``u`` of the range, 0 <= u < 1."""
         if self.whole and not self.log:
@@ -128,6 +148,7 @@ class Range(Plugin):
 
 
 Space = Listed | Range
+_SEQUENCES = (list, tuple, range, np.ndarray)
 
 
 # ---- reading ---------------------------------------------------------------------------------------------------
@@ -146,19 +167,27 @@ def read(path: str, written: Any, whole: Callable[[bool], bool]) -> Space:
     """
     if isinstance(written, (Listed, Range)):
         return written
-    if isinstance(written, (list, tuple)):
+    if isinstance(written, _SEQUENCES):
         written = {"grid": written}
     if not isinstance(written, dict) or len(written) != 1:
         raise ConfigError(f"sweep.over.{path} must be one of {_kinds()}, got {shown(written)}.")
     kind, values = next(iter(written.items()))
     if kind not in KINDS:
         raise ConfigError(f"sweep.over.{path}: there is no space {kind!r}. Write one of {_kinds()}.")
-    if not isinstance(values, (list, tuple)):
+    if not isinstance(values, _SEQUENCES):
         raise ConfigError(f"sweep.over.{path}: {kind} needs a list, got {shown(values)}.")
     try:
-        return KINDS[kind](tuple(values), whole)
+        return KINDS[kind](_as_python(values), whole)
     except ConfigError as error:
         raise ConfigError(f"sweep.over.{path}: {kind} {error}") from None
+
+
+def _as_python(values: Sequence[Any] | np.ndarray) -> tuple[Any, ...]:
+    """NumPy's numbers, as from ``np.logspace``, would reach tables and files as opaque objects."""
+    if len(values) > EXPERIMENTS:
+        raise ConfigError(f"has {len(values):,} values; at most {EXPERIMENTS:,} are allowed. Use fewer.")
+    entries = values.tolist() if isinstance(values, np.ndarray) else values
+    return tuple(entry.item() if isinstance(entry, np.generic) else entry for entry in entries)
 
 
 def _kinds() -> str:
@@ -271,6 +300,16 @@ def points(spaces: dict[str, Space], samples: int, seed: int) -> list[dict[str, 
             point = {path: point[path] for path in spaces}
             unique.setdefault(json.dumps(point), point)
     return list(unique.values())
+
+
+def size(spaces: dict[str, Space]) -> float:
+    """Return the number of different configurations; infinite if a field takes real numbers."""
+    return math.prod(space.size for space in spaces.values())
+
+
+def holds(spaces: dict[str, Space], point: dict[str, Any]) -> bool:
+    """Return whether a search in these spaces could draw a configuration."""
+    return point.keys() == spaces.keys() and all(space.holds(point[path]) for path, space in spaces.items())
 
 
 def share(seed: int, path: str, i: int) -> float:

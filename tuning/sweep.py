@@ -14,7 +14,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import tempfile
 import warnings
 from collections.abc import Callable
@@ -28,8 +27,6 @@ from raysim import old_names
 from raysim.core.plugin import ConfigError, shown
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.folder_names import expanded, require_folder_name
-from raysim.report.targets import in_words
-from raysim.report.units import counted, direction, shown as shown_value
 from raysim.runtime.events import like_ctrl_c
 from raysim.runtime.folder.run_folder import storable
 from raysim.simulation import Simulation
@@ -38,11 +35,11 @@ from raysim.stored import origin
 from raysim.stored.storage import located, write
 
 from . import resuming, table as tables
+from .best import Best, NoBest as NoBest, why_no_best
 from .definition import SweepDefinition, read_block
+from .earlier_sweeps import warn_of_wrong_table
 from .progress import Watch, logged
-from .records import Run, nearest, tested
-from .resuming import VariedFiles
-from .spaces import label
+from .records import Run, tested
 from .sweep_folder import Folder
 from .sweep_outline import SweepOutline, WithoutExperiment
 from .verdict import Verdict
@@ -113,10 +110,6 @@ def plan_of(
     return SweepDefinition.from_yaml(read_text(path, "The sweep"), overrides, path.stem, path.parent)
 
 
-class NoBest(ConfigError):
-    """Every configuration diverged, failed or missed the target."""
-
-
 class Sweep:
     """A sweep and its runs, as ``sweep`` and ``Sweep.read`` return it.
 
@@ -140,7 +133,7 @@ class Sweep:
             folder = ROOT / definition.name
         self.folder = None if folder is None else located(folder)
         self.runs: list[Run] = []
-        self._files = VariedFiles(definition)
+        self._records: resuming.Records | None = None  # while it runs in a folder
 
     @classmethod
     def read(cls, folder: str | Path, overrides: list[str] | None = None) -> Sweep:
@@ -170,7 +163,9 @@ class Sweep:
                 raise
             definition = WithoutExperiment(SweepOutline.read(text), str(error))
         loaded = cls(definition, folder)
-        loaded.runs = runs if not overrides else []
+        if not overrides:
+            loaded.runs = runs
+            warn_of_wrong_table(definition, runs, stored.place)
         return loaded
 
     @torch_defaults()
@@ -190,10 +185,10 @@ class Sweep:
         there = Folder(self.folder)
         there.require_sense(resume, fresh)
         with like_ctrl_c(), there.locked():
-            place, text = self.folder, self.definition.text()
-            fitting = lambda there, runs: resuming.fitting(there, text, self.definition, runs, place)
+            records = self._records = resuming.Records(self.definition)
+            place, text = self.folder, self.definition.text(records.digests)
+            fitting = lambda there, runs: resuming.fitting(there, text, self.definition, runs, place, records)
             self.runs[:] = there.begin(text, resume, fresh, fitting)
-            self._files.require_same(self.runs, self.folder)
             try:
                 self._run(there, progress, tell)
             except BaseException:
@@ -206,16 +201,18 @@ class Sweep:
     def _run(self, there: Folder, progress: bool, tell: Callable[[str], Any] | None) -> None:
         from . import in_process
 
+        digest = self._records.digest() if self._records else ""
         if not self.runs:
             in_process.try_metric(self.definition)
         watch = Watch(self.definition, self.runs, progress, tell)
         with watch, logged(watch, self.folder, lambda run: self._keep(run, watch, there)) as keep:
-            for text in (*self.definition.without_effect(), *self.definition.cautions()):
+            cautions = (*self.definition.without_effect(), *self.definition.cautions())
+            for text in filter(None, (*cautions, self.definition.substitution())):
                 watch.warn(text)
             if self.definition.how == "tune":
                 from .tune import runner
 
-                runner.run(self.definition, there.path, self.runs, keep, watch)
+                runner.run(self.definition, there.path, self.runs, keep, watch, digest)
             else:
                 in_process.run(self.definition, list(self.runs), keep, watch)
 
@@ -253,8 +250,7 @@ class Sweep:
     def missing(self) -> str:
         """Return a sentence that says how many runs have no result, and why; "" if all have one."""
         total = self.definition.total
-        open_ = "not ended" if self.definition.points else "not ended, or drawn twice"
-        counts = {"failed": len(self.failed), open_: max(0, total - len(self.runs))}
+        counts = {"failed": len(self.failed), "not ended": max(0, total - len(self.runs))}
         why = ", ".join(f"{number} {word}" for word, number in counts.items() if number)
         number = sum(counts.values())
         return why and f"Incomplete: no result for {number} of {total} runs ({why}), which may be better."
@@ -276,61 +272,26 @@ class Sweep:
     def best(self) -> Simulation:
         """Return the experiment of the best configuration; in a tie that of the first, with a warning.
 
+        With ``at: best`` or a budget, it ends in the round in which its first seed had its value.
+
         Raises:
             NoBest: every configuration diverged, failed or missed the target.
         """
         if tie := Verdict(self._ended(), self.definition).tie():
             warnings.warn(tie, stacklevel=2)
-        return self.definition.simulation(self._best()["values"])
+        return Best(self._ended(), self.definition).experiment()
 
     def best_yaml(self) -> str:
-        """Return the best experiment as a file for ``raysim run``, with its result in the first line."""
-        best = self._best()
-        experiment = self.definition.simulation(best["values"]).replaced(name=f"{self.definition.name}-best")
-        at = self.definition.block.which
-        spread = f" ± {best['sd']:.3g}" if best["sd"] == best["sd"] else ""
-        head = f"# Best of {counted(len(self.table()), 'configuration')} ({label(best['values'])})"
-        head += f" by {at} {self.definition.block.metric}: {best['mean']:.6g}{spread}"
-        seeds = len(self.definition.seeds)
-        head += f", which {best['missed']} of {best['runs']} seeds never reached" if best["missed"] else ""
-        head += "\n" if best["runs"] == seeds else f", with {best['runs']} of {seeds} seeds so far\n"
-        head += f"# {self.missing()}\n" if self.missing() else ""
-        for round, values in best["history"][:-1] and best["history"]:
-            head += (
-                f"# Values changed during the run (not in this file): from round {round} {label(values)}\n"
-            )
-        head += "".join(f"# {' '.join(note.split())}\n" for note in self.notes())
-        return head + origin.experiment_text(experiment)
-
-    def _best(self) -> dict[str, Any]:
-        first = self.table().iloc[0]
-        mean = float(first[self.definition.block.metric])
-        if mean != mean:
-            raise NoBest(self.why_no_best())
-        runs = [run for run in self.runs if run.trial == first["trial"]]
-        sd = float(first[f"{self.definition.block.metric}_sd"])
-        return {
-            "values": runs[-1].values,
-            "mean": mean,
-            "sd": sd,
-            "runs": len(runs),
-            "missed": int(first.get("missed", 0)),
-            "history": runs[-1].history,
-        }
+        """Return the best experiment as a file for ``raysim run``, with its result in the first lines."""
+        best = Best(self._ended(), self.definition)
+        experiment = best.experiment().replaced(name=f"{self.definition.name}-best")
+        notes = filter(None, (best.heading(), self.missing(), *best.describe_experiment(), *self.notes()))
+        comments = "".join(f"# {' '.join(note.split())}\n" for note in notes)
+        return comments + origin.experiment_text(experiment)
 
     def why_no_best(self) -> str:
         """Explain why no configuration is the best, and what to try."""
-        at = self.definition.block.at
-        ended = [run for run in self._ended() if run.status in ("finished", "stopped")]
-        if isinstance(at, str) or not ended:
-            return (
-                "No configuration of this sweep finished with all its seeds: each one diverged or failed. Try smaller "
-                "step sizes."
-            )
-        [metric], up = at, direction(next(iter(at))) == "max"
-        values = [value for run in ended if math.isfinite(value := nearest(run.rows, at))]
-        came = f", the best was {shown_value(metric, (max if up else min)(values))}" if values else ""
-        return f"No run reached {in_words(at)}{came}. Raise rounds, or choose an easier target in sweep.at."
+        return why_no_best(self._ended(), self.definition)
 
     def _ended(self) -> list[Run]:
         if not self.runs:
@@ -341,8 +302,9 @@ class Sweep:
 
     def _keep(self, run: Run, watch: Watch, there: Folder) -> None:
         self.runs[:] = [other for other in self.runs if other.key != run.key] + [run]
-        if self.folder is not None:
-            run.data = self._files.digest(run)
+        if self._records is not None:
+            record = self._records.of_run(run)
+            run.record = record and record.to_json()
             there.append(run)
         watch.ended(run)
 

@@ -1,7 +1,7 @@
 """The folder of a sweep.
 
 sweep.yaml       the experiment and the block `sweep` with every field
-trials.jsonl     a line for each run, written when it ends
+trials.jsonl     a line for each run with the record of its experiment, written when it ends
 trials.parquet   a row for each run: values, status, metric
 curves.parquet   the metrics of all runs
 shorter.jsonl    the runs that were finished before the sweep got more rounds
@@ -38,6 +38,8 @@ from .records import Run, read, written
 
 DATA = "# data "
 """Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
+IN_DATA_LINE = ("data", "devices", "test sets")
+"""The digests in that line, as far as the experiment has such files."""
 OWNERS = "# owners "
 """Prefix of the line before it, with a digest of the examples' owners. Releases up to 0.4.0 wrote none."""
 NEXT = "sweep.yaml.next"
@@ -45,17 +47,8 @@ NEXT = "sweep.yaml.next"
 LOG = "trials.jsonl"
 SHORTER = "shorter.jsonl"
 """Finished runs that no longer count, because the sweep was given more rounds."""
-_WRITTEN = (
-    LOG,
-    "sweep.yaml",
-    NEXT,
-    "trials.parquet",
-    "curves.parquet",
-    "best.yaml",
-    "sweep.png",
-    IDS,
-    SHORTER,
-)
+_RESULTS = ("trials.parquet", "curves.parquet", "best.yaml", "sweep.png")
+_WRITTEN = (LOG, "sweep.yaml", NEXT, *_RESULTS, IDS, SHORTER)
 _ASIDE = re.compile(r"(sweep\.yaml|trials\.jsonl|best\.yaml)\.[0-9a-f]{8}\.tmp")
 
 Fitting = Callable[[str, list[Run]], list[Run] | None]
@@ -213,8 +206,7 @@ class Folder:
         if not resume:
             raise self._occupied()
         self._repair()
-        recorded = self.text()
-        if recorded != text and (runs := fitting(recorded, self._every_run())) is not None:
+        if (runs := fitting(self.text(), self._every_run())) is not None:
             self._replace(text, runs)
         return self.runs()
 
@@ -231,6 +223,8 @@ class Folder:
                     file.writelines(f"{line}\n" for line in self._lines())
             write(self.path / NEXT, text)
             shutil.rmtree(self.path / "tune", ignore_errors=True)  # it knows only the earlier trials
+            for name in _RESULTS:
+                (self.path / name).unlink(missing_ok=True)
             self._store()
             write(self._log, "".join(f"{written(run, digest_of(text))}\n" for run in runs))
             self._store()

@@ -6,6 +6,7 @@ This also shows sweeps of experiments with parts that exist only in Python, and 
 from __future__ import annotations
 
 import contextlib
+import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
@@ -16,7 +17,7 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.report.units import Mode, direction
 from raysim.user_code.import_paths import imports_refused
 
-from . import spaces
+from . import comparable, spaces
 from .definition import SAMPLES, SweepConfig, SweepDefinition, read_block
 from .records import Run, tested
 from .spaces import Listed, Space
@@ -71,7 +72,9 @@ class SweepOutline:
         samples = self.block.samples or SAMPLES
         searched = self.block.search == "optuna"
         return len(self.seeds) * (
-            samples if searched else len(spaces.points(self.spaces, samples, self.block.seed))
+            int(min(samples, spaces.size(self.spaces)))
+            if searched
+            else len(spaces.points(self.spaces, samples, self.block.seed))
         )
 
     def choice(self, runs: list[Run]) -> str:
@@ -111,13 +114,21 @@ class WithoutExperiment(SweepDefinition):
         return False
 
     @property
+    def revives(self) -> bool:
+        """True if the scheduler is pbt, however the block writes it."""
+        return re.search(r"\bpbt\b", str(self.block.scheduler), re.IGNORECASE) is not None
+
+    @property
     def evaluation(self) -> Evaluation:
         """The experiment's evaluation, unless that is code too."""
         return self.outline.evaluation or self.base
 
     def cautions(self) -> list[str]:
-        """Return none, since they depend on the experiment."""
-        return []
+        """Return those that do not depend on the experiment."""
+        by_function = self.outline.evaluation is None
+        return list(
+            filter(None, (comparable.caution(c, self.spaces, by_function) for c in self.block.columns))
+        )
 
 
 def read_sweep(folder: Path) -> tuple[list[Run], SweepOutline]:

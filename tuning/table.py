@@ -12,14 +12,17 @@ from raysim.report.paired import equal
 from raysim.report.targets import in_words
 from raysim.report.units import duration, label, shown, with_spread
 from raysim.report.written_table import WrittenTable
+from raysim.spec.fields import value_text
 
-from .records import nearest
+from .ranking import mean_of, picks_round, target_of
+from .records import group_by_trial, nearest
 
 if TYPE_CHECKING:
     from .definition import SweepDefinition
     from .records import Run
     from .sweep_outline import AnySweep
 
+NO_VALUE = "not measured"
 _HUGE = 1e7  # losses above this are too large for their digits to matter
 _COMPLETE, _PARTIAL, _STOPPED, _MISSED, _DIVERGED, _FAILED = range(6)
 
@@ -39,8 +42,9 @@ def trials(runs: list[Run], definition: SweepDefinition) -> pd.DataFrame:
         if definition.stops:
             head["reason"] = definition.why_over(run)
         last = {k: v for k, v in (run.rows[-1] if run.rows else {}).items() if k != "round"}
-        rows.append(head | {"value": value} | last | {"wall_seconds": run.seconds, "error": run.error})
-    return _typed(pd.DataFrame(rows), list(definition.spaces))
+        head |= {"value": value, **_value_round(run, definition)}
+        rows.append(head | last | {"wall_seconds": run.seconds, "error": run.error})
+    return _as_table(rows, list(definition.spaces))
 
 
 def curves(runs: list[Run]) -> pd.DataFrame:
@@ -57,19 +61,16 @@ def summarised(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
     """Return a row per configuration, best first: mean and sample standard deviation of the metric over seeds.
 
     Complete configurations come first, then those with seeds still to run, those that the scheduler stopped (later ones
-    first), those that diverged with any seed, which have no mean, and those that failed. If the metric counts at a
-    target, ``missed`` is the number of seeds that never reached it, and the mean is that of the others. Such
-    configurations come before those that diverged, with fewer missed seeds first; if all seeds missed it, the nearest
-    come first.
+    first), those that diverged or lack the metric with any seed, which have no mean, and those that failed. If the
+    metric counts at a target, ``missed`` is the number of seeds that never reached it, and the mean is that of the
+    others. Such configurations come before those that diverged, with fewer missed seeds first; if all seeds missed it,
+    the nearest come first.
 
     Args:
         runs: runs of the sweep.
         definition: the sweep.
     """
-    by_trial: dict[int, list[Run]] = {}
-    for run in runs:
-        by_trial.setdefault(run.trial, []).append(run)
-    rows = [_row(trial, group, definition) for trial, group in by_trial.items()]
+    rows = [_row(trial, group, definition) for trial, group in group_by_trial(runs).items()]
     rows.sort(key=lambda row: row["_rank"])
     metric = definition.block.metric
     best = [
@@ -83,38 +84,53 @@ def summarised(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
         del row["_rank"]
         row["tied"] = row["trial"] in tied
         row["edge"] = edges if row is rows[0] else ""
-    return _typed(pd.DataFrame(rows), list(definition.spaces))
+    return _as_table(rows, list(definition.spaces))
 
 
 def _at_edge(field: str, best: list[dict[str, Any]], rows: list[dict[str, Any]]) -> bool:
-    """Return whether the best rows all have the smallest number that was tried for a field, or all the largest."""
+    """Return whether the best rows all have the smallest number that was tried for a field, or all the largest.
+
+    Null stands for no limit, as with full batches or all clients, so it lies beyond the largest number.
+    """
     values = [row.get(field) for row in rows]
     tried = {value for value in values if isinstance(value, (int, float)) and not isinstance(value, bool)}
-    return len(tried) > 1 and {row.get(field) for row in best} in ({min(tried)}, {max(tried)})
+    if len(tried) < 2:
+        return False
+    edges = [{min(tried)}] if None in values else [{min(tried)}, {max(tried)}]
+    return {row.get(field) for row in best} in edges
 
 
 def _of_server(runs: list[Run], definition: AnySweep) -> dict[str, float]:
-    """Mean and spread of the server's metric, in a sweep that ranks by the same metric of the clients' models."""
+    """Mean and spread of the server's metric in the same rounds, if the sweep ranks by the clients' models."""
     block = definition.block
     name = block.metric.replace("client_", "", 1)
     if name == block.metric or not any(name in run.rows[0] for run in runs if run.rows):
         return {}
-    values = np.array([run.value(name, definition.mode, block.at) for run in runs])
+    values = np.array(
+        [mean_of(run.deciding_rows(block.metric, definition.mode, block.at), name) for run in runs]
+    )
     return {
         name: float(values.mean()),
         f"{name}_sd": float(values.std(ddof=1)) if len(runs) > 1 else math.nan,
     }
 
 
-def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
+def _value_round(run: Run, definition: AnySweep) -> dict[str, float]:
+    """The round of a run's value as a column, where that may be any round."""
     block = definition.block
+    if not picks_round(block.at):
+        return {}
+    return {"value_round": mean_of(run.deciding_rows(block.metric, definition.mode, block.at), "round")}
+
+
+def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
+    block, target = definition.block, target_of(definition.block.at)
     values = np.array([run.value(block.metric, definition.mode, block.at) for run in runs])
-    counts = {
-        status: sum(run.status == status for run in runs) for status in ("stopped", "diverged", "failed")
-    }
+    statuses = [run.status_at(block.at) for run in runs]
+    counts = {status: statuses.count(status) for status in ("stopped", "diverged", "failed")}
     lost = counts["diverged"] + counts["failed"]
     finite = values[np.isfinite(values)]
-    missed = len(values) - len(finite) if isinstance(block.at, dict) and not lost else 0
+    missed = len(values) - len(finite) if target and not lost else 0
     counted = finite if missed else values
     whole = not lost and len(counted) > 0
     mean = float(counted.mean()) if whole else math.nan
@@ -133,8 +149,8 @@ def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
     order = mean if math.isfinite(mean) else float(finite.mean()) if len(finite) else math.inf
     sign = -1 if definition.mode == "max" and math.isfinite(order) else 1
     order *= sign
-    if isinstance(block.at, dict) and missed == len(runs):
-        order = float(np.mean([_distance(run, block.at) for run in runs]))
+    if target and missed == len(runs):
+        order = float(np.mean([_distance(run, target) for run in runs]))
     return {
         "trial": trial,
         **runs[-1].values,
@@ -143,7 +159,8 @@ def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
         **_of_server(runs, definition),
         "runs": len(runs),
         **counts,
-        **({"missed": missed} if isinstance(block.at, dict) else {}),
+        **({"missed": missed} if target else {}),
+        **_value_round(runs[0], definition),
         "rounds_done": rounds,
         "wall_seconds": sum(run.seconds for run in runs),
         "_rank": (kind, lost + missed / len(runs), -rounds if kind == _STOPPED else 0, order, trial),
@@ -156,12 +173,16 @@ def _distance(run: Run, target: dict[str, float]) -> float:
     return apart if math.isfinite(apart) else math.inf
 
 
-def _typed(table: pd.DataFrame, fields: list[str]) -> pd.DataFrame:
-    """The table with columns that a Parquet file can hold: all numbers, or all text."""
-    for field in fields:
-        column = table.get(field)
-        if column is not None and column.dtype == object:
-            table[field] = [None if value is None else str(value) for value in column]
+def _as_table(rows: list[dict[str, Any]], fields: list[str]) -> pd.DataFrame:
+    """A table whose varied fields keep null, and which a Parquet file can hold: all numbers, or all text."""
+    table = pd.DataFrame(rows)
+    for field in fields if rows else ():
+        values = [row[field] for row in rows]
+        given = {repr(value): value for value in values if value is not None}
+        kinds = {float if type(value) is int else type(value) for value in given.values()}
+        if len(kinds) > 1 or len(set(given.values())) < len(given):  # a cohort of 1 is not one of 1.0
+            values = [None if value is None else str(value) for value in values]
+        table[field] = pd.Series(values, dtype=object if None in values else None)
     return table
 
 
@@ -187,11 +208,13 @@ def line(run: Run, definition: SweepDefinition) -> str:
 
 def _ended(run: Run, definition: SweepDefinition, value: str) -> str:
     """The result of a finished run; if it missed its target, its best value."""
-    at = definition.block.at
-    if isinstance(at, str) or math.isfinite(run.value(definition.block.metric, definition.mode, at)):
+    block = definition.block
+    if math.isfinite(run.value(block.metric, definition.mode, block.at)):
         return value
-    [metric] = at
-    return f"{in_words(at)} not reached, best {shown(metric, nearest(run.rows, at))}"
+    if target := target_of(block.at):
+        [metric] = target
+        return f"{in_words(target)} not reached, best {shown(metric, nearest(run.rows, target))}"
+    return f"{label(block.metric)} {NO_VALUE}"
 
 
 def printed(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> WrittenTable:
@@ -218,16 +241,19 @@ def printed(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> 
     whole = table[(table[["stopped", "diverged", "failed"]] == 0).all(axis=1)]
     if "rounds" not in definition.spaces and len(set(whole["rounds_done"])) > 1:
         title += "; runs ended after different rounds (rounds done: the fewest of its seeds)"
+    rounds = {"rounds_done": "rounds done"}
+    if "value_round" in table:
+        rounds = {"value_round": "in round" + " (first seed)" * (len(definition.seeds) > 1)} | rounds
     rows = [
         (
-            *[_value(row[path]) for path in definition.spaces],
+            *[value_text(row[path]) for path in definition.spaces],
             _cell(metric, row, len(definition.seeds)),
-            f"{row['rounds_done']:,}",
+            *[f"{row[c]:,.0f}" if math.isfinite(row[c]) else "–" for c in rounds],
             duration(row["wall_seconds"]),
         )
         for row in table.to_dict("records")
     ]
-    columns = (*[short[path] for path in definition.spaces], label(metric), "rounds done", "time")
+    columns = (*[short[path] for path in definition.spaces], label(metric), *rounds.values(), "time")
     has_best = len(table) > 0 and math.isfinite(table[metric].iloc[0])
     best = [i for i, tied in enumerate(table["tied"]) if tied or not i] if has_best else []
     return WrittenTable(
@@ -240,10 +266,6 @@ def _shown(metric: str, value: float) -> str:
     return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else shown(metric, value)
 
 
-def _value(value: Any) -> str:
-    return f"{value:g}" if isinstance(value, float) else str(value)
-
-
 def _cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
     """Mean and spread in one unit, or how the runs ended."""
     mean, sd = float(row[metric]), float(row[f"{metric}_sd"])
@@ -252,7 +274,7 @@ def _cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
             return status if row[status] == row["runs"] else f"{row[status]} of {row['runs']} {status}"
     missed = row.get("missed", 0)
     if not math.isfinite(mean):
-        return "not reached" if missed else "–"
+        return "not reached" if missed else NO_VALUE
     ended = (
         f" ({row['runs'] - missed} of {row['runs']} seeds reached it)"
         if missed

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -9,6 +10,7 @@ from raysim.report import units
 from raysim.report.headline import ALSO_OWN, OF_SERVER
 from raysim.report.paired import paired
 
+from . import comparable, ranking
 from .spaces import label
 from .table import summarised
 
@@ -29,7 +31,8 @@ class Verdict:
 
     def __init__(self, runs: list[Run], definition: AnySweep) -> None:
         block = definition.block
-        self._metric = block.metric
+        self._metric, self._at, self._runs = block.metric, block.at, runs
+        self._explanation = comparable.explanation(block.metric, definition.spaces)
         self._measures_own = any("own_loss" in run.rows[0] for run in runs if run.rows)
         self._rows = summarised(runs, definition).to_dict("records")
         self._points = {run.trial: run.values for run in runs}
@@ -39,7 +42,12 @@ class Verdict:
 
     def sentences(self) -> tuple[str, ...]:
         """Return a sentence for each reservation."""
-        return tuple(filter(None, (self.tie(), *self._edges(), self._close(), self._own())))
+        return tuple(
+            filter(
+                None,
+                (self._explanation, self.tie(), *self._edges(), self._close(), self._own(), *self._rounds()),
+            )
+        )
 
     def tie(self) -> str:
         """Name the configurations that share the best mean; "" if only one has it."""
@@ -65,6 +73,27 @@ class Verdict:
 
     def _own(self) -> str:
         return ALSO_OWN if self._measures_own and self._metric.removeprefix("val_") in OF_SERVER else ""
+
+    def _rounds(self) -> Iterator[str]:
+        """What makes the rounds that count fewer or earlier than ``at`` suggests."""
+        finished = [run for run in self._runs if run.status == "finished"]
+        if self._rows[0].get("value_round") == 0:
+            yield "The best value is that of the initial model: training did not improve on it."
+        if budget := ranking.budget_of(self._at):
+            rare = sorted({run.trial for run in finished if math.isnan(self._values[run.trial][run.seed])})
+            short = sorted(
+                {run.trial for run in finished if ranking.number(run.rows[-1], budget[0]) < budget[1]}
+            )
+            if rare:
+                yield f"No measurement after round 0 is within the budget for {self._listed(rare)}."
+            if short:
+                yield f"The runs of {self._listed(short)} end before the budget is spent. Raise rounds."
+        if window := ranking.window_of(self._at):
+            few = sorted(
+                {run.trial for run in finished if len(ranking.evaluations(run.rows, self._metric)) < window}
+            )
+            if few:
+                yield f"The runs of {self._listed(few)} have fewer than {window} evaluations, so all of them count."
 
     def _listed(self, trials: list[int]) -> str:
         named = "; ".join(label(self._points[trial]) for trial in trials[:NAMED])

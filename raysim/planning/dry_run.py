@@ -24,6 +24,7 @@ from raysim.report.units import duration
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.launch import resume
 from raysim.simulation import Simulation
+from raysim.stored.effects import Effect, fields_without
 
 BATCH, TESTS = 2, 4  # examples in a step and in the test set of a trial
 
@@ -120,10 +121,9 @@ def _loaded(data: Data) -> Dataset:
 
 def _kind(simulation: Simulation) -> Any:
     """What the time of a round depends on."""
-    tuned = simulation.local, simulation.rule, simulation.uplink, simulation.downlink
-    free = ("local", "rule", "uplink", "downlink", "rounds", "evaluate_every", "stop", "seed", "name")
-    others = [getattr(simulation, f.name) for f in fields(simulation) if f.name not in free]
-    return _without_floats(tuned), others
+    others = fields_without(simulation, Effect.END | Effect.MEASURING | Effect.DRAWS | Effect.OUTPUT)
+    tuned = tuple(others.pop(name) for name in ("local", "rule", "uplink", "downlink"))
+    return _without_floats(tuned), list(others.values())
 
 
 def _without_floats(value: Any) -> Any:

@@ -45,8 +45,9 @@ from raysim.runtime.restarts import restarting
 from raysim.runtime.sizes import Sizes
 from raysim.selection.fitting import follows_cohort
 from raysim.stored import origin
+from raysim.stored.effects import NO_NUMBER, Effect
+from raysim.stored.identity import ExperimentRecord
 from raysim.tuning import released_fields
-from raysim.user_code.header import changed_code
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -190,12 +191,11 @@ class Calibration:
         if released_fields.is_digest(self.experiment):
             same = self.experiment in released_fields.calibration_digests(simulation)
             return "" if same else "data, clients, model, training, rule or channel differ"
-        for change in origin.changed_fields(self.experiment, simulation, file):
-            other_size = change.path == "cohort" and None not in (change.was, change.now)
-            if not other_size and change.path not in ("rounds", "evaluate_every", "checkpoint_every"):
+        record = ExperimentRecord.from_yaml(self.experiment, file).with_code_of(self.experiment)
+        for change in record.differences(simulation, NO_NUMBER | Effect.END | Effect.MEASURING):
+            is_other_size = change.path == "cohort" and None not in (change.was, change.now)
+            if not is_other_size:
                 return str(change)
-        for part in changed_code(self.experiment, origin.own_code(simulation)):
-            return f"the code of {part}, or something that it uses, has changed"
         now = simulation.placement.threads or 1
         return (
             "" if self.threads in (None, now) else f"placement.threads was {self.threads}, and is {now} now"

@@ -116,6 +116,14 @@ def _most_rounds(simulation: Experiment, cohort: int, clients: int) -> float:
 # ---- noise for a budget ------------------------------------------------------------------------------------------
 
 
+def plans_noise(simulation: Experiment) -> bool:
+    """Return whether a privacy budget sets the noise, so that training depends on the number of rounds."""
+    privacy = simulation.local.privacy
+    if privacy is not None and privacy.epsilon is not None and privacy.noise_multiplier is None:
+        return True
+    return any(isinstance(each, GaussianMechanism) and each.epsilon is not None for each in simulation.uplink)
+
+
 def with_noise(simulation: Experiment, clients: int) -> tuple[Transform, ...]:
     """Return an experiment's uplink, in which every mechanism has the noise that its budget needs.
 

@@ -749,7 +749,8 @@ _SWEEP = Group(
         Column(
             "COLUMN",
             "the sweep's ``metric``, taken as its ``at`` says, as the mean over the seeds. NaN if a seed "
-            "diverged or failed. If it measures the clients' models, the same metric of the server's model follows.",
+            "diverged, failed or has no such value. If it measures the clients' models, the same metric of the "
+            "server's model follows.",
         ),
         Column("COLUMN_sd", "sample standard deviation over the seeds; NaN for one seed."),
         Column("runs", "runs that have ended, one for each seed.", unit="runs"),
@@ -761,6 +762,12 @@ _SWEEP = Group(
             "those that never reached the target. The mean is that of the others.",
             unit="runs",
             when="if ``at`` is a target",
+        ),
+        Column(
+            "value_round",
+            "the round in which the first seed's value was measured. The best experiment ends there.",
+            unit="rounds",
+            when="if ``at`` is best or a budget",
         ),
         Column("rounds_done", "rounds of the configuration's shortest run.", unit="rounds"),
         _WALL,
@@ -785,6 +792,12 @@ _TRIALS = Group(
             "reason", "the stop rule that ended the run, in words.", when="if the experiment has stop rules"
         ),
         Column("value", "the sweep's ``metric``, taken as its ``at`` says."),
+        Column(
+            "value_round",
+            "the round in which it was measured.",
+            unit="rounds",
+            when="if ``at`` is best or a budget",
+        ),
         Column("COLUMN", "its value at the run's last evaluation."),
         _WALL,
         Column("error", "the traceback of a run that failed."),

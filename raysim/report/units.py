@@ -74,8 +74,8 @@ def direction_over_rounds(metric: str) -> Mode | None:
 
     None for costs and for distances between models, which are 0 before the first round.
     """
-    is_cost = known(metric) not in (None, *OF_MODELS.columns) and not metric.endswith("_loss")
-    return None if is_cost else direction(metric)
+    starts_at_zero = known(metric) not in (None, *OF_MODELS.columns) and not metric.endswith("_loss")
+    return None if starts_at_zero else direction(metric)
 
 
 def better(metric: str, mode: Mode | None, how: str) -> Mode:
@@ -160,6 +160,11 @@ def is_loss(column: str) -> bool:
 def is_total(column: str) -> bool:
     """Return whether a column counts from the start of the run, so that it can be the horizontal axis of curves."""
     return known(column) in TOTALS.columns
+
+
+def is_cost(column: str) -> bool:
+    """Return whether a column is something that a run spends: a total, or privacy."""
+    return is_total(column) or column in ("epsilon", "example_epsilon")
 
 
 def is_at_rate(column: str) -> bool:

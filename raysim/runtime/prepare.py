@@ -59,7 +59,7 @@ from raysim.runtime.statistics_fit import fit_statistics
 from raysim.runtime.torch_check import agreeing_forms
 from raysim.runtime.uncalled import network_of
 from raysim.selection import fitting
-from raysim.simulation import Simulation, fit_shards
+from raysim.simulation import Simulation, fit_shards, fit_stop_rules
 from raysim.stopping import stops_of
 
 
@@ -302,6 +302,7 @@ def prepare(
 def _loaded(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
     loader, (dataset, shards) = reuse.shared("data", sim, lambda: (sim, sim.load(read)))
     if loader is not sim:
+        fit_stop_rules(sim, dataset)
         fit_shards(sim, shards)
     return dataset, shards
 

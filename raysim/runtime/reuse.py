@@ -5,31 +5,20 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from raysim.channel.transforms import poisons
 from raysim.core.equality import same
+from raysim.stored.effects import Effect, fields_without
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
 T = TypeVar("T")
 Piece = Literal["data", "network"]
-_TRAINING = {
-    "local",
-    "rule",
-    "uplink",
-    "downlink",
-    "cohort",
-    "selection",
-    "devices",
-    "waiting",
-    "rounds",
-    "name",
-}
-_MAY_DIFFER = {"data": _TRAINING | {"execution", "model"}, "network": _TRAINING | {"execution"}}
-"""Fields that a piece does not depend on. Any other field does, so a new one is safe by default."""
+_LATER = Effect.ROUND | Effect.ROUNDING | Effect.MEASURING | Effect.END | Effect.OUTPUT
+_MAY_DIFFER = {"data": _LATER | Effect.NETWORK, "network": _LATER}
+"""Effects of the fields that a piece does not depend on."""
 _CURRENT: ContextVar[Reuse | None] = ContextVar("reuse", default=None)
 
 
@@ -55,7 +44,7 @@ class Reuse:
 
     def get(self, piece: Piece, sim: Simulation, make: Callable[[], T]) -> T:
         """Return the piece of an experiment that is equal in all that matters, or else make it."""
-        key = [getattr(sim, field.name) for field in fields(sim) if field.name not in _MAY_DIFFER[piece]]
+        key = list(fields_without(sim, _MAY_DIFFER[piece]).values())
         if any(map(poisons, sim.uplink)):
             key.append(sim.uplink)
         kept = self._kept[piece]

@@ -65,8 +65,13 @@ def differences(was: Any, now: Any, path: str = "") -> Iterator[Difference]:
     elif isinstance(now, (tuple, list)) and isinstance(was, (tuple, list)) and len(was) == len(now):
         for i, (old, new) in enumerate(zip(was, now, strict=True)):
             yield from differences(old, new, f"{path}.{i}")
-    elif not _same(was, now):
+    elif is_count_for_share(path, was, now) or not _same(was, now):
         yield Difference(path, was, now)
+
+
+def is_count_for_share(path: str, was: Any, now: Any) -> bool:
+    """Return whether one client stands against all of them: 1 and 1.0 in a field that takes a number or a share."""
+    return path in ("cohort", "evaluation.clients") and {type(was), type(now)} == {int, float}
 
 
 def defaults(plugin: Plugin) -> dict[str, Any]:

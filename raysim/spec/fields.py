@@ -14,7 +14,12 @@ from raysim.spec.dotted_paths import entry
 
 
 def hint(part: Plugin, path: str) -> Any:
-    """Return the type annotation of the field at a path.
+    """Return the type annotation of the field at a path; see ``field_at``."""
+    return field_at(part, path)[0]
+
+
+def field_at(part: Plugin, path: str) -> tuple[Any, Any]:
+    """Return the type annotation and the value of the field at a path.
 
     Raises:
         ConfigError: there is no such field; the message has the nearest ones.
@@ -28,7 +33,7 @@ def hint(part: Plugin, path: str) -> Any:
             annotation, value = field_types(type(value))[key], getattr(value, key)
         else:
             raise ConfigError(f"This experiment has no field {path!r}.{_nearest(path, known(part))}")
-    return annotation
+    return annotation, value
 
 
 def admits(annotation: Any, kind: type) -> bool:
@@ -92,7 +97,7 @@ def flat(tree: dict[str, Any], above: str = "") -> dict[str, Any]:
 def label(point: dict[str, Any]) -> str:
     """Describe a configuration: "lr=0.1, batch_size=8", with longer names if short ones are ambiguous."""
     short = names(list(point))
-    return ", ".join(f"{short[path]}={_shown(value)}" for path, value in point.items())
+    return ", ".join(f"{short[path]}={value_text(value)}" for path, value in point.items())
 
 
 def names(given: list[str]) -> dict[str, str]:
@@ -106,5 +111,8 @@ def names(given: list[str]) -> dict[str, str]:
     return short
 
 
-def _shown(value: Any) -> str:
+def value_text(value: Any) -> str:
+    """Return a field's value for a table or a label; None is "null", as in YAML."""
+    if value is None:
+        return "null"
     return f"{value:g}" if isinstance(value, float) else str(value)

@@ -3,7 +3,10 @@
 network_source.py   builds a result's network and examples, without the data
 single_parts.py     builds one part of an experiment whose others are not at hand
 same_experiment.py  reads a run's experiment, and refuses one that the run did not begin with
+identity.py         decides whether a stored result belongs to an experiment
+digests.py          digests what many experiments read, each thing once
 origin.py           records what a run begins with: experiment, data, network
+effects.py          says what each field of an experiment changes
 earlier_outline.py  infers the form of the examples from the records of earlier releases
 outline.py          records what networks and figures need of the data
 moved_files.py      finds data and code that have moved with a result's folder

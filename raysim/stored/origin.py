@@ -1,7 +1,7 @@
 """Records what a run begins with: its experiment, and fingerprints of its data and network.
 
 experiment.yaml has the experiment for users, who may edit it and run it again. ``origin`` in run.json and in each
-checkpoint's manifest has it for comparisons with what the run is to continue with (``same_experiment.py``).
+checkpoint's manifest has it for comparisons with what the run is to continue with (``identity.py``).
 
 Data and networks that no file can describe are recorded by digests of their numbers, a user's own code by a fingerprint
 that covers all that the code uses. A digest notices any changed bit. But computed numbers, such as generated data or
@@ -19,7 +19,7 @@ import platform
 import re
 import sys
 import warnings
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import fields
 from importlib import metadata
 from pathlib import Path
@@ -35,7 +35,7 @@ from raysim.core import streams
 from raysim.core.callable_parts import Called, code_of
 from raysim.core.interfaces import Data, Dataset, Model, Partition
 from raysim.core.placement import SUBMITTED
-from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name, shown
+from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.core.traits import trait
 from raysim.data.given_loaders import GivenLoaders, marks_of
 from raysim.data.loaders import Loaders
@@ -56,14 +56,13 @@ from raysim.network.packed_inputs import arguments, unpack
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml
 from raysim.stopping import written
+from raysim.stored.effects import NO_NUMBER, has_effect
 from raysim.stored.manifest import Fingerprint, Origin
-from raysim.stored.moved_files import followed, is_there, with_moved_code
-from raysim.user_code.fingerprint import but_for_module_names, fingerprint, module_of
-from raysim.user_code.header import code_lines, missing
+from raysim.stored.moved_files import followed, with_moved_code
+from raysim.user_code.fingerprint import fingerprint, module_of
+from raysim.user_code.header import code_lines
 from raysim.user_code.import_paths import folder_of, is_own, path_of
 
-FREE = ("placement", "name", "keep_checkpoints", "loggers", "record", "checkpoint_seconds")
-"""Fields that change no number."""
 READERS = ("data", "devices", "evaluation", "public")
 """Fields whose files are recorded by digests."""
 HIDDEN = "in Python only"
@@ -165,7 +164,7 @@ def _fingerprinted(value: Any, hint: Any) -> Any:
         hints = field_types(type(value))
         name = fingerprint(type(value).thing) if isinstance(value, Called) else type(value).__name__
         if isinstance(value, Loaders):  # the fingerprint of a DataLoader leaves out torch's own data sets
-            name += " " + of_arrays(marks_of([getattr(value, n) for n in hints]))["digest"][:16]
+            name += f" {of_loaders(value)}"
         return {"name": name} | {n: _fingerprinted(getattr(value, n), h) for n, h in hints.items()}
     if isinstance(value, (tuple, list)):
         return [_fingerprinted(part, Plugin) for part in value]
@@ -192,26 +191,6 @@ def parse_experiment(text: str, place: Any) -> Simulation:
         raise ConfigError(f"{place}/experiment.yaml cannot be read: {error}{other}") from None
 
 
-def changed_fields(
-    text: str, simulation: Simulation, place: Any = "", digested: bool = False
-) -> list[spec.Difference]:
-    """Return the fields in which an experiment differs from experiment.yaml, except those in ``FREE``.
-
-    Parts that exist in Python only are compared by their fingerprints. Code that a file names is compared by
-    ``difference``.
-
-    Args:
-        text: a run's experiment.yaml.
-        simulation: the experiment.
-        place: the run's folder.
-        digested: whether the run has digests of its data, so that paths do not count.
-    """
-    recorded = read_yaml(text, "experiment.yaml") if missing(text) else parse_experiment(text, place)
-    differences = spec.changes_since(recorded, simulation)
-    files = data_paths(simulation) if digested else []
-    return [each for each in differences if each.path.split(".")[0] not in FREE and not is_move(*each, files)]
-
-
 def data_paths(simulation: Simulation) -> list[str]:
     """Return the paths of the files whose content a run records by digests, as given and absolute."""
     readers = (getattr(simulation, name) for name in READERS)
@@ -223,26 +202,19 @@ def data_paths(simulation: Simulation) -> list[str]:
     return [*paths, *(str(Path(path).absolute()) for path in paths)]
 
 
-def is_move(field: str, was: Any, now: Any, files: Collection[str]) -> bool:
-    """Return whether a field has only another path now, one of the ``data_paths``.
-
-    A file with another name must exist, so that its content can be compared.
-    """
-    if not (field.startswith(READERS) and isinstance(was, str) and isinstance(now, str) and now in files):
-        return False
-    return Path(was).name == Path(now).name or is_there(now)
-
-
 # ---- the experiment in the manifests ---------------------------------------------------------------------------------
 
 
 def described(simulation: Simulation) -> dict[str, Any]:
     """Return an experiment as plain data, even if some of its parts exist in Python only."""
-    tree = cast("dict[str, Any]", _plain(simulation)) | {"stop": written(simulation.stop)}
-    return {name: value for name, value in tree.items() if name not in (*FREE, "checkpoint_every", "class")}
+    tree = cast("dict[str, Any]", describe_part(simulation)) | {"stop": written(simulation.stop)}
+    return {
+        name: value for name, value in tree.items() if name != "class" and not has_effect(name, NO_NUMBER)
+    }
 
 
-def _plain(value: Any) -> Any:
+def describe_part(value: Any) -> Any:
+    """Return the value of a field as ``described`` has it."""
     if isinstance(value, np.generic):
         value = value.item()
     if isinstance(value, Plugin):
@@ -253,12 +225,13 @@ def _plain(value: Any) -> Any:
             value, (Data, Model, Partition, TestSet, Public)
         )  # what they make is compared, not their code
         plain = {
-            n: _hidden(v, digested) if n in hidden and v is not None else _plain(v) for n, v in parts.items()
+            n: _hidden(v, digested) if n in hidden and v is not None else describe_part(v)
+            for n, v in parts.items()
         }
         thing = code_of(type(value)) if rebuilt_by_name(value) else value
         return {"class": type(value).__qualname__, **_code(thing), **plain}
     if isinstance(value, (list, tuple)):
-        return [_plain(item) for item in value]
+        return [describe_part(item) for item in value]
     return value if value is None or isinstance(value, (str, bool, int, float)) else HIDDEN
 
 
@@ -285,80 +258,11 @@ def _code(thing: Any) -> dict[str, str]:
     return {f"{CODE} ({python})": fingerprint(thing)}
 
 
-def difference(
-    then: dict[str, Any], simulation: Simulation, *, form: bool, digested: bool = True
-) -> tuple[str, str] | None:
-    """Return the first field in which an experiment differs from a recorded one, and both values as text; or None.
-
-    Args:
-        then: what ``described`` returned when the run began.
-        simulation: the experiment that the run is to continue with.
-        form: whether the execution form counts, because no checkpoint records it.
-        digested: as for ``changed_fields``.
-    """
-    files = data_paths(simulation) if digested else []
-    free = ("rounds", "stop") if form else ("rounds", "stop", "execution")
-    changes = lambda: [
-        change
-        for change in _changes(then, described(simulation), "")
-        if change[0].split(".")[0].split("[")[0] not in free and not is_move(*change, files)
-    ]
-    differences = but_for_module_names(changes, (part.thing for part in spec.own_parts(simulation)))
-    if not differences:
-        return None
-    path, was, now = differences[0]
-    part, code, _ = path.partition(f".{CODE}")
-    changed = f"the code of {part}, or something that it uses, has changed since"
-    return path, changed if code else f"{path} was {shown(was)}, and is {shown(now)} now"
-
-
-def is_same_part(recorded: Any, part: Any, name: str) -> bool:
-    """Return whether the field ``name`` of an experiment is as ``described`` recorded it."""
-    files = file_paths.paths(part) if isinstance(part, Plugin) else []
-    return all(is_move(*change, files) for change in _changes(recorded, _plain(part), name))
-
-
 def has_code(recorded: Any) -> bool:
     """Return whether a part, as ``described`` recorded it, has a user's class or function in it."""
     if isinstance(recorded, dict):
         return any(name.startswith("code ") or has_code(value) for name, value in recorded.items())
     return isinstance(recorded, list) and any(map(has_code, recorded))
-
-
-def _changes(was: Any, now: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
-    """Yield fields that differ. One that was not recorded is newer than the run, and has its default."""
-    if isinstance(was, dict) and isinstance(now, dict) and was.get("class") == now.get("class"):
-        for name in was:
-            if name.startswith("code ") and name not in now:
-                continue  # the fingerprint of another version of Python, or of raysim
-            yield from _changes(was[name], now.get(name), f"{path}.{name}" if path else name)
-    elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
-        for i, pair in enumerate(zip(was, now, strict=True)):
-            yield from _changes(*pair, f"{path}[{i}]")
-    elif was not in (now, HIDDEN) and not _moved(was, now, path):
-        yield path, _named(was), _named(now)
-
-
-def _moved(was: Any, now: Any, path: str) -> bool:
-    """Return whether these are two places of a data file, which may have moved: its content has a digest."""
-    both = (
-        isinstance(was, str)
-        and isinstance(now, str)
-        and path.startswith(("data.", "devices.", "evaluation."))
-    )
-    return both and bool(Path(was).name) and Path(was).name == Path(now).name
-
-
-def _named(value: Any) -> Any:
-    """Return the class name of a part, and any other value as it is."""
-    return _Word(value["class"]) if isinstance(value, dict) and "class" in value else value
-
-
-class _Word(str):
-    """Text that is shown without quotes."""
-
-    def __repr__(self) -> str:
-        return str(self)
 
 
 # ---- data and network ------------------------------------------------------------------------------------------------
@@ -426,6 +330,12 @@ def of_data(dataset: Dataset, shards: Shards) -> dict[str, Fingerprint]:
     for name, further in dataset.test_sets.items():
         prints |= {f"x of {name}": of_arrays([further.x]), f"y of {name}": of_arrays([further.y])}
     return prints
+
+
+def of_loaders(data: Loaders) -> str:
+    """Return a digest of the settings and first examples of a user's loaders."""
+    given = [getattr(data, name) for name in field_types(type(data))]
+    return of_arrays(marks_of(given))["digest"][:16]
 
 
 class FileDigests(NamedTuple):

@@ -18,6 +18,8 @@ from raysim.files.folder_names import command
 from raysim.simulation import Simulation
 from raysim.stopping import Stop, written as plain_rules
 from raysim.stored import checkpoint, origin, reading
+from raysim.stored.effects import NO_NUMBER, Effect, field_of
+from raysim.stored.identity import ExperimentRecord, ManifestRecord
 from raysim.stored.manifest import Origin
 from raysim.user_code.header import missing
 
@@ -77,7 +79,7 @@ def recorded_simulation(
     if network is not None:
         _require_network(place, network)
     if simulation is not None:
-        require_same_experiment(reading.read_experiment(place), simulation, place, free=("rounds", "stop"))
+        require_same_experiment(reading.read_experiment(place), simulation, place, ignore=Effect.END)
         require_unchanged(place, simulation, end=False)
         return simulation
     try:
@@ -96,7 +98,7 @@ def stored_experiment(text: str, place: Path | str) -> Simulation | None:
 
 
 def require_same_experiment(
-    text: str, simulation: Simulation, place: Any, free: tuple[str, ...] = ()
+    text: str, simulation: Simulation, place: Any, ignore: Effect = NO_NUMBER
 ) -> None:
     """Refuse an experiment that differs from the one in experiment.yaml.
 
@@ -104,15 +106,15 @@ def require_same_experiment(
         text: a run's experiment.yaml.
         simulation: the experiment.
         place: the run's folder.
-        free: fields that may differ.
+        ignore: effects of fields that may differ, besides those that change no number.
 
     Raises:
         ConfigError: the fields that differ.
     """
-    differences = origin.changed_fields(text, simulation, place, digested=beginning(place) is not None)
-    changes = [d for d in differences if d.path.split(".")[0] not in free]
+    record = ExperimentRecord.from_yaml(text, place, digested=beginning(place) is not None)
+    changes = record.differences(simulation, NO_NUMBER | ignore)
     if changes:
-        fields = ", ".join(dict.fromkeys(d.path.split(".")[0] for d in changes))
+        fields = ", ".join(dict.fromkeys(field_of(change.path) for change in changes))
         raise ConfigError(
             f"{place} holds a run of another experiment: {fields} changed since ({changes[0]})."
         )
@@ -187,15 +189,14 @@ def _with_last_end(place: Path | str, began: Beginning, stored: Simulation) -> S
 def _require_same_origin(
     place: Path | str, then: dict[str, Any], simulation: Simulation, *, form: bool, digested: bool = True
 ) -> None:
-    """Raise ConfigError with the first field that differs, and both values (see ``origin.difference``)."""
-    change = origin.difference(then, simulation, form=form, digested=digested)
-    if change:
-        path, words = change
-        part = path.split(".")[0].split("[")[0]
+    """Raise ConfigError with the first field that differs, and both values; ``form`` as in ``Beginning``."""
+    ignore = Effect.END if form else Effect.END | Effect.ROUNDING
+    if changes := ManifestRecord(then, digested=digested).differences(simulation, NO_NUMBER | ignore):
+        part = field_of(changes[0].path)
         other = "other" if part.endswith("s") and part != "loss" else "another"
         raise ConfigError(
-            f"The run in {place} was made with {other} {part}: {words}. Change that back (in {place}/experiment.yaml, "
-            "if it was edited there), or start a new run."
+            f"The run in {place} was made with {other} {part}: {changes[0]}. Change that back (in "
+            f"{place}/experiment.yaml, if it was edited there), or start a new run."
         )
 
 

@@ -11,7 +11,7 @@ from raysim import spec
 from raysim.core.interfaces import Data, Model
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.rule import Rule
-from raysim.stored import origin, reading, same_experiment
+from raysim.stored import identity, origin, reading, same_experiment
 from raysim.stored.moved_files import followed, with_moved_code
 from raysim.user_code.header import code_folders, missing
 from raysim.user_code.import_paths import looked_for_in
@@ -53,6 +53,6 @@ def stored_part(place: Path | str, name: str) -> Any:
     part = getattr(followed(with_moved_code(built, text, place), place), name)
     if isinstance(recorded, dict):
         recorded = {field: value for field, value in recorded.items() if field not in stand_ins}
-    if recorded is not None and not origin.is_same_part(recorded, part, name):
+    if recorded is not None and not identity.is_same_part(recorded, part, name):
         raise ConfigError(f"The {name} of the run in {place} has changed since the run.")
     return part

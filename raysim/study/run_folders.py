@@ -18,7 +18,7 @@ from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
 from raysim.runtime.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stopping import written
-from raysim.stored import checkpoint, origin, owner, reading, same_experiment, storage
+from raysim.stored import checkpoint, identity, origin, owner, reading, same_experiment, storage
 from raysim.stored.owner import gone
 from raysim.user_code.header import missing
 
@@ -95,7 +95,7 @@ def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bo
     for _, name, simulation in experiments:
         place = inside(root, name)
         if begun(place):
-            return not origin.changed_fields(reading.read_experiment(place), simulation, place)
+            return not identity.changed_fields(reading.read_experiment(place), simulation, place)
     return False
 
 

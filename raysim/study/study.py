@@ -22,7 +22,7 @@ from raysim.report.headline import caution, headline, headlines, meant, notes
 from raysim.report.notebook import image
 from raysim.report.plots import literal
 from raysim.report.tables import all_tables, final_values, shown_columns, summarised
-from raysim.report.units import is_total
+from raysim.report.units import is_cost, is_total
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
 from raysim.runtime.events import like_ctrl_c
@@ -85,6 +85,11 @@ class Study:
         baseline: str | None = None,
     ) -> None:
         written.require_experiments(variants, seeds)
+        if cost := next(filter(is_cost, target or ()), None):
+            raise ConfigError(
+                f"study.target is {cost}, a cost, which every run is below before it starts. To compare at a budget, "
+                "end the runs there, with rounds or with stop: [{bits_up: 1e9}]."
+            )
         self.name, self.variants, self.seeds = name, dict(variants), seeds
         self.panels, self.columns, self.grid, self.target = panels, columns, grid, target
         labels = grid.variants if grid else tuple(variants)

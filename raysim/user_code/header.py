@@ -12,8 +12,6 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable
 
-from raysim.user_code.fingerprint import same_prints
-
 _OWN_CODE, _FOLDER = "# Own code: ", "# Imported from: "
 
 
@@ -45,10 +43,10 @@ def without_folders(text: str) -> str:
     return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(_FOLDER))
 
 
-def changed_code(was: str, now: str) -> list[str]:
-    """Return the parts whose own code differs between two experiments with such comments."""
-    old, new = (dict(line.split(" = ", 1) for line in _comments(text, _OWN_CODE)) for text in (was, now))
-    return [part for part in old if part in new and not same_prints(old[part], new[part])]
+def recorded_code(text: str) -> dict[str, str]:
+    """Return the fingerprints in such comments, by the place of their code in the experiment."""
+    lines = (line.partition(" = ") for line in _comments(text, _OWN_CODE))
+    return {where: fingerprint for where, _, fingerprint in lines}
 
 
 def _comments(text: str, prefix: str) -> list[str]:

@@ -5,6 +5,7 @@
 
 import json
 import shutil
+import warnings
 from pathlib import Path
 
 import pandas as pd
@@ -16,10 +17,11 @@ import tuning
 from tests.commands import call
 from tuning import run_cache
 from tuning.population import population
+from tuning.regimes import Regimes, probe
 from tuning.sweep import Sweep
 
 HERE = Path(__file__).parent / "sweeps"
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e"]
 
 
 @pytest.fixture(params=RELEASES)
@@ -101,12 +103,24 @@ def test_a_sweep_of_an_experiment_in_python(old, ran, recwarn):
 
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("name", ["regimes", "regimes-stopped"])
-def test_a_probe(old, ran, name):
-    kept = len(list(Path(name).glob("tried/*.parquet")))
-    whole = len(list(Path("regimes").glob("tried/*.parquet")))
-    assert call("regimes", "regimes.yaml", "--folder", name) == 0
-    assert len(ran) == whole - kept
-    assert (whole == kept) == (name == "regimes")
+def test_the_runs_of_a_probe_are_found(old, ran, name, monkeypatch):
+    """With the evaluations that they had. The search may try more step sizes than it did, but none twice."""
+    monkeypatch.setattr(probe, "with_every_evaluation", lambda block, simulation: simulation)
+    monkeypatch.setattr(run_cache.RunCache, "_reused", lambda _, file, __: found.append(file) or read(file))
+    found, read, kept = [], run_cache._metrics, set(Path(name).glob("tried/*.parquet"))
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".*reported other costs")
+        assert call("regimes", "regimes.yaml", "--folder", name) == 0
+    assert {file.name for file in found} >= {file.name for file in kept}
+
+
+@pytest.mark.sample(1)
+def test_a_probe_with_rare_evaluations_is_corrected(old):
+    with pytest.warns(UserWarning, match="evaluate_every") as said:
+        resumed = Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes").run(folder="regimes")
+    assert "reported other costs" in str(said[-1].message)
+    exact = Regimes.from_yaml(Path("regimes.yaml").read_text(), ["evaluate_every=1"], "regimes").run()
+    assert resumed.table().equals(exact.table())
 
 
 @pytest.mark.parametrize("name", ["study", "two-way"])

@@ -11,6 +11,8 @@ import pytest
 PROGRAMS = Path(__file__).parent / "programs"
 FOUND = json.loads((PROGRAMS / "numbers.json").read_text())
 """What each program's ``numbers`` were with the release that its name begins with."""
+FOUND["d55aaed_tuning"]["iterations"] = 9.104752
+"""Corrected. Up to 0.5.0 the search found this with max_rounds of 120 or more, and 10.68 with the program's 60."""
 
 
 @pytest.fixture(autouse=True)

@@ -60,7 +60,7 @@ def test_curves_and_trials_hold_every_run():
     ("mode", "at", "naive"), [("min", "last", 3.0), ("min", "best", 1.0), ("max", "best", 5.0)]
 )
 def test_last_and_best_value(mode, at, naive):
-    rows = [{"loss": v} for v in (5.0, 1.0, math.nan, 3.0)]
+    rows = [{"round": i, "loss": v} for i, v in enumerate((5.0, 1.0, math.nan, 3.0))]
     assert reached(rows, "loss", mode, at) == naive
     assert math.isnan(reached(rows, "accuracy", mode, at))
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
-from dataclasses import fields, replace
+from dataclasses import replace
 
 import numpy as np
 import pandas as pd
@@ -40,14 +40,13 @@ from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.sizes import state_width
 from raysim.selection import Uniform
 from raysim.simulation import Simulation
+from raysim.stored.effects import Effect, fields_without
 
 from .merging import NotStackable
 from .stack import StackedHost
 from .trial import Request, Trial
 
 MEMORY = 1 << 30  # maximum bytes of rows that a population keeps
-
-ASIDE = ("name", "checkpoint_every", "local", "rule")  # fields that may differ, or are compared part by part
 
 TRIAL_MODELS = 8
 """Rows allowed for a trial's server and its step, as with Adam. Another number would change stacks, and so rounding."""
@@ -203,9 +202,9 @@ def _stacks(rule: Rule) -> bool:
 
 def _paths(a: Simulation, b: Simulation) -> Iterator[str]:
     """Paths at which two experiments differ, as deep as there are fields."""
-    for f in fields(Simulation):
-        if f.name not in ASIDE and not same(getattr(a, f.name), getattr(b, f.name)):
-            yield f.name
+    for name, value in fields_without(a, Effect.OUTPUT).items():
+        if name not in ("local", "rule") and not same(value, getattr(b, name)):
+            yield name
     yield from _below("local", a.local, b.local)
     yield from _below("rule", a.rule, b.rule)
 

@@ -32,8 +32,8 @@ def table(regimes: RegimesResult) -> pd.DataFrame:
     """Return a row per variant and value: best step size, and cost of the target as mean and ``_sd`` over seeds.
 
     Columns: variant, the axis, lr, iterations, rounds, examples (of all clients together), bits_up; for a language
-    model, tokens and batch_tokens; if clients have devices, sim_seconds. Those without ``_sd`` are computed from the
-    rounds. Values are NaN if no step size reached the target with every seed.
+    model, tokens and batch_tokens; if clients have devices, sim_seconds. All are interpolated within the round that
+    reaches the target. Values are NaN if no step size reached the target with every seed.
     """
     rows = []
     for label, finding in regimes.findings.items():
@@ -65,15 +65,15 @@ def _costs(regimes: RegimesResult, found: Finding, value: int) -> dict[str, floa
         if regimes.block.along == "batch_size"
         else local.examples_per_step or found.shares_N.sum() / clients
     )
-    cohort, bits = (float(last[c]) / float(last["round"]) for c in ("client_updates", "bits_up"))
+    cohort = float(last["client_updates"]) / float(last["round"])
+    spent = lambda c: np.mean([np.interp(r, t["round"], t[c]) for r, t in zip(rounds, tables, strict=True)])
     values = (
         lr, iterations.mean(), _sd(iterations), rounds.mean(), _sd(rounds), iterations.mean() * batch * cohort,
-        rounds.mean() * bits,
+        spent("bits_up"),
     )  # fmt: skip
     costs = {name: float(number) for name, number in zip(names, values, strict=True)}
     if all("examples_seen" in table for table in tables):  # stored runs of earlier releases lack it
-        seen = [np.interp(r, t["round"], t["examples_seen"]) for r, t in zip(rounds, tables, strict=True)]
-        costs["examples"] = float(np.mean(seen))
+        costs["examples"] = float(spent("examples_seen"))
     if tokens:
         length = found.length or math.nan
         costs |= {"tokens": costs["examples"] * length, "batch_tokens": batch * cohort * length}
@@ -157,7 +157,18 @@ def _sentences(regimes: RegimesResult, found: Finding) -> list[str]:
         sentences = [_no_regimes(regimes, found, values), _trade(regimes, found, values)]
     if server_optimizer(regimes.block, found.simulation):
         sentences.append("Step sizes are the server's.")
-    return [s for s in [*sentences, _ends(found), _theory(found), _noise(found)] if s]
+    return [
+        s
+        for s in [
+            *sentences,
+            _ends(found),
+            _short_rounds(found),
+            _first_rounds(found),
+            _theory(found),
+            _noise(found),
+        ]
+        if s
+    ]
 
 
 def _recommended(fit: Fit, values: Sequence[int]) -> int:
@@ -197,9 +208,8 @@ def _advice(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
 def _no_regimes(regimes: RegimesResult, found: Finding, values: Sequence[int]) -> str:
     needed = regimes.sizes(found) + 2
     if found.fit is None:
-        return (
-            f"No regimes: too few values for a fit, {len(values)} reached the target and {needed} are needed."
-        )
+        usable = len(found.measured)
+        return f"No regimes: too few values for a fit, {usable} reached the target and {needed} are needed."
     if regimes.block.seeds == 1:
         return "No regimes: with one seed the measurements scatter too much, or they follow another curve."
     return f"No regimes: the {regimes.block.unit} do not follow a curve with a critical size."
@@ -259,6 +269,21 @@ def _ends(found: Finding) -> str:
         f"At {where} the best step size is the last one tried on its side: start closer to it."
         if where
         else ""
+    )
+
+
+def _short_rounds(found: Finding) -> str:
+    """Values whose runs had fewer steps in a round than the experiment."""
+    where = ", ".join(f"{steps} at batch {value}" for value, steps in sorted(found.shortened.items()))
+    return where and f"To find the step of the target, rounds had fewer local steps: {where}."
+
+
+def _first_rounds(found: Finding) -> str:
+    """Values whose costs are only known to be below that of one round."""
+    early = ", ".join(str(value) for value in sorted(found.best) if value not in found.measured)
+    return early and (
+        f"At {early} the first round reaches the target, so the cost there is at most that of one "
+        "round, and is left out of the fit. Choose a harder target."
     )
 
 

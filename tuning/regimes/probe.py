@@ -44,6 +44,7 @@ from raysim.engine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchored
 from raysim.files.folder_names import require_folder_name
 from raysim.optimizers.mass import MaSS
+from raysim.privacy.planned import plans_noise
 from raysim.report.headline import caution
 from raysim.report.written_table import WrittenTable, csv
 from raysim.runtime.events import like_ctrl_c
@@ -53,12 +54,22 @@ from raysim.stored.mirror import working_folder
 from raysim.stored.storage import write
 from raysim.study.variants import require_few, variant
 
+from ..earlier_runs import warn_of_earlier_costs
 from ..processes import Each, processes
 from ..records import in_common
 from ..run_cache import RunCache
 from . import advice, fits, noise
-from .regimes_config import RegimesConfig, read, require, require_examples, server_optimizer, with_clients
-from .result import Finding, RegimesResult
+from .regimes_config import (
+    RegimesConfig,
+    may_shorten_rounds,
+    read,
+    require,
+    require_examples,
+    server_optimizer,
+    with_clients,
+    with_every_evaluation,
+)
+from .result import FEW_ROUNDS, Finding, RegimesResult
 from .stepsize import Goal, Search
 from .theory import Theory, theory
 
@@ -92,8 +103,10 @@ class Regimes:
         if text := caution("regimes.metric", metric, variants.values()):
             warnings.warn(text, stacklevel=2)
         self.block = dataclasses.replace(block, metric=metric)
-        # Otherwise hundreds of runs would be logged.
-        self.variants = {label: s.replaced(loggers=()) for label, s in variants.items()}
+        unlogged = {
+            label: s.replaced(loggers=()) for label, s in variants.items()
+        }  # there are hundreds of runs
+        self.variants = {label: with_every_evaluation(self.block, s) for label, s in unlogged.items()}
         self.name, self.result = name, RegimesResult(name, self.block)
         require_folder_name("The probe's name", name)
         for simulation in self.variants.values():
@@ -168,6 +181,7 @@ class Regimes:
             _require_room(place)
             with working_folder(place, ("tried", *owner.PROBE)) as working:
                 self._run(RunCache(working.path, fresh, tell, place), tell)
+                warn_of_earlier_costs(working.path, self.table(), place)
                 _write(working.path, self.result)
         return self
 
@@ -240,12 +254,7 @@ class Regimes:
         for value in block.values:
             guess *= self._growth(known, before, value)
             say = (lambda line, v=value: tell(f"{label}, {block.along} {v}: {line}")) if tell else None
-            seeds = range(simulation.seed, simulation.seed + block.seeds)
-            make = lambda lr, seed, rounds, v=value: self.at(simulation, known, v, lr, seed, rounds)
-            goal = Goal(block.metric, block.target, block.mode)
-            search = Search(make, goal, seeds, block.steps, block.max_rounds, run_all, say)
-            lr = search.run(guess, horizon)
-            found.trials += search.trials
+            search, lr = self._search_value(found, value, guess, horizon, run_all, say)
             before = value
             if lr is None:
                 found.partly[value] = search.most()
@@ -256,16 +265,50 @@ class Regimes:
             guess = lr
             horizon = self._horizon(found, value)
 
+    def _search_value(
+        self,
+        found: Finding,
+        value: int,
+        guess: float,
+        horizon: int,
+        run_all: Callable[..., list[pd.DataFrame]],
+        tell: Callable[[str], object] | None,
+    ) -> tuple[Search, float | None]:
+        """Find the best step size at one value; again with shorter rounds, while too few lead to the target."""
+        block, simulation = self.block, found.simulation
+        seeds = range(simulation.seed, simulation.seed + block.seeds)
+        goal = Goal(block.metric, block.target, block.mode)
+        limit, make = block.max_rounds, functools.partial(self._at, found, value)
+        if plans_noise(simulation):  # a shorter run would get less noise
+            horizon = block.max_rounds
+        while True:
+            search = Search(make, goal, seeds, block.steps, limit, run_all, tell)
+            lr = search.run(guess, horizon)
+            found.trials += search.trials
+            steps = self.result.steps_per_round(found, value)
+            rounds = math.inf if lr is None else float(search.rounds[lr].mean())
+            if lr is None or rounds >= FEW_ROUNDS or steps == 1 or not may_shorten_rounds(block, simulation):
+                return search, lr
+            found.shortened[value] = max(1, int(steps * rounds / (2 * FEW_ROUNDS)))
+            limit = limit * steps // found.shortened[value]
+            guess, horizon = lr, 4 * FEW_ROUNDS
+
+    def _at(self, found: Finding, value: int, lr: float, seed: int, rounds: int) -> Simulation:
+        """Return the experiment of ``at``, with shorter rounds if the search has chosen them."""
+        experiment = self.at(found.simulation, found.theory, value, lr, seed, rounds)
+        steps = found.shortened.get(value)
+        return experiment if steps is None else experiment.replaced({"local.steps": steps})
+
     def _judge(self, found: Finding, each: Each) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
-        if len(values) >= sizes + 2:
-            costs = [self.result.cost(found, v) for v in values]
-            found.fit = fits.fit(values, costs, sizes, block.level, self.result.in_tokens(found) or 1)
+        if len(found.measured) >= sizes + 2:
+            costs = [self.result.cost(found, v) for v in found.measured]
+            found.fit = fits.fit(found.measured, costs, sizes, block.level, self.result.in_tokens(found) or 1)
         if block.noise and values and block.along != "local_steps":
             lr, rounds, _ = found.best[values[0]]
             seed = found.simulation.seed
-            run = self.at(found.simulation, found.theory, values[0], lr, seed, math.ceil(rounds[0]))
+            run = self._at(found, values[0], lr, seed, math.ceil(rounds[0]))
             try:
                 largest = min(block.values[-1], NOISE_BATCH) if block.along == "batch_size" else None
                 [(_, found.noise)] = each([functools.partial(noise.along, run, batch_size=largest)])
@@ -318,8 +361,9 @@ class Regimes:
         """Rounds to try at the next value: as many steps as this value needed, or rounds along local steps."""
         rounds = float(found.best[value][1].max())
         later = [v for v in self.block.values if v > value]
-        if later and self.block.examples_per_round:
-            rounds *= (self.block.steps_at(value, 1) or 1) / (self.block.steps_at(later[0], 1) or 1)
+        if later and self.block.along == "batch_size":
+            steps, next_steps = (self.result.steps_per_round(found, v) or 1 for v in (value, later[0]))
+            rounds *= steps / next_steps
         return math.ceil(MARGIN * rounds) + 1
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import warnings
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, Literal
 
 import numpy as np
@@ -12,15 +12,18 @@ from pydantic import Field
 
 from raysim import spec
 from raysim.core.interfaces import Partition
+from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import ConfigError, Count, Plugin, shown
 from raysim.data.partitions.shifted import Shifted
-from raysim.engine.formulas import keeps_state
+from raysim.engine.formulas import as_sgd, keeps_state
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
 from raysim.report.units import Mode, better, is_total
+from raysim.rules import Averaging
 from raysim.simulation import Simulation
 
+from ..ranking import is_of_clients
 from .stepsize import HOW, Grid
 
 COSTS = {"iterations": "iterations", "rounds": "rounds", "sim_seconds": "simulated seconds"}
@@ -44,7 +47,8 @@ class RegimesConfig(Plugin):
         seeds: runs of each step size, with seeds that count up from the experiment's.
         max_rounds: maximum rounds of a run.
         examples_per_round: with one client, the number of examples that a round's local steps use (at least one step),
-            so that rounds are comparable across batch sizes; None leaves the steps unchanged.
+            so that rounds are comparable across batch sizes; None leaves the steps unchanged. If the target
+            falls within the first five rounds, the search takes shorter ones.
         momentum: coefficients of MaSS: "theory" for the best ones on least squares at each batch size, "fixed" for the
             experiment's own; None is "theory" if the experiment is least squares.
         sizes: number of critical sizes to fit; None is two for MaSS along batch sizes, else one.
@@ -127,7 +131,8 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
 def _ignores_local_lr(block: RegimesConfig, simulation: Simulation) -> bool:
     """Return whether clients take one step of SGD, which only scales a gradient, for a server such as Adam."""
     local, server = simulation.local, getattr(simulation.rule, "server", None)
-    gradient = local.steps == 1 and block.along != "local_steps" and isinstance(local.optimizer, SGD)
+    is_sgd = isinstance(local.optimizer, SGD) or (local.is_own and as_sgd(local.optimizer) is not None)
+    gradient = local.steps == 1 and block.along != "local_steps" and is_sgd
     return gradient and isinstance(server, Optimizer) and not isinstance(server, SGD)
 
 
@@ -156,17 +161,55 @@ def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
         )
 
 
+def _loses_state(local: Local) -> bool:
+    """Return whether the optimiser, or its scheduler, may start afresh in every round."""
+    return not local.keep_state and (keeps_state(local.optimizer) or local.scheduler is not None)
+
+
+def _is_alone(block: RegimesConfig, simulation: Simulation) -> bool:
+    return block.along == "batch_size" and getattr(simulation.partition, "clients", None) == 1
+
+
 def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
     """Warn if a single client's optimiser is reset in every round, although rounds only separate evaluations."""
-    local, alone = simulation.local, getattr(simulation.partition, "clients", None) == 1
-    if not alone or block.along != "batch_size" or local.keep_state or local.is_own:
-        return
-    if keeps_state(local.optimizer):
+    if _is_alone(block, simulation) and _loses_state(simulation.local):
         warnings.warn(
-            f"{type(local.optimizer).__name__} loses its state after every round, which ordinary training on one "
-            "machine does not. Write local.keep_state: true.",
+            f"{type(simulation.local.optimizer).__name__} loses its state after every round, which ordinary training "
+            "on one machine does not. Write local.keep_state: true.",
             stacklevel=2,
         )
+
+
+def may_shorten_rounds(block: RegimesConfig, simulation: Simulation) -> bool:
+    """Return whether rounds only separate evaluations, so that the search may give them fewer steps."""
+    if not _is_alone(block, simulation) or block.counted != "iterations" or _loses_state(simulation.local):
+        return False
+    counts_rounds = simulation.uplink or simulation.downlink or not all(r.target for r in simulation.stop)
+    return simulation.rule == Averaging() and not counts_rounds
+
+
+def with_every_evaluation(block: RegimesConfig, simulation: Simulation) -> Simulation:
+    """Return an experiment that measures the metric in every round, with a warning if it did not.
+
+    Between rarer evaluations the round of the target could only be guessed, and differently at each value.
+    """
+    rare = {"evaluate_every": simulation.evaluate_every}
+    if is_of_clients(block.metric):
+        rare["evaluation.every"] = simulation.evaluation.every or 1
+    changes = {path: 1 for path, rounds in rare.items() if rounds > 1}
+    if not changes:
+        return simulation
+    warnings.warn(
+        f"Regimes are measured in every round, so {' and '.join(changes)} has no effect. Releases up to 0.5.0 "
+        "interpolated between the evaluations, and their runs are repeated. A smaller test set saves time.",
+        stacklevel=3,
+    )
+    # Patience counts evaluations.
+    stop = [
+        replace(r, patience=r.patience * simulation.evaluate_every) if r.patience else r
+        for r in simulation.stop
+    ]
+    return simulation.replaced(changes, stop=stop)
 
 
 def require(block: RegimesConfig, simulation: Simulation) -> None:

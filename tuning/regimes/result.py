@@ -14,6 +14,9 @@ from .fits import Fit
 from .regimes_config import RegimesConfig
 from .theory import Theory
 
+FEW_ROUNDS = 5
+"""A target that falls in fewer rounds is placed too coarsely by interpolating between them."""
+
 
 @dataclass
 class Finding:
@@ -32,6 +35,7 @@ class Finding:
         partly: for each value at which no step size reached the target with every seed: the step size with the most
             successful seeds, and their number.
         length: tokens in an example; None if the targets are not sequences of tokens.
+        shortened: by value, the local steps of a round where the search took fewer than it was given.
     """
 
     simulation: Simulation
@@ -45,6 +49,12 @@ class Finding:
     no_noise: str = ""
     partly: dict[int, tuple[float, int]] = field(default_factory=dict)
     length: int | None = None
+    shortened: dict[int, int] = field(default_factory=dict)
+
+    @property
+    def measured(self) -> list[int]:
+        """The values whose target falls after the first round, within which its place could only be guessed."""
+        return sorted(value for value, (_, rounds, _) in self.best.items() if rounds.max() > 1)
 
     @property
     def cohort(self) -> int:
@@ -79,6 +89,8 @@ class RegimesResult:
         """Return the local steps of a round at a value."""
         if self.block.along == "local_steps":
             return value
+        if value in found.shortened:
+            return found.shortened[value]
         steps = found.simulation.local.steps
         return (self.block.steps_at(value, steps) if self.block.along == "batch_size" else steps) or 0
 

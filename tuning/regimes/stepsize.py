@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
@@ -18,7 +19,7 @@ HOW = (
     "mode: max or mode: min in the block regimes (regimes.mode=max on the command line, mode='max' in Python)"
 )
 EXTENSIONS = 6
-# Fraction of the distance to the target that a run must cover in its second half to get more rounds.
+# Fraction of the distance to the target that a run must cover in its second half to get more rounds first.
 SOME = 0.01
 Make = Callable[[float, int, int], Simulation]
 """(step size, seed, rounds) -> the experiment."""
@@ -146,29 +147,37 @@ class Search:
     tables: dict[float, list[pd.DataFrame]] = field(default_factory=dict)
     trials: int = 0
     edge: str | None = None  # "high" or "low" if the best one is the last on that side
+    _horizons: dict[float, int] = field(
+        default_factory=dict, init=False
+    )  # the rounds that each has been given
 
     def run(self, guess: float, horizon: int) -> float | None:
         """Return the best step size; None if none reaches the target with every seed within ``limit`` rounds.
 
         If the best one is at an end of the grid, the grid is extended, a few times at most. Step sizes that may still
-        become the best get twice as many rounds, repeatedly up to the limit.
+        become the best get twice as many rounds, repeatedly up to the limit. Until one reaches the target, those that
+        approach it go first; the others may rest on a plateau, so they are not given up before the limit.
 
         Args:
             guess: centre of the initial grid.
             horizon: initial number of rounds.
         """
-        extended, horizon = 0, min(horizon, self.limit)
+        extended: Counter[bool] = Counter()  # before a step size has reached the target, and after
+        horizon = min(horizon, self.limit)
         self._try(self.grid.around(guess), horizon)
         while True:
             best = self.best()
-            open_ = [rate for rate in self.rounds if self._open(rate, best, horizon)]
-            self.edge = self._edge(best, bool(open_))
-            if self.edge and extended < EXTENSIONS:
-                extended += 1
+            open_ = [rate for rate in self.rounds if self._is_open(rate, best)]
+            promising = [rate for rate in open_ if best is not None or self._improves(rate)]
+            self.edge = self._edge(best, bool(promising))
+            can_grow = lambda rates: [rate for rate in rates if self._horizons[rate] < self.limit]
+            if self.edge and extended[best is None] < EXTENSIONS:
+                extended[best is None] += 1
                 self._try(self.grid.beyond(list(self.rounds), self.edge == "high"), horizon)
-            elif open_ and horizon < self.limit:
-                horizon = min(2 * horizon, self.limit)
-                self._try(open_, horizon)
+            elif longer := can_grow(promising) or can_grow(open_):
+                if any(self._horizons[rate] == horizon for rate in longer):
+                    horizon = min(2 * horizon, self.limit)
+                self._try(longer, horizon)
             else:
                 return best
 
@@ -197,19 +206,29 @@ class Search:
         last = float(np.mean([self.goal.falling(table)[0][-1] for table in self.tables[rate]]))
         return last if math.isfinite(last) else math.inf
 
-    def _open(self, rate: float, best: float | None, horizon: int) -> bool:
+    def _late_runs(self, rate: float) -> list[pd.DataFrame]:
+        """The metrics of the seeds that have not reached the target."""
+        return [t for r, t in zip(self.rounds[rate], self.tables[rate], strict=True) if not math.isfinite(r)]
+
+    def _is_open(self, rate: float, best: float | None) -> bool:
         """Return whether more rounds may make a step size the best."""
-        rounds = self.rounds[rate]
-        late = [t for r, t in zip(rounds, self.tables[rate], strict=True) if not math.isfinite(r)]
-        at_least = float(np.minimum(rounds, horizon).mean())
+        late, horizon = self._late_runs(rate), self._horizons[rate]
+        at_least = float(np.minimum(self.rounds[rate], horizon).mean())
         ahead = best is None or at_least < self.rounds[best].mean()
-        return bool(late) and ahead and not any(map(diverged, late)) and any(map(self.goal.improving, late))
+        is_over = any(
+            diverged(table) or table["round"].iloc[-1] < horizon for table in late
+        )  # by a stop rule
+        return bool(late) and ahead and not is_over
+
+    def _improves(self, rate: float) -> bool:
+        return any(map(self.goal.improving, self._late_runs(rate)))
 
     def _try(self, rates: list[float], horizon: int) -> None:
         pairs = [(rate, seed) for rate in rates for seed in self.seeds]
         tables = self.run_all([self.make(rate, seed, horizon) for rate, seed in pairs])
         self.trials += len(pairs)
         for i, rate in enumerate(rates):
+            self._horizons[rate] = horizon
             own = tables[i * len(self.seeds) : (i + 1) * len(self.seeds)]
             self.tables[rate], self.rounds[rate] = own, np.array([self.goal.rounds(t) for t in own])
         if self.tell:

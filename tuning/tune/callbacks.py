@@ -20,6 +20,7 @@ from ..definition import SweepDefinition
 from ..progress import Watch
 from ..records import Run
 from ..spaces import label
+from .judging import JUDGED
 from .supervision import Supervisor
 from .trainable import identity, values_of
 
@@ -36,6 +37,11 @@ def listening(sink: Sink) -> Iterator[None]:
         yield
     finally:
         _sinks.remove(sink)
+
+
+def admits_more() -> bool:
+    """Return whether the sweep that runs in this process takes another trial from its search."""
+    return all(sink.supervisor.admit() for sink in _sinks)
 
 
 class Recorder(tune.Callback):
@@ -129,6 +135,11 @@ class Sink:
         if result["status"] == "known":
             self._close(trial)
             return
+        if result["status"] == "finished" and result.get(JUDGED) == "[]":
+            self.watch.once(
+                f"warning: The scheduler gets no value of {self.definition.block.metric} before a trial's last round, "
+                "so it cannot act. Lower evaluate_every or evaluation.every."
+            )
         history = json.loads(result["history"])
         values = history[-1][1]
         for seed, rows in self.curves.get(trial.trial_id, {}).items():
@@ -155,7 +166,7 @@ class Sink:
     def fail(self, trial: Any) -> None:
         """Keep the traceback of a trial that failed."""
         error = _traceback(trial)
-        if error.startswith("sweep.metric is"):
+        if error.startswith(("sweep.metric is", "sweep.at is")):
             self.refused = error
             return
         point = self._point(trial)
@@ -166,7 +177,8 @@ class Sink:
         self._close(trial)
 
     def _keep(self, run: Run) -> None:
-        if run.key in self.known and not self.definition.revives:
+        # A finished run gives way if the scheduler stops its configuration, now that there are more seeds.
+        if run.key in self.known and run.status != "stopped" and not self.definition.revives:
             return
         try:
             self.keep(run)

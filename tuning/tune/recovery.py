@@ -16,6 +16,8 @@ from ray.tune.schedulers import PopulationBasedTraining
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.cluster.placement_groups import start_failure
 
+from .judging import is_judged
+
 NODE, PROCESS = "lost its node", "lost its process"
 RETRIES = {NODE: 10, PROCESS: 1}
 """How often a trial continues from the same checkpoint. A process that dies twice there has itself to blame."""
@@ -72,6 +74,10 @@ class LastingPBT(PopulationBasedTraining):
         """Add a trial. One that continues keeps its state: Ray would take it for one at round 0."""
         if trial not in self._trial_state:
             super().on_trial_add(tune_controller, trial)
+
+    def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
+        """Let a trial wait for the others only in a round in which it was measured."""
+        return super().on_trial_result(tune_controller, trial, result) if is_judged(result) else self.CONTINUE
 
     def choose_trial_to_run(self, tune_controller: Any) -> Any:
         """Return the next trial. If the last one that all waited for has failed, Ray would let them wait for ever."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import logging
 import math
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -15,8 +16,6 @@ from unittest import mock
 import ray
 from ray import tune
 from ray.tune.schedulers import (
-    AsyncHyperBandScheduler,
-    MedianStoppingRule,
     TrialScheduler,
 )
 
@@ -27,17 +26,20 @@ from raysim.files.file_systems import reason
 from raysim.runtime.actors import waiting_actors
 from raysim.runtime.actors.transport import carried
 from raysim.runtime.cluster import capacity, driver_node, placement_groups, reserving
+from raysim.stored import storage
 
 from ..definition import SweepDefinition
 from ..earlier_runs import warn_of_earlier
 from ..progress import Watch
-from ..records import Run
+from ..ranking import number
+from ..records import Run, group_by_trial
 from ..spaces import Range, share
 from .callbacks import Keep, Recorder, Refusal, Sink, listening
+from .judging import JUDGED, AshaByRound, MedianByRound, objective, scheduler_values, worst
 from .recovery import LastingPBT, recovering
 from .schedulers import PBT, Asha, Median, tenth
 from .supervision import Supervisor
-from .trainable import WORST, SweepTrial, identity
+from .trainable import SweepTrial, identity, values_of
 
 
 def resources(definition: SweepDefinition) -> Any:
@@ -136,11 +138,9 @@ def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
     rounds, how = definition.base.rounds, definition.scheduler
     if isinstance(how, Asha):
         grace = min(tenth(how.grace, rounds), rounds)
-        return AsyncHyperBandScheduler(
-            "round", max_t=rounds, grace_period=grace, reduction_factor=how.reduction
-        )
+        return AshaByRound("round", max_t=rounds, grace_period=grace, reduction_factor=how.reduction)
     if isinstance(how, Median):
-        return MedianStoppingRule("round", grace_period=tenth(how.grace, rounds))
+        return MedianByRound("round", grace_period=tenth(how.grace, rounds))
     if isinstance(how, PBT):
         return LastingPBT(
             "round",
@@ -186,42 +186,20 @@ def _neighbour(values: list[Any], value: Any, step: int) -> Any:
     return values[max(at + step, 0)] if len(values) > 1 else value
 
 
-def _domain(space: Any) -> Any:
-    if not isinstance(space, Range):
-        return tune.choice(space.every())
-    if space.whole:
-        return (tune.lograndint if space.log else tune.randint)(int(space.low), int(space.high) + 1)
-    return (tune.loguniform if space.log else tune.uniform)(space.low, space.high)
-
-
-def _optuna(definition: SweepDefinition, known: list[tuple[dict[str, Any], float]]) -> Any:
-    """Optuna's search (TPE).
-
-    Args:
-        definition: the sweep.
-        known: values of earlier runs with their objectives, from which the search learns.
-    """
-    from ray.tune.search.optuna import OptunaSearch
-
-    logging.getLogger("optuna").setLevel(logging.WARNING)
-    if not known:
-        return OptunaSearch(seed=definition.block.seed)
-    return OptunaSearch(
-        seed=definition.block.seed + len(known),  # the same seed would draw the same values
-        points_to_evaluate=[{f"point/{path}": value for path, value in point.items()} for point, _ in known],
-        evaluated_rewards=[objective for _, objective in known],
-    )
-
-
 NAME = "tune"
 """Ray Tune's folder inside the sweep's."""
+RECORDS = "records.sha256"
+"""A file in it with the digest of the experiments that its checkpoints belong to. Releases up to 0.5.0 wrote none."""
+_PENDING = "TUNE_MAX_PENDING_TRIALS_PG"
 
 
-def run(definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, watch: Watch) -> None:
+def run(
+    definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, watch: Watch, digest: str = ""
+) -> None:
     """Run the remaining runs of a sweep.
 
     Ray Tune resumes its trials from its last snapshot, at most about ten seconds old; the results of trials that have
-    ended since are taken from the sweep's own records. A scheduler starts again without the trials that have ended.
+    ended since are taken from the sweep's own records.
 
     Args:
         definition: the sweep.
@@ -229,16 +207,19 @@ def run(definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, 
         kept: runs that have ended; ``keep`` adds to them.
         keep: called with each run that ends.
         watch: the progress display.
+        digest: of the records of the sweep's configurations.
 
     Raises:
         ConfigError: the cluster cannot place a trial, or no run measures the metric.
         KeyboardInterrupt: on Ctrl-C.
     """
     warn_of_earlier(definition, kept)
-    if sum(run.status != "failed" for run in kept) >= definition.total:
+    if _is_complete(definition, kept):
         return
     joined(definition)
     root = folder.resolve()
+    if storage.text(root / NAME, RECORDS) not in (None, digest):
+        shutil.rmtree(root / NAME)
     with driver_node.serving() as driver:
         if tune.Tuner.can_restore(str(root / NAME)):
             try:
@@ -249,12 +230,21 @@ def run(definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, 
                     "again."
                 )
             else:
-                # Otherwise Tune's snapshot has trials as ended whose results were never stored. A search may draw the
-                # same values twice, so its number of runs says nothing.
-                if len(kept) >= definition.total or not definition.points:
+                if (
+                    len(kept) >= definition.total
+                ):  # else the snapshot has trials as ended that were never stored
                     return
             shutil.rmtree(root / NAME, ignore_errors=True)
+        (root / NAME).mkdir(exist_ok=True)
+        storage.write(root / NAME / RECORDS, digest)
         _fit(definition, root, kept, keep, watch, driver)
+
+
+def _is_complete(definition: SweepDefinition, kept: list[Run]) -> bool:
+    """Return whether all runs have ended. A search may hold more configurations than it is asked for."""
+    groups = group_by_trial(kept).values()
+    ended = [sum(run.status != "failed" for run in runs) for runs in groups]
+    return sum(ended) >= definition.total and all(count == len(definition.seeds) for count in ended)
 
 
 class _NotRestored(Exception):
@@ -271,13 +261,20 @@ def _fit(
 ) -> None:
     """Run Ray Tune's loop, from its snapshot if there is one."""
     seconds = definition.base.placement.wait
-    supervisor = Supervisor(reserving.Wait(_bundles(definition), seconds, watch.say, "A trial of this sweep"))
+    wait = reserving.Wait(_bundles(definition), seconds, watch.say, "A trial of this sweep")
+    supervisor = Supervisor(wait, definition.block.concurrent)
     sink = Sink(definition, kept, keep, watch, supervisor)
     made = trainable(definition, kept, driver)
     path = str(root / NAME)
     restored = tune.Tuner.can_restore(path)
     try:
-        with _quiet(), listening(sink), recovering(sink.continues), supervisor.supervising():
+        with (
+            _quiet(),
+            _tune_options(definition),
+            listening(sink),
+            recovering(sink.continues),
+            supervisor.supervising(),
+        ):
             if restored:
                 tune.Tuner.restore(path, made, resume_unfinished=True, restart_errored=True).fit()
             else:
@@ -309,35 +306,52 @@ def trainable(
         driver: the node with that folder and the data; None if every node has them.
     """
     ended = {} if definition.revives else _ended(definition, kept or [])
-    return tune.with_resources(
-        tune.with_parameters(SweepTrial, definition=carried(definition), ended=ended, driver=driver),
-        resources(definition),
-    )
+    parameters = {"definition": carried(definition), "ended": ended, "driver": driver}
+    parameters |= {"begun": _begun(definition, kept or []), "working_folder": os.getcwd()}
+    return tune.with_resources(tune.with_parameters(SweepTrial, **parameters), resources(definition))
 
 
-def _units(definition: SweepDefinition) -> list[dict[str, Any]]:
+def _units(definition: SweepDefinition, ended: Collection[str]) -> list[dict[str, Any]]:
     """Configurations as Ray Tune gets them."""
     together = ",".join(map(str, definition.seeds))
     seeds = [str(seed) for seed in definition.seeds] if definition.apart else [together]
-    return [{"trial": i, "seeds": s} | point for s in seeds for i, point in enumerate(definition.points)]
+    units = [{"trial": i, "seeds": s} | point for s in seeds for i, point in enumerate(definition.points)]
+    if not isinstance(definition.scheduler, (Asha, Median)):
+        return units
+    # A trial is stopped only if earlier ones were better, so a grid in rising order would run nearly to its end.
+    place = lambda unit: share(definition.block.seed, f"order/{json.dumps(values_of(unit))}", 0)
+    return sorted(units, key=lambda unit: (identity(unit) not in ended, place(unit)))
+
+
+def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
+    """Return Optuna's search, and the number of trials that it is to propose."""
+    from .search import Search  # imports Optuna
+
+    ended = _ended(definition, kept)
+    known = [(result["values"], result["objective"]) for result in ended.values()]
+    begun = {json.dumps(run.values): run.values for run in kept}
+    first = [point for name, point in begun.items() if name not in ended]
+    return Search(definition, known, first), max(
+        definition.total // len(definition.seeds) - len(known), len(first)
+    )
 
 
 def _tuner(
     definition: SweepDefinition, root: Path, kept: list[Run], made: type[tune.Trainable]
 ) -> tune.Tuner:
     """A new tuner of a trainable."""
-    optuna = definition.block.search == "optuna"
-    ended = _ended(definition, kept).values() if optuna else ()
-    known = [(result["values"], result["objective"]) for result in ended]
-    domains = {path: _domain(space) for path, space in definition.spaces.items()} if optuna else {}
-    fixed = {"trial": -1, "seeds": ",".join(map(str, definition.seeds))}
-    point = fixed | domains if optuna else tune.grid_search(_units(definition))
+    if definition.points:
+        search, samples = None, 1
+        point = tune.grid_search(_units(definition, _ended(definition, kept)))
+    else:
+        search, samples = _search(definition, kept)
+        point = {"trial": -1, "seeds": ",".join(map(str, definition.seeds))}
     config = tune.TuneConfig(
         metric="objective",
         mode=definition.mode,
-        num_samples=definition.samples - len(known) if optuna else 1,
+        num_samples=samples,
         scheduler=_scheduler(definition),
-        search_alg=_optuna(definition, known) if optuna else None,
+        search_alg=search,
         max_concurrent_trials=None if definition.revives else definition.block.concurrent,
         reuse_actors=True,
         trial_dirname_creator=folder_name,
@@ -370,8 +384,6 @@ def folder_name(trial: Any) -> str:
 @contextlib.contextmanager
 def _quiet() -> Iterator[None]:
     """Turn off the tables and tracebacks of Ray Tune, which this package prints itself."""
-    before = os.environ.get("RAY_AIR_NEW_OUTPUT")
-    os.environ["RAY_AIR_NEW_OUTPUT"] = "0"
     loggers = [logging.getLogger(name) for name in ("ray.tune", "ray.train", "ray.air")]
     levels = [logger.level for logger in loggers]
     for logger in loggers:
@@ -383,20 +395,30 @@ def _quiet() -> Iterator[None]:
     finally:
         for logger, level in zip(loggers, levels, strict=True):
             logger.setLevel(level)
-        if before is None:
-            del os.environ["RAY_AIR_NEW_OUTPUT"]
-        else:
-            os.environ["RAY_AIR_NEW_OUTPUT"] = before
+
+
+@contextlib.contextmanager
+def _tune_options(definition: SweepDefinition) -> Iterator[None]:
+    """Set the options that Ray Tune reads from the environment."""
+    options = {"RAY_AIR_NEW_OUTPUT": "0", "RAY_CHDIR_TO_TRIAL_DIR": "0"}
+    if (
+        not definition.points and _PENDING not in os.environ
+    ):  # else a search has one trial that waits for room
+        options[_PENDING] = str(definition.block.concurrent or definition.samples)
+    before = {name: os.environ[name] for name in options if name in os.environ}
+    os.environ.update(options)
+    try:
+        yield
+    finally:
+        for name in options:
+            os.environ.pop(name, None)
+        os.environ.update(before)
 
 
 def _ended(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, Any]]:
     """The last result of each trial whose runs have all ended, by its identity."""
-    by_trial: dict[int, list[Run]] = {}
-    for run in kept:
-        if run.status != "failed":
-            by_trial.setdefault(run.trial, []).append(run)
     results = {}
-    for trial, runs in by_trial.items():
+    for trial, runs in group_by_trial(run for run in kept if run.status != "failed").items():
         groups = (
             [[run] for run in runs]
             if definition.apart
@@ -412,17 +434,28 @@ def _ended(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, 
     return results
 
 
+def _begun(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
+    """The rows by seed of each configuration whose seeds train together, and that lacks some of them."""
+    if definition.apart or definition.revives:
+        return {}
+    groups = group_by_trial(run for run in kept if run.status in ("finished", "diverged")).values()
+    partial = [runs for runs in groups if len(runs) < len(definition.seeds)]
+    return {
+        json.dumps(runs[0].values, sort_keys=True): {run.seed: run.rows for run in runs} for runs in partial
+    }
+
+
 def _last(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
     """The last result of a trial, from its runs."""
-    block = definition.block
-    values = [run.value(block.metric, definition.mode, block.at) for run in runs]
-    worst = WORST if definition.mode == "min" else -WORST
-    mean = math.fsum(values) / len(values)
+    curves, round = [run.rows for run in runs], max(run.round for run in runs)
+    statuses = {run.status for run in runs}
+    status = next(status for status in ("diverged", "stopped", "finished") if status in statuses)
     return {
         "values": runs[0].values,
-        "round": max(run.round for run in runs),
-        "objective": mean if math.isfinite(mean) else worst,
-        "loss": math.fsum(run.rows[-1].get("loss", math.nan) for run in runs) / len(runs),
+        "round": round,
+        "objective": worst(definition) if status == "diverged" else objective(curves, definition),
+        **({JUDGED: scheduler_values(curves, definition, status, round)} if definition.scheduler else {}),
+        "loss": math.fsum(number(run.rows[-1], "loss") for run in runs) / len(runs),
         "status": "known",
         "done": True,
         "rows": "{}",

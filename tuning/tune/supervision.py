@@ -13,7 +13,7 @@ from unittest import mock
 import ray
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.cluster import reserving
+from raysim.runtime.cluster import capacity, reserving
 from raysim.runtime.events import interruptible
 
 GRACE = 10.0
@@ -25,13 +25,17 @@ class Supervisor:
 
     Args:
         wait: for the resources of one trial.
+        concurrent: the number of trials that the user wants at once, if any.
 
     Attributes:
         error: why the sweep cannot continue; None if it can.
         stepped: True once the loop has begun.
     """
 
-    def __init__(self, wait: reserving.Wait) -> None:
+    def __init__(self, wait: reserving.Wait, concurrent: int | None = None) -> None:
+        self._concurrent = concurrent
+        self._grows = capacity.growth() is not None
+        self._pending = self._running = 0
         self.error: Exception | None = None
         self.stepped = False
         self._wait = wait
@@ -63,6 +67,17 @@ class Supervisor:
         self.error = self.error or error
         self._end.set()
 
+    def admit(self) -> bool:
+        """Return whether a search may propose one more trial now, and count it if so.
+
+        A trial that waits was chosen without the newest results. But the autoscaler hears only of those that wait, so
+        on a cluster that can grow, as many may wait as run.
+        """
+        most = max(1, self._running) if self._grows else 1
+        is_admitted = self._concurrent is not None or self._pending < most
+        self._pending += is_admitted
+        return is_admitted
+
     def saved(self, trial: Any) -> None:
         """Note a trial's checkpoint."""
         self._unsaved.discard(trial.trial_id)
@@ -70,6 +85,7 @@ class Supervisor:
     def step(self, trials: list[Any]) -> None:
         """Look at the trials after a step of the loop."""
         running = {trial.trial_id for trial in trials if trial.status == "RUNNING"}
+        self._running, self._pending = len(running), sum(trial.status == "PENDING" for trial in trials)
         now = time.monotonic()
         if self.stopping:
             if not self._unsaved & running or now > self._deadline:

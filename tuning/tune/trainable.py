@@ -7,6 +7,7 @@ import copy
 import glob
 import json
 import math
+import os
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,15 +27,11 @@ from raysim.runtime.reuse import Reuse
 from raysim.stored import storage
 from raysim.stored.manifest import CheckpointError, Damaged, parse_json
 
-from ..records import reached
+from ..records import status_of
+from .judging import JUDGED, judged_values, objective, rounds_per_report, rows_until, scheduler_values, worst
 
 if TYPE_CHECKING:
-    from raysim.simulation import Simulation
-
     from ..definition import SweepDefinition
-
-WORST = 1e30
-"""The objective of a run that diverged, since schedulers compare NaN wrongly."""
 
 NOT_VALUES = ("trial", "seeds")
 
@@ -48,8 +45,8 @@ class SweepTrial(tune.Trainable):
     """A configuration of a sweep.
 
     ``config["point"]`` has its number (``trial``), the ``seeds`` as text, and the coded values by field. Results have
-    ``round``, the metrics (their mean over seeds), ``objective`` (finite, for schedulers) and ``rows``: evaluations by
-    seed as JSON, all of them if ``whole``, else those since the last result.
+    ``round``, the metrics (their mean over seeds), ``objective`` (finite), ``judged`` (see ``judging.py``) and
+    ``rows``: evaluations by seed as JSON, all of them if ``whole``, else those since the last result.
     """
 
     def setup(
@@ -58,15 +55,28 @@ class SweepTrial(tune.Trainable):
         definition: SweepDefinition | None = None,
         ended: dict[str, Any] | None = None,
         driver: DriverNode | None = None,
+        begun: dict[str, dict[int, list[Any]]] | None = None,
+        working_folder: str = "",
     ) -> None:
-        """Store the sweep; experiments are prepared in the first step."""
+        """Store the sweep; experiments are prepared in the first step.
+
+        Args:
+            config: the configuration.
+            definition: the sweep.
+            ended: the last result of each trial that has ended, by its ``identity``.
+            driver: the node with the sweep's folder and the data.
+            begun: the rows of finished runs by seed, for each configuration that lacks other seeds.
+            working_folder: the driver's, against which the user's code resolves relative paths.
+        """
         assert definition is not None
+        if os.path.isdir(working_folder):  # another node may lack it
+            os.chdir(working_folder)
         local_ray.shield_only_this_process()
         self.driver = driver or DriverNode()
         use(definition.base.placement.threads)
         if definition.block.gpus and not definition.base.placement.actors and torch.cuda.is_available():
             gpu_memory.limit(definition.block.gpus)
-        self.definition, self.ended = definition, ended or {}
+        self.definition, self.ended, self.begun = definition, ended or {}, begun or {}
         self.reuse = Reuse(1 if definition.apart else len(definition.seeds))
         self.runs: list[IncrementalRun] = []
         self._take(config)
@@ -86,11 +96,20 @@ class SweepTrial(tune.Trainable):
     def _take(self, config: dict[str, Any]) -> None:
         point = config["point"]
         self.values = values_of(point)
-        self.seeds = [int(seed) for seed in str(point["seeds"]).split(",")]
         self.known = self.ended.get(identity(point))
+        seeds = [int(seed) for seed in str(point["seeds"]).split(",")]
+        stored = self.begun.get(json.dumps(self.values, sort_keys=True), {})
+        self.stored = {seed: stored[seed] for seed in seeds if seed in stored}
+        self.seeds = [seed for seed in seeds if seed not in stored]  # those that train
         self.history: list[Any] = [[0, self.values]]
         self.timer = CheckpointTimer(self.definition.base.checkpoint_seconds)
-        self.told, self.whole, self.idle = [0] * len(self.seeds), True, 0
+        self.idle = 0
+        self._tell_again()
+
+    def _tell_again(self) -> None:
+        """Let the next result have all rows."""
+        self.told: dict[int, int] = {}
+        self.whole = True
 
     def _begin(self) -> None:
         size = (
@@ -104,59 +123,86 @@ class SweepTrial(tune.Trainable):
             with self.driver.reading(), self.reuse.active(), room:
                 self.runs.append(IncrementalRun(simulation))
 
+    @property
+    def _round(self) -> int:
+        return max(run.server.round for run in self.runs)
+
+    def _curves(self, whole: bool = False) -> dict[int, list[Any]]:
+        """The rows of every seed. Stored ones keep pace with those that train, unless all of them are wanted."""
+        stored = {
+            seed: rows if whole else rows_until(rows, self._round) for seed, rows in self.stored.items()
+        }
+        return stored | {seed: run.rows for seed, run in zip(self.seeds, self.runs, strict=True)}
+
     # ---- Ray Tune's side ---------------------------------------------------------------------------------------
 
     def step(self) -> dict[str, Any]:
-        """Run up to the next evaluations."""
+        """Run up to the next report."""
         if self.known is not None:  # it ended after Tune's last snapshot
             return dict(self.known)
         if not self.runs:
             self._begin()
         first = self.runs[0].simulation
-        step = evaluations_per_step(first, self.definition.block.reports) * first.evaluate_every
-        statuses = set()
+        period = self.definition.period if self.definition.scheduler else first.evaluate_every
+        step = rounds_per_report(period, first.rounds, self.definition.block.reports)
         coordinators = [run.coordinator for run in self.runs]
-        if not self.idle:
-            with self.driver.reading():  # traces of devices are read during the rounds
-                statuses = {run.advance(step - run.server.round % step).status for run in self.runs}
+        statuses = set() if self.idle else self._advance(period, step)
         if coordinators != [run.coordinator for run in self.runs]:  # a run began again, and has new rows
-            self.told = [0] * len(self.runs)
-            self.whole = True
-        return self._result(self.idle > 0 or "diverged" in statuses, statuses == {"finished"}, step)
+            self._tell_again()
+        return self._result(statuses, step)
 
-    def _result(self, diverged: bool, finished: bool, step: int) -> dict[str, Any]:
-        rounds = self.runs[0].simulation.rounds
+    def _advance(self, period: int, step: int) -> set[str]:
+        """Run to the next multiple of ``step``; if the scheduler got no value at the last one, only until it can."""
+        while True:
+            is_owed = (
+                self.definition.scheduler is not None and self._round >= step and not self._was_judged(step)
+            )
+            rounds = period if is_owed else step
+            with self.driver.reading():  # traces of devices are read during the rounds
+                statuses = {run.advance(rounds - run.server.round % rounds).status for run in self.runs}
+            is_over = "diverged" in statuses or "stopped" not in statuses
+            if is_over or not is_owed or self._round % step == 0 or self._was_judged(step):
+                return statuses
+
+    def _was_judged(self, step: int) -> bool:
+        """Return whether there is a value for the scheduler since the last multiple of ``step``."""
+        judged = judged_values(self._curves().values(), self.definition, self._round)
+        return bool(judged) and judged[-1][0] // step == self._round // step
+
+    def _result(self, statuses: set[str], step: int) -> dict[str, Any]:
+        definition, rounds = self.definition, self.runs[0].simulation.rounds
+        curves = self._curves(whole=statuses == {"finished"})
+        lost = [status_of(curves[seed]) == "diverged" for seed in self.stored]
+        diverged = self.idle > 0 or "diverged" in statuses or any(lost)
         self.idle = self.idle + step if diverged else 0
-        result = self._means(diverged)
-        result["round"] = min(rounds, max(run.server.round for run in self.runs) + self.idle)
-        over = diverged and not self.definition.revives  # a population replaces trials that diverged
-        result["done"] = over or finished or result["round"] >= rounds
+        result = self._means(list(curves.values()), diverged)
+        result["round"] = min(rounds, self._round + self.idle)
+        over = diverged and not definition.revives  # a population replaces trials that diverged
+        result["done"] = over or statuses == {"finished"} or result["round"] >= rounds
         result["status"] = "diverged" if diverged else "finished" if result["done"] else "running"
         result["should_checkpoint"] = self.timer.due
-        each = zip(self.seeds, self.runs, self.told, strict=True)
-        since = {seed: run.rows[reported:] for seed, run, reported in each}
+        if definition.scheduler is not None:
+            result[JUDGED] = scheduler_values(curves.values(), definition, result["status"], result["round"])
+        since = {seed: rows[self.told.get(seed, 0) :] for seed, rows in curves.items()}
         result |= {"rows": json.dumps(since), "whole": self.whole, "history": json.dumps(self.history)}
         result["warnings"] = json.dumps(
             [e.text for run in self.runs for e in run.coordinator.log.events if isinstance(e, Warned)]
         )
         for run in self.runs:
             run.coordinator.log.events.clear()
-        self.told, self.whole = [len(run.rows) for run in self.runs], False
+        self.told, self.whole = {seed: len(rows) for seed, rows in curves.items()}, False
         return result
 
-    def _means(self, diverged: bool) -> dict[str, Any]:
-        """Mean metrics over seeds, and the objective for schedulers."""
-        block, mode = self.definition.block, self.definition.mode
-        last = [run.rows[-1] for run in self.runs]
+    def _means(self, curves: list[list[Any]], diverged: bool) -> dict[str, Any]:
+        """Mean metrics over seeds, and the objective."""
+        last = [rows[-1] for rows in curves]
         columns = [c for c in last[0] if c != "round" and all(c in row for row in last)]
         means = {c: math.fsum(row[c] for row in last) / len(last) for c in columns}
-        if not diverged:
-            # With Evaluation.every, the last row may lack the clients' metrics; the first has them.
-            self.definition.require_metric(dict.fromkeys([*columns, *self.runs[0].rows[0]]))
-        values = [reached(run.rows, block.metric, mode, block.at) for run in self.runs]
-        value = math.nan if diverged else math.fsum(values) / len(values)
-        worst = WORST if mode == "min" else -WORST
-        return means | {"objective": value if math.isfinite(value) else worst}
+        if diverged:
+            return means | {"objective": worst(self.definition)}
+        # With Evaluation.every, the last row may lack the clients' metrics.
+        self.definition.require_metric(dict.fromkeys(column for row in self.runs[0].rows for column in row))
+        return means | {"objective": objective(curves, self.definition)}
 
     def save(self, checkpoint_dir: str | None = None) -> Any:
         """Write a checkpoint into Ray Tune's folder on the driver's node. Tune itself would need a shared disk."""
@@ -210,7 +256,7 @@ class SweepTrial(tune.Trainable):
         """Continue from a checkpoint with this trial's values, which may differ from those of the checkpoint."""
         root = Path(checkpoint)
         facts = _facts(root)
-        if self.known is not None or not (root / str(self.seeds[0])).exists():
+        if self.known is not None or not all((root / str(seed)).exists() for seed in self.seeds):
             return
         if not self.runs:
             self._begin()
@@ -223,7 +269,8 @@ class SweepTrial(tune.Trainable):
         if facts["values"] != self.values:
             self.history = [*self.history, [self.runs[0].server.round, self.values]]
             facts["idle"] = 0
-        self.told, self.whole, self.idle = [0] * len(self.seeds), True, facts["idle"]
+        self.idle = facts["idle"]
+        self._tell_again()
 
 
 def _facts(root: Path) -> dict[str, Any]:
@@ -245,9 +292,3 @@ def identity(point: dict[str, Any]) -> str:
     """Return a trial's identity, which is stable across restarts."""
     trial = point.get("trial", -1)
     return f"{trial}/{point['seeds']}" if trial >= 0 else json.dumps(values_of(point))
-
-
-def evaluations_per_step(simulation: Simulation, reports: int) -> int:
-    """Return the number of evaluations between two results."""
-    evaluations = -(-simulation.rounds // simulation.evaluate_every)
-    return max(1, -(-evaluations // reports))

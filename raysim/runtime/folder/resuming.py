@@ -16,6 +16,8 @@ from raysim.files import file_paths
 from raysim.runtime.folder import corrections, reader_corrections
 from raysim.stored import checkpoint, manifest, origin, reading, same_experiment, storage
 from raysim.stored.checkpoint import Checkpoint
+from raysim.stored.effects import NO_NUMBER, Effect, fields_without
+from raysim.stored.identity import ManifestRecord
 from raysim.stored.manifest import EXPERIMENT, CheckpointError, Fingerprint, Origin, Row
 
 if TYPE_CHECKING:
@@ -105,8 +107,8 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
     began = same_experiment.beginning(place) if file_paths.paths(simulation) else None
     if began is None:
         return
-    names = ("data", "partition", "uplink", "seed", "devices", "evaluation", "public")
-    parts = {name: getattr(simulation, name) for name in names}
+    parts = fields_without(simulation, ~(Effect.DATA | Effect.DRAWS))
+    parts |= {"uplink": simulation.uplink, "devices": simulation.devices}  # attacks may change examples
     fields = origin.comparable_yaml(parts)  # all that ``Simulation.load`` and the clock depend on
     if fields not in known:
         known[fields] = _fingerprints(simulation)
@@ -204,9 +206,9 @@ def choose_checkpoint(
 def _require_fit(facts: dict[str, Any], rows: list[Row], damage: str, simulation: Simulation) -> None:
     """Refuse a checkpoint of another run, or one whose metrics were changed or lost."""
     began = facts.get("origin")
-    other = origin.difference(began["experiment"], simulation, form=False) if began else None
-    if other:
-        raise CheckpointError(f"it is of another experiment: {other[1]}")
+    ignore = NO_NUMBER | Effect.END | Effect.ROUNDING
+    if began and (changes := ManifestRecord(began["experiment"]).differences(simulation, ignore)):
+        raise CheckpointError(f"it is of another experiment: {changes[0]}")
     if "metrics" in facts:
         problem = manifest.metrics_mismatch(rows, facts["metrics"])
     else:  # the first release did not record how many rows there were

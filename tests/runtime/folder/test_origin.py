@@ -13,6 +13,7 @@ from torch import nn
 
 import raysim as rs
 from raysim.stored import manifest, origin
+from raysim.stored.identity import ManifestRecord
 from tests.experiments import same
 from tests.runtime.folder.own_parts import X, Y, arrays, experiment, net
 from tests.runtime.folder.runs import edit, refused, without
@@ -271,7 +272,7 @@ def test_a_field_of_a_later_version_is_no_difference():
     sim = experiment()
     then = {k: v for k, v in origin.described(sim).items() if k != "downlink"}
     del then["local"]["shuffle"]
-    assert origin.difference(then, sim, form=True) is None
+    assert ManifestRecord(then).differences(sim) == []
 
 
 def test_computing_outputs_does_not_change_a_network():

@@ -10,7 +10,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.stored import manifest, origin, reading
+from raysim.stored import identity, manifest, reading
 from raysim.stored.reading import read_experiment
 from tests.commands import call
 from tests.experiments import digits, same
@@ -153,7 +153,7 @@ def test_the_file_is_updated_if_parts_exist_in_python_only(tmp_path):
     longer = sim.replaced(rounds=9)
     sim.run(tmp_path)
     assert torch.equal(rs.resume(tmp_path, longer).x_P, longer.run(None).x_P)
-    assert origin.changed_fields(read_experiment(tmp_path), longer) == []
+    assert identity.changed_fields(read_experiment(tmp_path), longer) == []
 
 
 def test_patience_counts_scheduled_evaluations_alone(tmp_path):

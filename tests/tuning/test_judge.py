@@ -1,0 +1,126 @@
+"""Every number that a sweep or a search of regimes reports is that of single runs, whatever its history.
+
+``--all-cases`` runs some hundreds of histories; ``-s`` prints what they covered.
+"""
+
+import math
+import tempfile
+import warnings
+
+import numpy as np
+import pytest
+import yaml
+from hypothesis import HealthCheck, Phase, given, settings, strategies as st
+from hypothesis.stateful import run_state_machine_as_test
+
+import raysim as rs
+from tests.tuning import judge
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
+
+
+def sized(histories, steps=1):
+    """Shrinking would take far longer than reading the steps of the history that failed."""
+    options = {"phases": [Phase.generate], "suppress_health_check": list(HealthCheck), "database": None}
+    return settings(max_examples=histories, stateful_step_count=steps, **options)
+
+
+def many(histories):
+    return pytest.param(histories, marks=[pytest.mark.exhaustive, pytest.mark.timeout(7200)])
+
+
+@pytest.mark.parametrize("histories", [25, many(400)])
+def test_sweeps_in_this_process(histories):
+    judge.SEEN.clear()
+    run_state_machine_as_test(judge.History, settings=sized(histories, 6))
+    print(dict(judge.SEEN))
+    assert all(judge.SEEN[what] for what in ("rows", "best experiments", "refused", "interrupted"))
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+@pytest.mark.parametrize("histories", [4, many(50)])
+def test_sweeps_in_ray_tune(ray_session, histories):
+    judge.SEEN.clear()
+    run_state_machine_as_test(judge.HistoryInTune, settings=sized(histories, 4))
+    print(dict(judge.SEEN))
+    assert judge.SEEN["rows"]
+
+
+# ---- regimes ---------------------------------------------------------------------------------------------------------
+
+AXES = {"batch_size": [2, 8, 32], "clients": [1, 2, 4], "local_steps": [1, 2, 4]}
+OPTIMIZERS = [
+    {"name": "SGD", "lr": 0.3},
+    {"name": "Adam", "lr": 0.03},
+    {"name": "torch.optim:SGD", "lr": 0.3},
+]
+
+
+def true_costs(tree, found, row):
+    """Rounds, iterations and bits until the target, of single runs with the reported settings: before and after."""
+    block, value = tree["regimes"], row[tree["regimes"]["along"]]
+    path = {"batch_size": "local.batch_size", "clients": "partition.clients", "local_steps": "local.steps"}
+    steps = round(row["iterations"] / row["rounds"])
+    changes = {path[block["along"]]: value, "local.steps": steps, "local.optimizer.lr": row["lr"]}
+    if value not in found.shortened and block["along"] != "local_steps" and not block["examples_per_round"]:
+        assert steps == tree["local"]["steps"]
+    base = rs.Simulation.from_yaml(yaml.safe_dump({k: v for k, v in tree.items() if k != "regimes"}))
+    changes |= {"evaluate_every": 1, "rounds": math.ceil(block["seeds"] * row["rounds"]) + 1}
+    costs = []
+    for seed in range(block["seeds"]):
+        metrics = base.replaced(changes, seed=seed).run(None).metrics
+        first = int(np.argmax(metrics["loss"] <= block["target"]))
+        assert first, "the target is not reached"
+        costs.append(metrics.loc[[first - 1, first], ["round", "bits_up", "examples_seen"]].to_numpy())
+    return np.mean(costs, 0).T
+
+
+@pytest.mark.parametrize("histories", [6, many(100)])
+def test_regimes(histories):
+    @sized(histories)
+    @given(
+        along=st.sampled_from(list(AXES)),
+        optimizer=st.sampled_from(OPTIMIZERS),
+        steps=st.sampled_from([1, 3, 20]),
+        examples=st.sampled_from([None, 32, 512]),
+        seeds=st.integers(1, 2),
+        changes=st.lists(
+            st.sampled_from(["value", "seed", "evaluate_every", "max_rounds", "batch"]), max_size=2
+        ),
+    )
+    def history(along, optimizer, steps, examples, seeds, changes):
+        block = {"along": along, "values": AXES[along][:2], "target": 1.0, "seeds": seeds, "max_rounds": 100}
+        block |= {"steps": {"log_grid": [0.5, 2, 3]}, "noise": False}
+        block["examples_per_round"] = examples if along == "batch_size" else None
+        local = {"optimizer": optimizer, "steps": steps, "batch_size": 8, "keep_state": True}
+        tree = {
+            "data": {"name": "Digits", "test": 100},
+            "partition": {"name": "IID", "clients": 1},
+            "model": "Linear",
+        }
+        tree |= {"local": local, "regimes": block}
+        edits = {
+            "value": lambda: block.update(values=AXES[along]),
+            "seed": lambda: block.update(seeds=block["seeds"] + 1),
+            "batch": lambda: local.update(batch_size=local["batch_size"] + 4),
+            "evaluate_every": lambda: tree.update(evaluate_every=7),
+            "max_rounds": lambda: block.update(max_rounds=4 * block["max_rounds"]),
+        }
+        with tempfile.TemporaryDirectory() as folder, warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            table = None
+            for change in (None, *changes):
+                edits.get(change, lambda: None)()
+                probe = rs.tuning.Regimes.from_yaml(yaml.safe_dump(tree)).run(folder=folder)
+                before, table = table, probe.table()
+                if change in ("evaluate_every", "max_rounds"):  # the search's own settings
+                    assert table["iterations"].tolist() == pytest.approx(
+                        before["iterations"].tolist(), rel=1e-3
+                    )
+                for row in table.to_dict("records"):
+                    true = true_costs(tree, probe.findings["regimes"], row)
+                    for column, (low, high) in zip(("rounds", "bits_up", "examples"), true, strict=True):
+                        assert low <= row[column] <= high, (column, row)
+
+    history()

@@ -1,0 +1,98 @@
+"""Reads a sweep's spaces, with the types that their fields have in the experiments that will run."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from raysim import spec
+from raysim.core.plugin import ConfigError
+from raysim.files.file_paths import located, whole
+from raysim.simulation import Simulation
+from raysim.spec.fields import field_at
+from raysim.stored.effects import field_of
+
+from . import spaces
+from .spaces import Listed, Range, Space, label
+
+
+class _Field(NamedTuple):
+    hint: Any
+    value: Any
+
+    def is_whole(self, ends: bool, is_share: bool) -> bool:
+        """Return whether a range gives whole numbers, given whether its ends are whole, or even 0 and 1."""
+        if self.hint is Any:  # a parameter of the user's code, of which only the present value tells
+            return ends and not is_share and (self.value is None or type(self.value) is int)
+        return spec.admits(self.hint, int) and (ends or not spec.admits(self.hint, float))
+
+
+def read_spaces(base: Simulation, over: dict[str, Any], folder: Path | None) -> dict[str, Space]:
+    """Return the spaces of a sweep by field.
+
+    Args:
+        base: the experiment.
+        over: the spaces as they are written.
+        folder: folder of the sweep's file, against which relative paths are resolved.
+
+    Raises:
+        ConfigError: a space is malformed, or one of the experiments has no such field.
+    """
+    untyped = {path: spaces.read(path, written, lambda ends: ends) for path, written in over.items()}
+    return {path: _read_space(path, over[path], _find_fields(base, path, untyped), folder) for path in over}
+
+
+def _read_space(path: str, written: Any, fields: list[_Field], folder: Path | None) -> Space:
+    real = spaces.read(path, written, lambda ends: False)
+    is_share = isinstance(real, Range) and (real.low, real.high) == (0, 1)
+    space = spaces.read(path, written, lambda ends: all(field.is_whole(ends, is_share) for field in fields))
+    if isinstance(space, Listed) and any(located(field.hint) for field in fields):
+        resolved = (whole(v, f"sweep.over.{path}", folder) if isinstance(v, str) else v for v in space.values)
+        return replace(space, values=tuple(resolved))
+    return space
+
+
+def _find_fields(base: Simulation, path: str, untyped: dict[str, Space]) -> list[_Field]:
+    """Return a field as it is with each value of the varied parts that hold it."""
+    firsts = {other: space.first for other, space in untyped.items()}
+    outer = {other: space for other, space in untyped.items() if path.startswith(f"{other}.")}
+    choices = [
+        {other: v} for other, space in outer.items() if isinstance(space, Listed) for v in space.values
+    ]
+    fields = []
+    for choice in choices or [{}]:
+        try:
+            fields.append(_find_field(base, path, {other: firsts[other] for other in outer} | choice, firsts))
+        except ConfigError as error:
+            named = {other: untyped[other].coded(value) for other, value in choice.items()}
+            raise ConfigError(f"sweep.over{f', with {label(named)}' if named else ''}: {error}") from None
+    return fields
+
+
+def _find_field(base: Simulation, path: str, parts: dict[str, Any], firsts: dict[str, Any]) -> _Field:
+    """Look a field up in the experiment with these parts; if that fails, with more of the first values too."""
+    beside = {other: value for other, value in firsts.items() if field_of(other) == field_of(path)}
+    unknown = None
+    if (experiment := _try_change(base, parts)) is not None:
+        try:
+            return _Field(*field_at(experiment, path))
+        except ConfigError as error:
+            unknown = error
+    for values in (beside, firsts):  # a part may need them, or come into being by them
+        if (experiment := _try_change(base, values | parts)) is not None:
+            with contextlib.suppress(ConfigError):
+                return _Field(*field_at(experiment, path))
+            return _Field(
+                float, None
+            )  # of a paper's method, such as FedAdam's lr, which its rule holds elsewhere
+    if unknown is not None:
+        raise unknown
+    return _Field(Any, None)  # building the configurations tells what is wrong
+
+
+def _try_change(base: Simulation, values: dict[str, Any]) -> Simulation | None:
+    with contextlib.suppress(ConfigError):
+        return spec.changed(base, values) if values else base
+    return None

@@ -1,0 +1,133 @@
+"""Reads a sweep.yaml of any release, for comparison with the sweep that is to continue it."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from raysim import spec
+from raysim.core.interfaces import DataError
+from raysim.files.file_paths import absolute, moved, paths
+from raysim.stored.digests import Digests
+from raysim.stored.effects import NO_NUMBER, Effect
+from raysim.stored.identity import ExperimentRecord
+from raysim.stored.moved_files import is_there
+from raysim.user_code.header import missing
+
+from .definition import SweepConfig, SweepDefinition, read_block
+from .sweep_folder import DATA, OWNERS
+
+_RANKING = ("scheduler", "metric", "mode", "at", "seeds")
+"""Fields of the block that decide which trials a scheduler stops."""
+
+
+class StoredSweep:
+    """The sweep in a folder, beside the one that is to continue it.
+
+    Args:
+        there: the recorded sweep.yaml.
+        text: sweep.yaml of the new sweep.
+        new: the new sweep.
+        folder: the sweep's folder.
+
+    Attributes:
+        old: the recorded sweep; None if parts of it exist in Python only.
+    """
+
+    def __init__(self, there: str, text: str, new: SweepDefinition, folder: Path | str) -> None:
+        self.there, self.text, self.new, self.folder = there, text, new, folder
+        self.old: SweepDefinition | None = new if there == text else None
+        if self.old is None and not missing(there):
+            self.old = SweepDefinition.stored(there, folder)
+            self.old.base = absolute(moved(self.old.base, new.base))
+
+    @functools.cached_property
+    def written(self) -> SweepConfig | None:
+        """The block as it is in the file. The first release wrote none if parts exist in Python only."""
+        return _block_in(self.there)
+
+    @property
+    def varied(self) -> set[str]:
+        """The fields that either sweep varies."""
+        return {*self.new.spaces, *(self.written.over if self.written else ())}
+
+    @property
+    def has_owners(self) -> bool:
+        """True if the file has a digest of the examples' owners, which releases up to 0.4.0 did not write."""
+        return bool(self._words_after(OWNERS))
+
+    def block_changes(self) -> list[spec.Difference]:
+        """Return the fields of the block that differ."""
+        if self.old is not None:
+            was, now = _resolve_block(self.old), _resolve_block(self.new)
+        elif self.written is not None:
+            was, now = vars(self.new.resolved(self.written)), vars(_block_in(self.text))
+        else:
+            return [spec.Difference("over", None, sorted(self.new.spaces))]
+        return [spec.Difference(name, was[name], now[name]) for name in now if was[name] != now[name]]
+
+    def ranks_alike(self) -> bool:
+        """Return whether a scheduler judges trials as it did."""
+        return not any(change.path in _RANKING for change in self.block_changes())
+
+    def changes(self, digests: Digests) -> list[spec.Difference]:
+        """Return how the new experiment differs from the recorded one, before any field is varied."""
+        if self.there == self.text:
+            return []
+        if self.written is None and f"# over: {sorted(self.new.spaces)}" not in self.there:
+            return [spec.Difference("sweep.over", self.there.strip(), sorted(self.new.spaces))]
+        if self.written is None:
+            warnings.warn(
+                "An early release of raysim began this sweep without recording its experiment, so it cannot be checked "
+                "whether this is the same one.",
+                stacklevel=2,
+            )
+        record, ignore = self._record(), NO_NUMBER | Effect.DRAWS  # each run has its own seed
+        try:
+            changes = record.differences(self.new.base, ignore, digests)
+        except DataError:  # the runs read other files
+            changes = record.differences(self.new.base, ignore)
+        if record.digested and not self.has_owners:  # then only a file that is gone is taken to have moved
+            by_path = replace(record, digested=False).differences(self.new.base, ignore)
+            changes += [c for c in by_path if c not in changes and isinstance(c.was, str) and is_there(c.was)]
+        return changes
+
+    def _record(self) -> ExperimentRecord:
+        if self.old is not None:
+            record = ExperimentRecord(self.old.base)
+        else:
+            tree = spec.read_yaml(self.there) or {}
+            record = ExperimentRecord.from_tree(
+                {name: value for name, value in tree.items() if name != "sweep"}
+            )
+        digests = self._file_digests()
+        return replace(record, data={**record.data, **digests}, digested=bool(digests)).with_code_of(
+            self.there
+        )
+
+    def _file_digests(self) -> dict[str, str]:
+        """The digests in the last lines by name. The first release wrote none."""
+        base, words = (self.old or self.new).base, self._words_after(DATA)
+        parts = {"data": base.data, "devices": base.devices}
+        names = [name for name, part in parts.items() if part is not None and paths(part)]
+        digests = dict(zip(names, words, strict=False))
+        digests |= {"test sets": " ".join(words[len(names) :]), "owners": " ".join(self._words_after(OWNERS))}
+        return {name: digest for name, digest in digests.items() if digest}
+
+    def _words_after(self, prefix: str) -> list[str]:
+        lines = (line.removeprefix(prefix) for line in self.there.splitlines() if line.startswith(prefix))
+        return [word for line in lines for word in line.split()]
+
+
+def _block_in(text: str) -> SweepConfig | None:
+    tree = spec.read_yaml(text)
+    return read_block(tree["sweep"]) if tree and "sweep" in tree else None
+
+
+def _resolve_block(definition: SweepDefinition) -> dict[str, Any]:
+    """The block's fields as they take effect, however they were written."""
+    resolved = {"scheduler": definition.scheduler, "mode": definition.mode, "seeds": definition.seeds}
+    return vars(definition.block) | resolved | {"over": definition.points or definition.spaces}
