@@ -1,7 +1,7 @@
 # Six step sizes and four batch sizes on MNIST with 1,000 clients; docs/clusters.md submits it to a cluster.
 #
 #   raysim sweep examples/sweep_mnist.yaml
-data: {name: MNIST}
+data: {name: MNIST, download: true}
 partition: {name: Dirichlet, clients: 1000, alpha: 0.3}
 model: {name: MLP, hidden: [64]}
 local: {optimizer: {name: SGD}, epochs: 1, batch_size: 20}

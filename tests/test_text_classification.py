@@ -421,3 +421,16 @@ def test_without_the_hub(monkeypatch, tmp_path):
     )
     assert done.returncode != 0
     assert "give it as --encoder" in " ".join(done.stderr.split())
+
+
+def test_a_sweep_notices_other_weights_in_the_encoders_folder(encoder):
+    folder = str(shutil.copytree(encoder, "encoder"))
+    sweep = lambda **how: rs.tuning.sweep(experiment(table(folder)), {"rounds": [1]}, folder="s", **how)
+    first = sweep().table()
+    assert sweep(resume=True).table().equals(first)
+    network = transformers.AutoModel.from_pretrained(folder)
+    with torch.no_grad():
+        network.embeddings.word_embeddings.weight.neg_()
+    network.save_pretrained(folder)
+    with pytest.warns(UserWarning, match="repeats 1 run.*of model have changed"):
+        assert sweep(resume=True).table()["loss"][0] != first["loss"][0]

@@ -227,6 +227,16 @@ def _plain(tree: Any) -> Any:
     return spec.to_plain(tree)
 
 
+def _is_in_python_only(value: Any, path: str) -> bool:
+    """Return whether no file can hold a value of a space, or a list of them."""
+    if isinstance(value, Plugin):
+        return bool(spec.opaque(value, path))
+    if isinstance(value, (dict, list, tuple)):
+        entries = value.values() if isinstance(value, dict) else value
+        return any(_is_in_python_only(entry, path) for entry in entries)
+    return not (value is None or isinstance(spec.to_plain(value), (bool, int, float, str)))
+
+
 # ---- the sweep -------------------------------------------------------------------------------------------------
 
 
@@ -515,7 +525,7 @@ class SweepDefinition:
         hidden = spec.opaque(self.base)
         for path, space in self.spaces.items():
             values = space.values if isinstance(space, Listed) else ()
-            if any(spec.opaque(value, path) for value in values if isinstance(value, Plugin)):
+            if _is_in_python_only(values, path):
                 hidden.append(f"sweep.over.{path}")
         if not hidden:
             return origin.own_code(self.base) + self.to_yaml()

@@ -24,7 +24,7 @@ from raysim.runtime.folder.reader_corrections import misread
 from raysim.simulation import Simulation
 from raysim.stored import origin, storage
 from raysim.stored.digests import Digests
-from raysim.stored.effects import NO_NUMBER, Effect
+from raysim.stored.effects import NO_NUMBER, Effect, field_of
 from raysim.stored.identity import CodeChange, DataChange, ExperimentRecord
 from raysim.stored.manifest import FORMAT
 from raysim.user_code.header import missing
@@ -246,5 +246,10 @@ def _fault_of_best(definition: SweepDefinition, runs: list[Run], folder: Path | 
         best = Best(runs, definition)
         record = ExperimentRecord.from_yaml(text, folder, digested=True)
         for change in record.differences(best.experiment(), NO_NUMBER | Effect.DRAWS):
-            return f"its best.yaml is not the experiment with the best result: {change}"
+            edited = (
+                ""
+                if field_of(change.path) in ("rounds", "stop")
+                else " (if runs were added since, use --fresh)"
+            )
+            return f"its best.yaml is not the experiment with the best result: {change}{edited}"
     return ""

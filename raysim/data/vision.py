@@ -216,7 +216,7 @@ def _message(kind: Any, root: Path, found: dict[str, Path], download: bool, erro
     packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"
     looked = f"{kind.__name__} needs {', '.join(file.name for file in files)} in {folder}, or {packed}"
     if download:
-        return f"{looked}; downloading failed: {error}"
+        return f"{looked}; downloading failed: {' '.join(str(error).split())}. Copy them there."
     if missing:
         return (
             f"{looked}; missing: {', '.join(missing)}. Copy them there, change root (now {str(root)!r}), or set "

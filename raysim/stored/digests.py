@@ -10,11 +10,10 @@ from typing import Any
 from torch.utils import data as torch_data
 
 from raysim.core.equality import same
-from raysim.core.interfaces import Data, Model
+from raysim.core.interfaces import Data
 from raysim.core.plugin import field_types
 from raysim.data import Loaders, TorchDataset, loading
 from raysim.engine import global_generators
-from raysim.files import file_paths
 from raysim.files.folder_names import expanded
 from raysim.simulation import Simulation
 from raysim.stored import origin
@@ -62,7 +61,7 @@ class Digests:
             self._compute_once(_of_data, simulation.data)
             | _of_devices(simulation.devices)
             | self._compute_once(_of_test_sets, simulation.evaluation, simulation.public)
-            | self._compute_once(_of_model_files, simulation.model)
+            | self._compute_once(_of_model_files, origin.network_folder(simulation))
         )
         return {name: found[name] for name in READ_BY if found.get(name)}
 
@@ -118,11 +117,10 @@ def _of_test_sets(evaluation: Any, public: Any) -> dict[str, str]:
     return {"test sets": origin.of_test_files(evaluation, public) or ""}
 
 
-def _of_model_files(model: Model) -> dict[str, str]:
+def _of_model_files(folder: str | None) -> dict[str, str]:
     """The weights and settings in a pretrained network's folder."""
-    folders = [expanded(path) for path in file_paths.paths(model)]
-    files = [file for folder in folders for file in sorted(folder.glob("*")) if file.suffix in _OF_NETWORKS]
-    return {"model files": _join_digests(map(file_digest, files))}
+    files = sorted(expanded(folder).glob("*")) if folder else []
+    return {"model files": _join_digests(file_digest(file) for file in files if file.suffix in _OF_NETWORKS)}
 
 
 def _join_digests(digests: Iterable[str]) -> str:

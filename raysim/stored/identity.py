@@ -71,7 +71,7 @@ class ExperimentRecord:
         Raises:
             DataError: its files cannot be read.
         """
-        writer = _Writer(digests, [*origin.data_paths(simulation), *file_paths.paths(simulation.model)])
+        writer = _Writer(digests, [*origin.data_paths(simulation), origin.network_folder(simulation)])
         fields = writer.write_fields(simulation, fields_without(simulation, NO_NUMBER))
         parts = [part for part in spec.own_parts(simulation) if not has_effect(part.where, NO_NUMBER)]
         code = {part.where: digests.fingerprint(part.thing) for part in parts if part.is_class}
@@ -190,7 +190,7 @@ def _is_move(change: Difference, files: Collection[str]) -> bool:
 class _Writer:
     """Writes parts as plain data. Defaults are left out, so that a release with more fields writes the same."""
 
-    def __init__(self, digests: Digests, files: Collection[str]) -> None:
+    def __init__(self, digests: Digests, files: Collection[str | None]) -> None:
         self._fingerprint = digests.fingerprint
         self._files = files
 

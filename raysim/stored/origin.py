@@ -195,11 +195,17 @@ def data_paths(simulation: Simulation) -> list[str]:
     """Return the paths of the files whose content a run records by digests, as given and absolute."""
     readers = (getattr(simulation, name) for name in READERS)
     paths = [path for part in readers if part is not None for path in file_paths.paths(part)]
-    if trait(getattr(simulation.model, "model", simulation.model), "from_tokenizer_folder"):
-        # The tokenizer's folder then also holds the network, which no digest of the data covers.
-        network = getattr(getattr(simulation.data, "tokenizer", None), "folder", None)
-        paths = [path for path in paths if path != network]
+    paths = [
+        path for path in paths if path != network_folder(simulation)
+    ]  # no digest of the data covers that
     return [*paths, *(str(Path(path).absolute()) for path in paths)]
+
+
+def network_folder(simulation: Simulation) -> str | None:
+    """Return the tokenizer's folder if a pretrained network is loaded from it too."""
+    if not trait(getattr(simulation.model, "model", simulation.model), "from_tokenizer_folder"):
+        return None
+    return getattr(getattr(simulation.data, "tokenizer", None), "folder", None)
 
 
 # ---- the experiment in the manifests ---------------------------------------------------------------------------------

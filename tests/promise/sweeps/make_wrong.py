@@ -5,6 +5,7 @@ In a checkout of that release, with its own environment:
     tar -czf 81c7064e-wrong.tar.gz -C FOLDER .
 """
 
+import functools
 import os
 import shutil
 import sys
@@ -27,9 +28,9 @@ RATES = "over: {local.optimizer.lr: [0.3, 0.1, 0.01]}"
 ASHA = "scheduler: {name: asha, grace: 2}, concurrent: 1"
 FILES = {
     "budget": f"sweep: {{{RATES}, at: {{bits_up: 130000}}}}",
-    "best": "sweep: {over: {local.optimizer.lr: [10, 20]}, at: best, metric: accuracy}",
+    "best": "sweep: {over: {local.optimizer.lr: [3, 8]}, at: best, metric: accuracy}",
     "edited": "sweep: {over: {local.optimizer: [{name: SGD, momentum: 0.0}, {name: SGD, momentum: 0.9}]}}",
-    "seeds": f"sweep: {{over: {{local.optimizer.lr: [0.3, 0.4, 0.2, 0.5, 0.6], local.batch_size: [8, 32]}}, {ASHA}}}",
+    "seeds": f"sweep: {{over: {{local.optimizer.lr: [0.5, 0.7, 0.6, 0.9, 0.8, 1.0, 1.2]}}, metric: accuracy, {ASHA}}}",
     "unmeasured": "keep: ['*bias']\nevaluation: {test: 0.2, every: 6}\n"
     f"sweep: {{over: {{model.hidden: [[2], [4], [8], [16], [32]]}}, {ASHA}}}",
     "losses": "loss: Focal\nsweep: {over: {loss.gamma: [0.0, 8.0]}}",
@@ -42,14 +43,31 @@ def text(name):
     return f"{base.lstrip()}{FILES[name]}\n"
 
 
+def train(model, loader, lr=0.1, momentum=0.0):
+    optimizer = torch.optim.SGD(model.parameters(), lr, momentum)
+    for x, y in loader:
+        optimizer.zero_grad()
+        torch.nn.functional.cross_entropy(model(x), y).backward()
+        optimizer.step()
+
+
+def network():
+    return torch.nn.Linear(4, 2)
+
+
+def measure(model, loader):
+    return sum(torch.nn.functional.cross_entropy(model(x), y).item() for x, y in loader)
+
+
 def on_loaders(shift=0.0, lr=0.1):
-    """An experiment that exists in Python only, without code whose bytes depend on the version of Python."""
+    """An experiment that exists in Python only. The digests of its code are those of Python 3.11."""
     x = torch.arange(3 * 32 * 4).reshape(3, 32, 4).remainder(7) - 3.0 + shift
     *clients, held = (DataLoader(TensorDataset(part, (part[:, 0] > 0).long()), 16) for part in x)
     return rs.Simulation(
         data=rs.data.Loaders(clients, held),
-        model=rs.models.Linear(),
-        local=rs.Local(rs.optimizers.SGD(lr=lr), steps=2, batch_size=16),
+        model=network,
+        local=rs.Local(train=functools.partial(train, lr=lr)),
+        evaluation=rs.Evaluation(function=measure),
         rounds=2,
     )
 
@@ -60,8 +78,7 @@ def make():
         rs.tuning.sweep(f"{name}.yaml", folder=name)
     rs.tuning.sweep("edited.yaml", overrides=["local.optimizer.lr=1.0"], folder="edited", resume=True)
     rs.tuning.sweep("seeds.yaml", overrides=["sweep.seeds=3"], folder="seeds", resume=True)
-    momenta = [{"name": "SGD", "momentum": momentum} for momentum in (0.0, 0.9)]
-    rs.tuning.sweep(on_loaders(), {"local.optimizer": momenta}, folder="loaders")
+    rs.tuning.sweep(on_loaders(), {"local.train": [{"momentum": 0.0}, {"momentum": 0.9}]}, folder="loaders")
     for folder in Path().glob("*/tune"):
         shutil.rmtree(folder)
     for file in Path().rglob("*"):

@@ -123,3 +123,20 @@ def test_a_target_out_of_reach_of_any_seed_is_none():
     down, calls = search(lambda lr: math.nan)
     assert down.run(1.0, 100) is None
     assert calls[-1][0][0] == pytest.approx(0.25 / 2 ** (3 * stepsize.EXTENSIONS))
+
+
+@pytest.mark.parametrize("horizon", [4, 40, 400])
+def test_the_first_horizon_does_not_change_the_answer(horizon):
+    """The loss rests for 50 rounds, and for 5 rounds more at the best step size than at the others."""
+
+    def run_all(fakes):
+        tables = []
+        for fake in fakes:
+            rest = 55 if fake.lr == 2.0 else 50
+            table = curve(parabola(fake.lr, 2.0, 40), fake.rounds)
+            tables.append(table.assign(loss=table["loss"].shift(rest * (len(table) > 2), fill_value=1.0)))
+        return tables
+
+    found = Search(Fake, Goal("loss", 0.01), (0,), Grid((0.25, 4.0, 5)), 1000, run_all)
+    assert found.run(1.0, horizon) == 2.0
+    assert found.rounds[2.0] == pytest.approx([95])

@@ -1,0 +1,54 @@
+"""How a search is set up does not change the costs that it finds, and torch's optimisers are treated as raysim's."""
+
+import pytest
+
+from tuning.regimes import Regimes
+
+TEXT = """
+data: {name: GaussianRegression, eigenvalues: [1.0, 0.1], examples: 4096, test: 200, noise: 0.0}
+partition: {name: IID, clients: 1}
+model: {name: Linear, bias: false}
+local: {optimizer: {name: SGD, lr: 0.5}, steps: 1, batch_size: 4}
+regimes: {values: [256, 512], target: 0.001, steps: {log_grid: [0.5, 2, 3]}, seeds: 1, noise: false}
+"""
+
+
+def probe(*overrides):
+    return Regimes.from_yaml(TEXT, list(overrides))
+
+
+@pytest.mark.parametrize("override", ["regimes.examples_per_round=51200", "local.steps=100"])
+def test_long_rounds_of_one_client_are_shortened(override):
+    """Its batches then differ, which changes the cost a little."""
+    long = probe(override).run()
+    assert long.table()["iterations"].tolist() == pytest.approx(
+        probe().run().table()["iterations"].tolist(), rel=0.2
+    )
+    assert "fewer local steps" in long.text()
+
+
+def test_a_target_in_the_first_round_of_several_clients_is_not_fitted():
+    found = probe("local.steps=100", "partition.clients=2", "regimes.values=[8,16,32,64]").run()
+    assert found.findings["regimes"].fit is None
+    assert "At 8, 16, 32, 64 the first round reaches the target" in found.text()
+
+
+def test_patience_keeps_its_rounds():
+    with pytest.warns(UserWarning, match="evaluate_every has no effect"):
+        [experiment] = probe("evaluate_every=5", "stop=[{patience: 2}]").variants.values()
+    assert (experiment.evaluate_every, experiment.stop[0].patience) == (1, 10)
+
+
+@pytest.mark.parametrize("optimizer", ["Adam", "'torch.optim:Adam'", "'torch.optim:SGD', momentum: 0.9"])
+def test_lost_state_is_a_warning(optimizer):
+    override = f"local.optimizer={{lr: 0.1, name: {optimizer}}}"
+    with pytest.warns(UserWarning, match="loses its state"):
+        probe(override)
+    probe(override, "local.keep_state=true")
+
+
+@pytest.mark.parametrize("name", ["SGD", "torch.optim:SGD"])
+def test_one_step_of_any_sgd_leaves_the_step_size_to_the_server(name):
+    regimes = probe(f"local.optimizer.name={name}", "rule=FedAdam", "rule.lr=0.1")
+    tried = regimes.at(regimes.variants["regimes"], None, 256, 0.7, 0, 1)
+    assert (tried.rule.server.lr, tried.local.optimizer.lr) == (0.7, 0.5)

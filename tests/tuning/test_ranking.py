@@ -1,0 +1,181 @@
+"""A run ranks by the number that was asked for, and the best experiment gives it. ``test_judge.py`` has histories."""
+
+import math
+
+import numpy as np
+import pandas as pd
+import pytest
+from torch.nn import functional as F
+
+import raysim as rs
+import tuning
+from tests.tuning.parts import LR, defined, refused, shown, tiny
+from tuning.records import Run
+
+pytestmark = pytest.mark.usefixtures("blank_figures")
+ROWS = [
+    {"round": 0, "loss": 9.0, "bits_up": 0, "epsilon": 0.0, "client_loss": 9.0},
+    {"round": 1, "loss": 4.0, "bits_up": 10, "epsilon": 1.0, "noise_scale": 7.0},
+    {"round": 2, "loss": 1.0, "bits_up": 20, "epsilon": 1.5, "client_loss": 2.0},
+    {"round": 3, "loss": 3.0, "bits_up": 30, "epsilon": 1.8, "noise_scale": 5.0},
+    {"round": 4, "loss": 2.0, "bits_up": 40, "epsilon": 2.1, "client_loss": 4.0},
+]
+
+
+@pytest.mark.parametrize(
+    ("metric", "at", "value"),
+    [
+        ("loss", {"bits_up": 30}, 3.0),
+        ("loss", {"bits_up": 29}, 1.0),
+        ("loss", {"bits_up": 9}, math.nan),  # the untrained model does not count
+        ("loss", {"rounds": 1}, 4.0),
+        ("loss", {"round": 99}, 2.0),
+        ("loss", {"epsilon": 2}, 3.0),
+        ("loss", {"last": 2}, 2.5),
+        ("loss", {"last": 9}, 2.5),
+        ("client_loss", {"last": 2}, 3.0),
+        ("client_loss", {"bits_up": 30}, 2.0),
+        ("noise_scale", "last", math.nan),
+        ("noise_scale", {"last": 2}, math.nan),
+        ("noise_scale", {"rounds": 2}, math.nan),
+        ("noise_scale", "best", 5.0),
+    ],
+)
+def test_the_value_of_a_run(metric, at, value):
+    assert Run(0, 0, {}, "finished", ROWS).value(metric, "min", at) == pytest.approx(value, nan_ok=True)
+
+
+def test_divergence_counts_only_within_the_budget():
+    run = Run(0, 0, {}, "diverged", [*ROWS, {"round": 5, "loss": math.nan, "bits_up": 50}])
+    assert run.value("loss", "min", {"bits_up": 45}) == 2.0
+    assert math.isnan(run.value("loss", "min", {"bits_up": 50}))
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        ({"at": {"last": 0}}, "number of evaluations"),
+        ({"at": {"last": 2.5}}, "number of evaluations"),
+        ({"at": {"bits_up": -1}}, "budget"),
+        ({"at": {"bits_up": 1, "rounds": 2}}, "one metric"),
+        ({"at": {"rounds": 2}, "scheduler": "asha"}, "budget.*scheduler: none"),
+        ({"at": {"sim_seconds": 5}}, "no run counts. Known: rounds, .*bits_up"),
+    ],
+)
+def test_refusals(options, said):
+    with refused(said):
+        tuning.sweep(tiny(), {LR: [0.1]}, folder=None, **options)
+
+
+def test_a_study_refuses_a_cost_as_its_target():
+    with refused("bits_up, a cost.*stop"):
+        rs.Study("s", {"one": tiny()}, target={"bits_up": 1000})
+
+
+def test_a_budget_that_some_miss_and_some_do_not_spend():
+    over = {"model.hidden": [[2], [4], [64]], LR: [0.3]}
+    found = tuning.sweep(tiny(model=rs.models.MLP()), over, at={"bits_up": 60_000}, folder=None)
+    table = found.table().set_index("model.hidden")
+    assert table["value_round"].to_dict() == pytest.approx(
+        {"[2]": 3, "[4]": 2, "[64]": math.nan}, nan_ok=True
+    )
+    assert "not measured" in shown(found.printed())
+    assert "no value" in [text.get_text() for text in found.figure().axes[0].texts]
+    notes = " ".join(found.notes())
+    assert "within the budget for hidden=[64]" in notes
+    assert "hidden=[2], lr=0.3 end before" in notes
+    with refused("Raise the budget"):
+        tuning.sweep(tiny(), {LR: [0.1]}, at={"bits_up": 1}, folder=None).best()
+
+
+def test_a_private_run_ends_at_its_budget_with_the_noise_that_it_had():
+    private = tiny(
+        uplink=[rs.privacy.GaussianMechanism(epsilon=8.0, clip=rs.privacy.Clip(1.0), delta=1e-5)], rounds=8
+    )
+    private = private.replaced({"rule.weighting": "uniform"})
+    found = tuning.sweep(private, {LR: [0.1, 0.3]}, at={"epsilon": 5.0}, folder=None)
+    best, last = found.table().iloc[0], found.best().run(None).metrics.iloc[-1]
+    assert 0 < last["round"] == best["value_round"] < 8
+    assert last["loss"] == pytest.approx(best["loss"], rel=1e-5)
+    assert last["epsilon"] <= 5.0
+
+
+# ---- losses that differ ----------------------------------------------------------------------------------------------
+
+
+def scaled(factor):
+    return lambda out, y: factor * F.cross_entropy(out, y, reduction="none")
+
+
+REGRESSION = rs.data.GaussianRegression(eigenvalues=(1.0, 0.5), examples=90, test=30)
+
+
+@pytest.mark.parametrize(
+    ("experiment", "over", "column"),
+    [
+        (tiny(loss=rs.losses.Focal()), {"loss.gamma": [0.0, 16.0]}, "accuracy"),
+        (tiny(evaluation=rs.Evaluation(validation=0.2)), {"loss": [None, "Focal"]}, "val_accuracy"),
+        (tiny(), {"loss": [scaled(1e-3), scaled(1.0)]}, "top1_accuracy"),
+        (tiny(data=REGRESSION, loss=rs.losses.Huber()), {"loss.delta": [1e-3, 1.0]}, "r2"),
+        (
+            tiny(
+                data=REGRESSION,
+                loss=rs.losses.Huber(),
+                evaluation=rs.Evaluation(metrics=[rs.metrics.MeanAbsoluteError()]),
+            ),
+            {"loss.delta": [1e-3, 1.0]},
+            "mean_absolute_error",
+        ),
+    ],
+)
+def test_different_losses_rank_by_what_they_share(experiment, over, column, tmp_path):
+    with pytest.warns(UserWarning, match="loss depends on"):
+        found = tuning.sweep(experiment, over, folder=tmp_path)
+    values = found.table()[column]
+    assert values.iloc[0] == (values.min() if "error" in column else values.max()) != values.iloc[-1]
+    assert found.best().run(None).metrics[column].iloc[-1] == pytest.approx(values.iloc[0])
+    assert "loss depends on" in tuning.Sweep.read(tmp_path).notes()[0]
+
+
+def test_where_nothing_is_shared_the_sweep_warns():
+    def test(model, loader, weight=1.0):
+        return weight * sum(F.cross_entropy(model(x), y).item() for x, y in loader)
+
+    weighted = defined(
+        {"evaluation.function.weight": [1.0, 2.0]}, tiny(evaluation=rs.Evaluation(function=test))
+    )
+    assert "weight may change what the test loss means" in weighted.cautions()[0]
+    target = defined({"loss": ["Focal", None]}, metric="bits_up", at={"loss": 1.0})
+    assert "may not be comparable" in target.cautions()[0]
+    assert defined({"loss": ["Focal"], LR: [0.1, 0.2]}).block.metric == "loss"
+
+
+# ---- null, and numbers that look alike -------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "over",
+    [
+        {"local.batch_size": [8, None, 32]},
+        {"local.batch_size": [8, None, 32], LR: [0.1, 0.5]},
+        {"cohort": [1, 1.0, None], "downlink": [None, "Sign"]},
+        {"local.clip_norm": [None, 1.0], LR: {"uniform": [0.1, 0.2]}},
+        {"local.batch_size": [8, None], "cohort": [None, 2], LR: [0.1]},
+    ],
+)
+def test_null_is_a_value(over, tmp_path):
+    found = tuning.sweep(
+        tiny(rounds=1), over, folder=tmp_path, **({"samples": 2} if "local.clip_norm" in over else {})
+    )
+    table, field = found.table(), next(iter(over))
+    assert not table[list(over)].astype(str).duplicated().any()
+    assert None in table[field].tolist()
+    assert pd.read_parquet(tmp_path / "trials.parquet")[field].isna().any()
+    assert "null" in shown(found.printed())
+    assert "nan" not in shown(found.printed())
+    for figure in (found.figure(), found.figure(parallel=True)):
+        labels = [text.get_text() for text in figure.findobj(lambda thing: hasattr(thing, "get_text"))]
+        assert any(label.endswith("null") for label in labels)
+        assert "nan" not in labels
+    for image in found.figure().axes[0].images:
+        assert sorted(np.ma.compressed(image.get_array())) == pytest.approx(sorted(table["loss"]))
