@@ -273,8 +273,7 @@ class Ending:
             totals: the run's total costs, including this round.
         """
         for name, limit in self.budgets:
-            rounding = 1e-8 * limit if name == "sim_seconds" else 0
-            if totals.get(name, 0) > limit + rounding:
+            if totals.get(name, 0) > with_rounding(name, limit):
                 self.reason = _spent(name, limit, totals["round"] - 1)
                 self.last = totals["round"] - 1, self.reason
                 return False
@@ -330,6 +329,14 @@ class Ending:
         other.see(numbers)
         return bool(other.reason)
 
+    def may_end_after(self, totals: Mapping[str, Any]) -> bool:
+        """Return whether two more rounds of the mean cost would exceed a budget, so that this one may be the last.
+
+        Unlike ``near``, this depends on the totals alone, and so is the same after an interruption.
+        """
+        growth = 1 + 2 / max(1, totals["round"])
+        return any(totals.get(name, 0) * growth > limit for name, limit in self.budgets if name != "seconds")
+
     def _why(self, i: int, rule: Stop, signed: float, round: int, mode: Mode) -> str:
         """Return why a rule on a metric ends the run, or "".
 
@@ -368,6 +375,11 @@ class Ending:
                 f"Simulation.stop watches {' and '.join(sorted(map(repr, self._missing)))}, which this run does not "
                 f"measure. Known: {known}."
             )
+
+
+def with_rounding(cost: str, limit: float) -> float:
+    """Return the largest total that is within a budget: simulated seconds are a sum of rounded numbers."""
+    return limit * (1 + 1e-8) if cost == "sim_seconds" else limit
 
 
 def unheard(simulation: Experiment) -> str:

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from raysim import spec
-from raysim.core.plugin import ConfigError
+from raysim.core.plugin import ConfigError, Plugin
+from raysim.data import Loaders
 from raysim.files.file_paths import located, whole
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at
@@ -42,6 +43,31 @@ def read_spaces(base: Simulation, over: dict[str, Any], folder: Path | None) -> 
     """
     untyped = {path: spaces.read(path, written, lambda ends: ends) for path, written in over.items()}
     return {path: _read_space(path, over[path], _find_fields(base, path, untyped), folder) for path in over}
+
+
+def with_changes(base: Simulation, values: dict[str, Any]) -> Simulation:
+    """Return an experiment with values by dotted path. A class or function has fields only once it is a part."""
+    has_inner = lambda path: any(other.startswith(f"{path}.") for other in values)
+    is_code = lambda value: callable(value) and not isinstance(value, Plugin)
+    code = {path: value for path, value in values.items() if is_code(value) and has_inner(path)}
+    if code:
+        base = spec.changed(base, code)
+    return spec.changed(base, {path: value for path, value in values.items() if path not in code})
+
+
+def require_effect(experiment: Simulation, varied: dict[str, Space]) -> None:
+    """Refuse to vary what only declares the work of a training function, unless time or the function depend on it."""
+    train = experiment.local.train
+    if train is None or train.takes_client or experiment.devices or not experiment.rule.waits:
+        return
+    declared = ["local.steps", "local.epochs"]
+    if isinstance(experiment.data, Loaders):
+        declared.append("local.batch_size")
+    for path in (path for path in declared if path in varied and varied[path].size > 1):
+        raise ConfigError(
+            f"sweep.over.{path} would have no effect: the function in Local.train and its loader decide that. Give "
+            "the function such a parameter, and vary local.train.NAME; for batches, vary the loaders in data."
+        )
 
 
 def _read_space(path: str, written: Any, fields: list[_Field], folder: Path | None) -> Space:
@@ -94,5 +120,5 @@ def _find_field(base: Simulation, path: str, parts: dict[str, Any], firsts: dict
 
 def _try_change(base: Simulation, values: dict[str, Any]) -> Simulation | None:
     with contextlib.suppress(ConfigError):
-        return spec.changed(base, values) if values else base
+        return with_changes(base, values) if values else base
     return None

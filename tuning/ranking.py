@@ -13,6 +13,7 @@ from typing import Any
 from raysim.core.plugin import ConfigError, shown
 from raysim.report import targets, units
 from raysim.report.columns import known
+from raysim.stopping import with_rounding
 
 At = str | dict[str, float]
 """"last", "best", {"last": N}, a budget such as {"bits_up": 1e9}, or a target such as {"accuracy": 0.9}."""
@@ -49,6 +50,12 @@ def picks_round(at: At) -> bool:
 
 def require_at(at: dict[str, float]) -> None:
     """Refuse a mapping that is no number of evaluations, budget or target."""
+    if len(at) == 1 and target_of(at) and units.direction(*at) is None:
+        raise ConfigError(
+            f"sweep.at is {shown(at)}. Write last, best, {{last: 5}} for the mean of five evaluations, a budget such as "
+            "{bits_up: 1e9}, or a target such as {accuracy: 0.9}; only losses, accuracies and usual metrics can be "
+            "targets."
+        )
     if len(at) != 1 or target_of(at):
         targets.require_target("sweep.at", at)
         return
@@ -109,7 +116,9 @@ def deciding_rows(rows: Sequence[Row], metric: str, mode: str, at: At) -> list[R
         at: see ``At``.
     """
     if budget := budget_of(at):
-        return [row for row in evaluations(rows, metric) if number(row, budget[0]) <= budget[1]][-1:]
+        return [row for row in evaluations(rows, metric) if number(row, budget[0]) <= with_rounding(*budget)][
+            -1:
+        ]
     if target := target_of(at):
         [(column, value)] = target.items()
         values = [number(row, column) for row in rows]

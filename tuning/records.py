@@ -15,6 +15,7 @@ from pydantic import TypeAdapter, ValidationError
 from raysim.core.plugin import ConfigError
 from raysim.evaluation.evaluation import Evaluation
 from raysim.report.units import Mode, direction, label, shown
+from raysim.stopping import with_rounding
 from raysim.stored.manifest import FORMAT, Damaged, parse_json, trial_digest
 
 from .ranking import At, Row, budget_of, deciding_rows, mean_of, number, reached, target_of
@@ -81,7 +82,11 @@ class Run:
     def status_at(self, at: At) -> str:
         """Return the status that counts for the rank: what happens after a budget is spent does not."""
         budget = budget_of(at)
-        is_beyond = budget is not None and bool(self.rows) and number(self.rows[-1], budget[0]) > budget[1]
+        is_beyond = (
+            budget is not None
+            and bool(self.rows)
+            and number(self.rows[-1], budget[0]) > with_rounding(*budget)
+        )
         return "finished" if is_beyond and self.status == "diverged" else self.status
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import math
+import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -45,7 +47,15 @@ class Verdict:
         return tuple(
             filter(
                 None,
-                (self._explanation, self.tie(), *self._edges(), self._close(), self._own(), *self._rounds()),
+                (
+                    self._explanation,
+                    *self._replaced(),
+                    self.tie(),
+                    *self._edges(),
+                    self._close(),
+                    self._own(),
+                    *self._rounds(),
+                ),
             )
         )
 
@@ -55,6 +65,14 @@ class Verdict:
         if not tied:
             return ""
         return f"A tie: the {units.label(self._metric)} is the same for {self._listed(tied)}. The first is taken."
+
+    def _replaced(self) -> Iterator[str]:
+        """The varied fields that the table also shows inside a varied part, with a value that did not apply."""
+        points = list(self._points.values())
+        for outer, inner in itertools.permutations(points[0], 2):
+            shown = re.compile(rf"[( ]{re.escape(inner.rpartition('.')[2])}=")
+            if inner.startswith(f"{outer}.") and any(shown.search(str(point[outer])) for point in points):
+                yield f"The values of {inner} replace those inside {outer}."
 
     def _edges(self) -> Iterator[str]:
         best = self._rows[0]

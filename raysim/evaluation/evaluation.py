@@ -37,7 +37,8 @@ class Evaluation(Plugin):
             words. Those of the last model also begin with ``client_``, to compare methods.
         clients: the clients to measure, as a number or a share, always the same ones; None measures all.
         every: rounds between measurements of clients, which happen at the next evaluation of the server's model; None
-            measures at every evaluation. Clients are always measured after the last round.
+            measures at every evaluation. Clients are also measured after the last round, and when a budget is nearly
+            spent.
         statistics: batch normalisation in the server's model uses the clients' running statistics ("averaged"), or
             those of all training examples at that model ("reestimated"), which costs one more pass over them for each
             such layer.

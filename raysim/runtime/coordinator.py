@@ -375,9 +375,13 @@ class Coordinator:
             self.server = self.evaluator.with_layers(self.server)
 
     def _ends(self, numbers: Mapping[str, float]) -> bool:
-        """Return whether the run ends with an evaluation that gives these numbers."""
+        """Return whether the run may end with an evaluation that gives these numbers.
+
+        That a budget ends it shows only in the next round, when this row has been written.
+        """
+        totals = self._totals()
         last = self.server.round == self.simulation.rounds
-        return last or self.ending.ends_with({**self._totals(), **numbers})
+        return last or self.ending.may_end_after(totals) or self.ending.ends_with({**totals, **numbers})
 
     def evaluated(
         self, numbers: Mapping[str, float], clients: Clients | Arrivals | None, round: int | None = None

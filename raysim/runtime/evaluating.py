@@ -152,7 +152,7 @@ class Evaluator:
 
         Args:
             server: the server with the model.
-            ends: given the model's metrics, returns whether the run ends in this round.
+            ends: given the model's metrics, returns whether the run may end in this round.
         """
         while self._pending_warnings:
             warnings.warn(self._pending_warnings.pop(0), stacklevel=2)

@@ -74,7 +74,7 @@ MEASURING = {
     "validation": {"evaluation": {"validation": 0.25}},
     "personal": {"keep": ["*bias"], "evaluation": {"test": 0.25, "every": 3}},
 }
-STOPS = [[], [], [{"target": {"accuracy": 0.7}}], [{"client_updates": 13}]]
+STOPS = [[], [], [], [{"target": {"accuracy": 0.7}}], [{"client_updates": 13}], [{"bits_up": 9000}]]
 MOMENTA = [{"momentum": momentum} for momentum in (0.0, 0.9, 0.5)]
 LISTS = {
     LR: [0.03, 0.3, 1e38, 0.1],

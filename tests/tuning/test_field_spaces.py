@@ -2,9 +2,11 @@
 
 import numpy as np
 import pytest
+import torch
 from torch import nn
 
 import raysim as rs
+from tests.promise.sweeps.make_wrong import on_loaders
 from tests.tuning.parts import LR, TEXT, defined, refused, tiny
 from tuning.definition import SweepDefinition
 
@@ -61,6 +63,29 @@ def test_a_path_is_refused_if_one_of_the_parts_lacks_it():
     proximal = tiny(rule=rs.rules.FedProx(mu=0.1))
     with refused(r"with rule=Scaffold: .*no field 'rule\.mu'"):
         defined({"rule": ["FedProx", "Scaffold"], "rule.mu": [0.1]}, proximal)
+
+
+def test_classes_get_the_fields_that_are_varied_inside_them():
+    definition = defined({"local.optimizer": [torch.optim.SGD, torch.optim.Adam], LR: [0.5]})
+    optimizers = [definition.simulation(point).local.optimizer for point in definition.points]
+    assert [(type(each).thing, each.lr) for each in optimizers] == [
+        (torch.optim.SGD, 0.5),
+        (torch.optim.Adam, 0.5),
+    ]
+
+
+def test_a_value_that_another_replaces_is_named():
+    over = {"rule": [rs.rules.FedProx(mu=1.0)], "rule.mu": [0.5]}
+    assert (
+        "rule.mu replace those inside rule" in rs.tuning.sweep(tiny(rounds=1), over, folder=None).notes()[0]
+    )
+
+
+@pytest.mark.parametrize("path", ["local.epochs", "local.batch_size"])
+def test_what_a_training_function_ignores_cannot_be_varied(path):
+    with refused(f"{path} would have no effect"):
+        defined({path: [1, 2]}, on_loaders())
+    defined({path: [1, 2]}, on_loaders().replaced({"local.epochs": 1}, devices=rs.Devices(step_seconds=1.0)))
 
 
 def test_only_the_files_that_are_varied_need_to_exist(tmp_path):

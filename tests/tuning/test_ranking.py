@@ -54,6 +54,7 @@ def test_divergence_counts_only_within_the_budget():
 @pytest.mark.parametrize(
     ("options", "said"),
     [
+        ({"at": {"mean": 3}}, "Write last, best"),
         ({"at": {"last": 0}}, "number of evaluations"),
         ({"at": {"last": 2.5}}, "number of evaluations"),
         ({"at": {"bits_up": -1}}, "budget"),
@@ -86,6 +87,19 @@ def test_a_budget_that_some_miss_and_some_do_not_spend():
     assert "hidden=[2], lr=0.3 end before" in notes
     with refused("Raise the budget"):
         tuning.sweep(tiny(), {LR: [0.1]}, at={"bits_up": 1}, folder=None).best()
+
+
+@pytest.mark.parametrize("bits", [130_000, 260_000, 330_000])
+def test_clients_are_measured_where_a_budget_ends_the_run(bits):
+    personal = tiny(keep=["*bias"], evaluation=rs.Evaluation(test=0.2, every=3), rounds=9)
+    best = (
+        tuning.sweep(personal.replaced(stop=[rs.Stop(bits_up=bits)]), {LR: [0.1]}, folder=None)
+        .table()
+        .iloc[0]
+    )
+    single = personal.replaced(rounds=int(best["rounds_done"])).run(None).metrics
+    assert best["rounds_done"] % 3
+    assert best["client_loss"] == single["client_loss"].iloc[-1]
 
 
 def test_a_private_run_ends_at_its_budget_with_the_noise_that_it_had():
