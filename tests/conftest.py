@@ -72,6 +72,8 @@ def pytest_configure(config):
         "after a client's",
     ):
         config.addinivalue_line("filterwarnings", f"ignore:.* no effect.? {reason}:UserWarning")
+    # Ray Tune leaves the logs of interrupted trials to the garbage collector, which may run in any later test.
+    config.addinivalue_line("filterwarnings", "ignore:unclosed file .*driver_artifacts:ResourceWarning")
 
 
 LONGEST = ("test_fused.py", "test_pairs.py", "test_fused_images.py", "test_fused_tokens.py")

@@ -52,8 +52,8 @@ def require_at(at: dict[str, float]) -> None:
     """Refuse a mapping that is no number of evaluations, budget or target."""
     if len(at) == 1 and target_of(at) and units.direction(*at) is None:
         raise ConfigError(
-            f"sweep.at is {shown(at)}. Write last, best, {{last: 5}} for the mean of five evaluations, a budget such as "
-            "{bits_up: 1e9}, or a target such as {accuracy: 0.9}; only losses, accuracies and usual metrics can be "
+            f"sweep.at is {shown(at)}. Write last, best, {{last: 5}} for the mean of five evaluations, a budget such "
+            "as {bits_up: 1e9}, or a target such as {accuracy: 0.9}; only losses, accuracies and usual metrics can be "
             "targets."
         )
     if len(at) != 1 or target_of(at):

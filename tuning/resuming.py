@@ -105,10 +105,8 @@ def fitting(
         )
         return [run for run in placed if run.trial >= 0]
     _warn_of_repeated(ended, placed, records, folder)
-    is_same = not (changes or stored.block_changes() or is_reranked) and _values_by_run(
-        placed
-    ) == _values_by_run(ended)
-    return None if is_same else placed
+    is_same_sweep = not (changes or stored.block_changes() or is_reranked)
+    return None if is_same_sweep and _values_by_run(placed) == _values_by_run(ended) else placed
 
 
 def _values_by_run(runs: list[Run]) -> dict[tuple[int, int], str]:

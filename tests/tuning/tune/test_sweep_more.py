@@ -1,11 +1,16 @@
 """Sweeps through Ray Tune that go on with more values or samples, or where Ray's own notes cannot be read."""
 
+import signal
+from unittest import mock
+
+import numpy as np
 import pytest
 import ray
 
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, Counting, refused, tiny, training
+from tuning.tune.callbacks import Sink
 
 pytestmark = [pytest.mark.slow, pytest.mark.ray]
 
@@ -70,3 +75,42 @@ def test_a_sweep_gives_up_on_a_busy_cluster_and_resumes_with_a_smaller_placement
         assert not run(1, resume=True).missing()
     finally:
         ray.util.remove_placement_group(other_work)
+
+
+def test_a_search_asks_for_room_for_its_random_trials_and_then_waits_for_results(ray_session):
+    pytest.importorskip("optuna")
+    earlier, waiting = set(ray.util.placement_group_table()), []
+
+    def count(line):
+        groups = ray.util.placement_group_table().items()
+        waiting.append(sum(group["state"] == "PENDING" for id, group in groups if id not in earlier))
+
+    one_at_a_time = tiny(rounds=1, placement=rs.Placement(threads=3))
+    over = {LR: {"log_uniform": [0.01, 1]}}
+    found = tuning.sweep(one_at_a_time, over, search="optuna", samples=14, folder=None, tell=count)
+    assert len(found.table()) == 14
+    assert waiting[0] >= 8
+    assert max(waiting[-5:]) <= 2
+
+
+def test_checkpoints_of_other_data_are_not_continued(ray_session, tmp_path):
+    """No run has ended, and sweep.yaml does not show the change: only Ray Tune's snapshot is of the old file."""
+
+    def write(seed):
+        x = np.random.default_rng(seed).standard_normal((30, 4)).astype(np.float32)
+        np.savez(tmp_path / "a.npz", x_train=x, y_train=x.argmax(1), x_test=x, y_test=x.argmax(1))
+
+    def interrupt(self, trial, result, take=Sink.take):
+        take(self, trial, result)
+        if result["round"] == 2:
+            signal.raise_signal(signal.SIGINT)
+
+    experiment, over = tiny(rounds=20), {"data": [rs.data.Npz(str(tmp_path / "a.npz"))]}
+    write(0)
+    with mock.patch.object(Sink, "take", interrupt), pytest.raises(KeyboardInterrupt):
+        tuning.sweep(experiment, over, how="tune", folder=tmp_path / "s")
+    assert list(tmp_path.glob("s/tune/*/checkpoint_*"))
+    write(1)
+    [resumed] = tuning.sweep(experiment, over, how="tune", folder=tmp_path / "s", resume=True).runs
+    single = experiment.replaced(data=over["data"][0]).run(None).metrics
+    assert [row["loss"] for row in resumed.rows] == pytest.approx(single["loss"].tolist())

@@ -57,6 +57,15 @@ def test_a_population_goes_on_from_its_best(ray_session, tmp_path):
 
 
 @pytest.mark.slow
+def test_a_population_is_compared_only_where_its_clients_are_measured(ray_session):
+    personal = tiny(keep=["*bias"], evaluation=rs.Evaluation(test=0.2, every=4), rounds=6)
+    found = tuning.sweep(personal, {LR: [0.3, 1e-4]}, scheduler={"name": "pbt", "every": 1}, folder=None)
+    runs = {run.trial: run for run in found.runs}
+    assert runs[1].rows[:5] == runs[0].rows[:5]  # the better one's, up to the only comparison
+    assert {round for run in found.runs for round, _ in run.history} <= {0, 4}
+
+
+@pytest.mark.slow
 def test_a_trial_that_is_replaced_while_it_writes_a_checkpoint_runs_to_its_end(
     ray_session, tmp_path, monkeypatch
 ):
