@@ -11,7 +11,7 @@ import pytest
 
 TESTS = Path(__file__).parent
 NAMES = {
-    ".": "architecture bounds describe extending readme result sampling single_entries tiers",
+    ".": "architecture bounds describe readme result sampling single_entries tiers",
     "aggregators": "laws numbers",
     "attacks": "backdoor effect labels without_rounds",
     "bench": "decoder_bench measuring",

@@ -184,7 +184,7 @@ def read(path: str, written: Any, whole: Callable[[bool], bool]) -> Space:
 
 def _as_python(values: Sequence[Any] | np.ndarray) -> tuple[Any, ...]:
     """NumPy's numbers, as from ``np.logspace``, would reach tables and files as opaque objects."""
-    if len(values) > EXPERIMENTS:
+    if len(values) > EXPERIMENTS and not isinstance(values, (list, tuple)):  # a range costs nothing to write
         raise ConfigError(f"has {len(values):,} values; at most {EXPERIMENTS:,} are allowed. Use fewer.")
     entries = values.tolist() if isinstance(values, np.ndarray) else values
     return tuple(entry.item() if isinstance(entry, np.generic) else entry for entry in entries)

@@ -206,13 +206,23 @@ def imported_on_pages(root: Path) -> Iterator[tuple[Path, str, str]]:
         yield from ((file, module, "") for module in re.findall(r"\bimport (raysim\.[\w.]*\w)", text))
 
 
+def _contents(module: str) -> dict[str, object]:
+    """Nothing for a module that needs a package which the first tier lacks. Record a release with the extra dev."""
+    try:
+        return vars(importlib.import_module(module))
+    except ModuleNotFoundError as error:
+        if str(error.name).partition(".")[0] in PACKAGES:
+            raise
+        return {}
+
+
 def met(root: Path) -> Iterator[tuple[str, str]]:
     """Module and name of what is met without an export: errors, and classes that public things return or hold."""
     returned = {
         (_home(name, thing.__module__), name) for thing in public_things() for name in _returned(thing)
     }
     for module in modules_of(root):
-        for name, thing in vars(importlib.import_module(module)).items():
+        for name, thing in _contents(module).items():
             own = name[0] != "_" and inspect.isclass(thing) and thing.__module__ == module
             if (
                 own

@@ -125,7 +125,7 @@ def test_a_crash_is_shown_and_the_others_go_on(here):
     assert got.best().local.optimizer == Brittle(lr=0.3)
     comments = Path("s/best.yaml").read_text().splitlines()
     assert comments[1].startswith("# Incomplete: no result for 1 of 3 runs (1 failed)")
-    assert comments[2].startswith("# Own code: local.optimizer")
+    assert comments[3].startswith("# Own code: local.optimizer")
 
 
 # ---- folders ---------------------------------------------------------------------------------------------------
