@@ -51,7 +51,7 @@ class Best:
             return experiment
         return _end_at(experiment, self._rows[-1])
 
-    def heading(self) -> str:
+    def describe_result(self) -> str:
         """Return its values and its result in one line."""
         block, seeds, runs = self._definition.block, len(self._definition.seeds), len(self._runs)
         mean, sd = self._row[block.metric], self._row[f"{block.metric}_sd"]

@@ -51,7 +51,7 @@ from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
 from . import comparable, ranking, spaces
-from .field_spaces import read_spaces, require_effect, with_changes
+from .field_spaces import read_spaces, with_changes
 from .processes import on_workers
 from .records import Run, by_validation
 from .spaces import KINDS, Listed, Range, label
@@ -277,7 +277,6 @@ class SweepDefinition:
         """Build every known configuration, and return one for each way in which their models are measured."""
         kinds: list[tuple[Any, Simulation]] = []
         for each in self.known_experiments():
-            require_effect(each, self.spaces)
             way = each.evaluation, each.evaluate_every, each.loss, is_personal(each), tests_clients(each)
             if not any(same(way, other) for other, _ in kinds[-_RECENT:]):
                 kinds.append((way, each))

@@ -102,12 +102,12 @@ def _record_of(
         return None
     now = record.data.get("data")
     if (
-        run.data
-        and run.data != now
-        and not _warn_if_misread(experiment.data, run.data, run.format, stored.folder)
+        not run.data
+        or run.data == now
+        or _warn_if_misread(experiment.data, run.data, run.format, stored.folder)
     ):
-        return replace(record, data={**record.data, "data": run.data})
-    return record
+        return record
+    return replace(record, data={**record.data, "data": run.data})
 
 
 def _decode(path: str, coded: Any, *sweeps: SweepDefinition) -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -17,6 +18,8 @@ from raysim.stored.effects import field_of
 
 from . import spaces
 from .spaces import Listed, Range, Space, label
+
+_DECLARED = ("local.steps", "local.epochs", "local.batch_size")
 
 
 class _Field(NamedTuple):
@@ -55,19 +58,24 @@ def with_changes(base: Simulation, values: dict[str, Any]) -> Simulation:
     return spec.changed(base, {path: value for path, value in values.items() if path not in code})
 
 
-def require_effect(experiment: Simulation, varied: dict[str, Space]) -> None:
-    """Refuse to vary what only declares the work of a training function, unless time or the function depend on it."""
+def require_effect(experiments: Iterable[Simulation], varied: dict[str, Space]) -> None:
+    """Refuse to vary a field that none of a sweep's experiments would follow."""
+    paths = [path for path in _DECLARED if path in varied and varied[path].size > 1]
+    runs = list(experiments) if paths else []
+    for path in paths:
+        if runs and all(_only_declares(each, path) for each in runs):
+            raise ConfigError(
+                f"sweep.over.{path} would have no effect: the function in Local.train and its loader decide that. "
+                "Give the function such a parameter, and vary local.train.NAME; for batches, vary the loaders in data."
+            )
+
+
+def _only_declares(experiment: Simulation, path: str) -> bool:
+    """Return whether a field only declares a training function's work, and neither time nor the function reads it."""
     train = experiment.local.train
     if train is None or train.takes_client or experiment.devices or not experiment.rule.waits:
-        return
-    declared = ["local.steps", "local.epochs"]
-    if isinstance(experiment.data, Loaders):
-        declared.append("local.batch_size")
-    for path in (path for path in declared if path in varied and varied[path].size > 1):
-        raise ConfigError(
-            f"sweep.over.{path} would have no effect: the function in Local.train and its loader decide that. Give "
-            "the function such a parameter, and vary local.train.NAME; for batches, vary the loaders in data."
-        )
+        return False
+    return path != "local.batch_size" or isinstance(experiment.data, Loaders)
 
 
 def _read_space(path: str, written: Any, fields: list[_Field], folder: Path | None) -> Space:

@@ -135,7 +135,7 @@ def _is_varied(change: spec.Difference, varied: set[str]) -> bool:
 def _require_same(changes: list[spec.Difference], stored: StoredSweep) -> str:
     """Refuse a change that no run survives, which is likely a mistake. Return a description of added rounds, or ""."""
     longer, folder = "", stored.folder
-    for change in (change for change in changes if not _is_varied(change, stored.varied)):
+    for change in (change for change in changes if not _is_varied(change, stored.varied_fields)):
         if change.path == "rounds" and isinstance(change.was, int) and change.was < change.now:
             longer = str(change)
         elif isinstance(change, DataChange):

@@ -50,7 +50,7 @@ class StoredSweep:
         return _block_in(self.there)
 
     @property
-    def varied(self) -> set[str]:
+    def varied_fields(self) -> set[str]:
         """The fields that either sweep varies."""
         return {*self.new.spaces, *(self.written.over if self.written else ())}
 

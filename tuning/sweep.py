@@ -38,6 +38,7 @@ from . import resuming, table as tables
 from .best import Best, NoBest as NoBest, why_no_best
 from .definition import SweepDefinition, read_block
 from .earlier_sweeps import warn_of_wrong_table
+from .field_spaces import require_effect
 from .progress import Watch, logged
 from .records import Run, tested
 from .sweep_folder import Folder
@@ -178,6 +179,9 @@ class Sweep:
         tell: Callable[[str], Any] | None = None,
     ) -> Sweep:
         """Run the remaining runs; see ``sweep`` for the arguments."""
+        require_effect(
+            self.definition.known_experiments(), self.definition.spaces
+        )  # a stored one still opens
         if self.folder is None:
             with like_ctrl_c(), tempfile.TemporaryDirectory(prefix="raysim-sweep-") as place:
                 self._run(Folder(Path(place)), progress, tell)
@@ -285,7 +289,9 @@ class Sweep:
         """Return the best experiment as a file for ``raysim run``, with its result in the first lines."""
         best = Best(self._ended(), self.definition)
         experiment = best.experiment().replaced(name=f"{self.definition.name}-best")
-        notes = filter(None, (best.heading(), self.missing(), *best.describe_experiment(), *self.notes()))
+        notes = filter(
+            None, (best.describe_result(), self.missing(), *best.describe_experiment(), *self.notes())
+        )
         comments = "".join(f"# {' '.join(note.split())}\n" for note in notes)
         return comments + origin.experiment_text(experiment)
 

@@ -49,7 +49,7 @@ class Verdict:
                 None,
                 (
                     self._explanation,
-                    *self._replaced(),
+                    *self._overridden_values(),
                     self.tie(),
                     *self._edges(),
                     self._close(),
@@ -66,7 +66,7 @@ class Verdict:
             return ""
         return f"A tie: the {units.label(self._metric)} is the same for {self._listed(tied)}. The first is taken."
 
-    def _replaced(self) -> Iterator[str]:
+    def _overridden_values(self) -> Iterator[str]:
         """The varied fields that the table also shows inside a varied part, with a value that did not apply."""
         points = list(self._points.values())
         for outer, inner in itertools.permutations(points[0], 2):

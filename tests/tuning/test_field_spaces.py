@@ -9,6 +9,7 @@ import raysim as rs
 from tests.promise.sweeps.make_wrong import on_loaders
 from tests.tuning.parts import LR, TEXT, defined, refused, tiny
 from tuning.definition import SweepDefinition
+from tuning.field_spaces import require_effect
 
 
 def network(width=32, scale=1.0, noise=0, depth=None, widths=(4, 4), dropout: float = 0):
@@ -84,8 +85,11 @@ def test_a_value_that_another_replaces_is_named():
 @pytest.mark.parametrize("path", ["local.epochs", "local.batch_size"])
 def test_what_a_training_function_ignores_cannot_be_varied(path):
     with refused(f"{path} would have no effect"):
-        defined({path: [1, 2]}, on_loaders())
-    defined({path: [1, 2]}, on_loaders().replaced({"local.epochs": 1}, devices=rs.Devices(step_seconds=1.0)))
+        rs.tuning.sweep(on_loaders(), {path: [1, 2]}, folder=None)
+    timed = defined(
+        {path: [1, 2]}, on_loaders().replaced({"local.epochs": 1}, devices=rs.Devices(step_seconds=1.0))
+    )
+    require_effect(timed.known_experiments(), timed.spaces)
 
 
 def test_only_the_files_that_are_varied_need_to_exist(tmp_path):

@@ -208,7 +208,7 @@ def _advice(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
 def _no_regimes(regimes: RegimesResult, found: Finding, values: Sequence[int]) -> str:
     needed = regimes.sizes(found) + 2
     if found.fit is None:
-        usable = len(found.measured)
+        usable = len(found.usable_values)
         return f"No regimes: too few values for a fit, {usable} reached the target and {needed} are needed."
     if regimes.block.seeds == 1:
         return "No regimes: with one seed the measurements scatter too much, or they follow another curve."
@@ -280,7 +280,7 @@ def _short_rounds(found: Finding) -> str:
 
 def _first_rounds(found: Finding) -> str:
     """Values whose costs are only known to be below that of one round."""
-    early = ", ".join(str(value) for value in sorted(found.best) if value not in found.measured)
+    early = ", ".join(str(value) for value in sorted(found.best) if value not in found.usable_values)
     return early and (
         f"At {early} the first round reaches the target, so the cost there is at most that of one "
         "round, and is left out of the fit. Choose a harder target."

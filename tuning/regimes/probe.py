@@ -302,9 +302,11 @@ class Regimes:
     def _judge(self, found: Finding, each: Each) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
-        if len(found.measured) >= sizes + 2:
-            costs = [self.result.cost(found, v) for v in found.measured]
-            found.fit = fits.fit(found.measured, costs, sizes, block.level, self.result.in_tokens(found) or 1)
+        if len(found.usable_values) >= sizes + 2:
+            costs = [self.result.cost(found, v) for v in found.usable_values]
+            found.fit = fits.fit(
+                found.usable_values, costs, sizes, block.level, self.result.in_tokens(found) or 1
+            )
         if block.noise and values and block.along != "local_steps":
             lr, rounds, _ = found.best[values[0]]
             seed = found.simulation.seed

@@ -52,7 +52,7 @@ class Finding:
     shortened: dict[int, int] = field(default_factory=dict)
 
     @property
-    def measured(self) -> list[int]:
+    def usable_values(self) -> list[int]:
         """The values whose target falls after the first round, within which its place could only be guessed."""
         return sorted(value for value, (_, rounds, _) in self.best.items() if rounds.max() > 1)
 
