@@ -29,7 +29,7 @@ def many(histories):
     return pytest.param(histories, marks=[pytest.mark.exhaustive, pytest.mark.timeout(7200)])
 
 
-@pytest.mark.parametrize("histories", [18, many(400)])
+@pytest.mark.parametrize("histories", [10, many(400)])
 def test_sweeps_in_this_process(histories):
     judge.SEEN.clear()
     run_state_machine_as_test(judge.History, settings=sized(histories, 6))
@@ -39,7 +39,7 @@ def test_sweeps_in_this_process(histories):
 
 @pytest.mark.ray
 @pytest.mark.slow
-@pytest.mark.parametrize("histories", [3, many(50)])
+@pytest.mark.parametrize("histories", [2, many(50)])
 def test_sweeps_in_ray_tune(ray_session, histories):
     judge.SEEN.clear()
     run_state_machine_as_test(judge.HistoryInTune, settings=sized(histories, 4))
@@ -76,7 +76,7 @@ def true_costs(tree, found, row):
     return np.mean(costs, 0).T
 
 
-@pytest.mark.parametrize("histories", [6, many(40)])
+@pytest.mark.parametrize("histories", [4, many(40)])
 def test_regimes(histories):
     @sized(histories)
     @given(

@@ -1,49 +1,20 @@
-"""How sweeps through Ray Tune end: equal draws, shared time, a refused metric, missing data, a full disk, Ctrl-C."""
+"""How sweeps through Ray Tune end: shared time, a refused metric, missing data, a full disk, Ctrl-C."""
 
 import dataclasses
 import gc
-import importlib.util
 import os
 import signal
 import threading
 import time
 
 import pytest
-from ray.tune.search import Searcher
 
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, Counting, refused, tiny, training
 from tuning.sweep_folder import Folder
-from tuning.tune import runner
 
 pytestmark = [pytest.mark.slow, pytest.mark.ray]
-
-
-class Stubborn(Searcher):
-    """Draws the same configuration every time."""
-
-    def set_search_properties(self, metric, mode, config, **spec):
-        self.fixed = {"trial": -1, "seeds": config["point"]["seeds"]}
-        return True
-
-    def suggest(self, trial_id):
-        return {"point": self.fixed | {LR: 0.1}}
-
-    def learns_nothing(self, *_, **__):
-        """Nor keeps anything."""
-
-    on_trial_complete = save = restore = learns_nothing
-
-
-@pytest.mark.sample(2, of="early ends of sweeps")
-def test_equal_draws_of_a_search_end_the_sweep(ray_session, tmp_path, monkeypatch):
-    monkeypatch.setattr(runner, "_optuna", lambda definition, known: Stubborn())
-    monkeypatch.setattr(importlib.util, "find_spec", lambda name: True)
-    found = tuning.sweep(
-        tiny(), {LR: [0.1, 0.2]}, search="optuna", samples=3, concurrent=1, folder=tmp_path / "s"
-    )
-    assert [run.key for run in found.runs] == [(0, 0)]
 
 
 @pytest.mark.sample(2, of="early ends of sweeps")

@@ -78,6 +78,7 @@ if TYPE_CHECKING:
 
 
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds; later ones follow from the value before
+AIM = 10  # rounds to the target, once rounds are shortened
 MARGIN = 1.15
 NOISE_BATCH = 64  # examples in a batch of the noise scale, unless all values are smaller
 
@@ -289,9 +290,9 @@ class Regimes:
             rounds = math.inf if lr is None else float(search.rounds[lr].mean())
             if lr is None or rounds >= FEW_ROUNDS or steps == 1 or not may_shorten_rounds(block, simulation):
                 return search, lr
-            found.shortened[value] = max(1, int(steps * rounds / (2 * FEW_ROUNDS)))
+            found.shortened[value] = max(1, int(steps * rounds / AIM))
             limit = limit * steps // found.shortened[value]
-            guess, horizon = lr, 4 * FEW_ROUNDS
+            guess, horizon = lr, 2 * AIM
 
     def _at(self, found: Finding, value: int, lr: float, seed: int, rounds: int) -> Simulation:
         """Return the experiment of ``at``, with shorter rounds if the search has chosen them."""

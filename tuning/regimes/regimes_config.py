@@ -48,7 +48,7 @@ class RegimesConfig(Plugin):
         max_rounds: maximum rounds of a run.
         examples_per_round: with one client, the number of examples that a round's local steps use (at least one step),
             so that rounds are comparable across batch sizes; None leaves the steps unchanged. If the target
-            falls within the first five rounds, the search takes shorter ones.
+            falls within the first three rounds, the search takes shorter ones.
         momentum: coefficients of MaSS: "theory" for the best ones on least squares at each batch size, "fixed" for the
             experiment's own; None is "theory" if the experiment is least squares.
         sizes: number of critical sizes to fit; None is two for MaSS along batch sizes, else one.

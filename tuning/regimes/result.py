@@ -14,7 +14,7 @@ from .fits import Fit
 from .regimes_config import RegimesConfig
 from .theory import Theory
 
-FEW_ROUNDS = 5
+FEW_ROUNDS = 3
 """A target that falls in fewer rounds is placed too coarsely by interpolating between them."""
 
 
