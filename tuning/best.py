@@ -79,9 +79,10 @@ class Best:
             return [f"This file has seed {run.seed}, which never reaches it."]
         first, last = self._rows[0]["round"], self._rows[-1]["round"]
         rounds = f"in round {last}" if first == last else f"as the mean of rounds {first} to {last}"
-        return [
-            f"This file has seed {run.seed}, and gives {ranking.mean_of(self._rows, metric):.6g} {rounds}."
-        ]
+        said = f"This file has seed {run.seed}, and gives {ranking.mean_of(self._rows, metric):.6g} {rounds}"
+        if self._definition.how == "tune":
+            return [f"{said}."]
+        return [f"{said}, but for the rounding of a stack of runs, which training can amplify."]
 
 
 def _end_at(experiment: Simulation, row: ranking.Row) -> Simulation:
