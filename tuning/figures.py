@@ -193,7 +193,7 @@ def quiet(panel: Any) -> None:
 
 
 _LINES = 8  # maximum values of a field that each get their own line
-_FATES = ("", "diverged", "missed", "no value")
+_FATES = ("", "diverged", "missed", "no value", "stopped")
 _CELLS = 20  # maximum values along an axis for a heat map with numbers
 
 
@@ -271,6 +271,7 @@ def _map(drawing: Drawing, fields: list[str]) -> Figure:
     )
     order = {field: _order(drawing, field) for field in (x, y)}
     fate = drawing.lost.astype(int) + drawing.missed + 2 * drawing.unmeasured  # positions in _FATES
+    fate = fate.mask((fate == 0) & (drawing.table["stopped"] > 0), _FATES.index("stopped"))
     grids = [
         drawing.table.assign(_lost=fate).pivot_table(index=y, columns=x, values=v, dropna=False, sort=False)
         for v in ("_mean", "_lost")
@@ -299,11 +300,14 @@ def _coloured(drawing: Drawing, panel: Any, mean: pd.DataFrame, lost: pd.DataFra
         return image
     largest = float(np.abs(values).max()) if values.count() else 1.0
     written = lambda value: _digits(value, value if drawing.norm else largest)
-    best = values.max() if drawing.definition.mode == "max" else values.min()
+    best = drawing.table["_mean"].iloc[
+        0
+    ]  # a stopped configuration may have a better number, of an earlier round
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
         fate = int(np.nan_to_num(lost.to_numpy(np.float64)[i, j]))
         text = written(value) if math.isfinite(value) else _FATES[fate]
         text = f"> {text}" if value >= drawing.cap else text
+        text += "\nstopped" if _FATES[fate] == "stopped" else ""
         bright = not math.isfinite(value) or sum(image.cmap(image.norm(value))[:3]) > 1.4
         look = {"color": "black" if bright else "white", "size": 8 if math.isfinite(value) else 6}
         panel.text(j, i, text, ha="center", va="center", weight="bold" if value == best else "normal", **look)

@@ -193,3 +193,11 @@ def test_null_is_a_value(over, tmp_path):
         assert "nan" not in labels
     for image in found.figure().axes[0].images:
         assert sorted(np.ma.compressed(image.get_array())) == pytest.approx(sorted(table["loss"]))
+
+
+def test_the_heat_map_tells_stopped_runs_from_final_values():
+    found = tuning.Sweep(defined({LR: [0.1, 0.2], "local.steps": [1]}, scheduler="asha"), None)
+    for trial, (status, rounds) in enumerate([("finished", 5), ("stopped", 3)]):
+        found.runs.append(Run(trial, 0, found.definition.points[trial], status, ROWS[:rounds]))
+    cells = {text.get_text(): text.get_fontweight() for text in found.figure().axes[0].texts}
+    assert cells == {"2.00": "bold", "1.00\nstopped": "normal"}
