@@ -159,7 +159,7 @@ def _fit_groups(simulation: Experiment) -> None:
     if noise := next((t for t in simulation.uplink if t.last), None):
         raise ConfigError(
             f"{type(noise).__name__} adds noise to the mean of the whole cohort, but under {name} each group has a "
-            "mean of its own. Let the clients add the noise (at='client'), or use Averaging."
+            "mean of its own. Let the clients add the noise (at='client', with Clip), or use Averaging."
         )
 
 

@@ -209,5 +209,5 @@ def check_order(transforms: tuple[Transform, ...]) -> None:
             raise ConfigError(
                 f"{type(transform).__name__} must be the last to change rows, but {type(after).__name__} comes after "
                 "it: the server's noise is only enough for rows as short as clipping leaves them. Put it before, or "
-                "let the clients add the noise (at='client')."
+                "let the clients add the noise (at='client', with Clip)."
             )

@@ -273,6 +273,8 @@ class RuleTraits(Plugin):
     """The rule compresses the clients' messages itself, after the experiment's uplink."""
     gathers: ClassVar[bool] = False
     """The server sees single clients' messages, so that noise on their sum gives no privacy."""
+    sends_other_numbers: ClassVar[bool] = False
+    """Clients also send numbers that are no rows of the model's length, which no privacy mechanism protects."""
     stacks: ClassVar[bool] = False
     """Experiments that differ only in numbers can train as one stack, in sweeps.
 

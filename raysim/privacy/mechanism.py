@@ -19,6 +19,7 @@ from raysim.channel.transforms import Privacy
 from raysim.core import streams
 from raysim.core.interfaces import RuleTraits
 from raysim.core.plugin import ConfigError, NonNegative, Positive
+from raysim.core.traits import trait
 from raysim.privacy import accounting
 from raysim.privacy.clip import AdaptiveClip, Clip, Clipping
 
@@ -186,16 +187,29 @@ class GaussianMechanism(Privacy):
 
     def fit(self, rule: RuleTraits, clients: int) -> None:
         """Refuse noise at the server for rules in which the server sees single rows."""
-        if self.at == "server" and rule.compresses:
+        if self.at != "server" or not (rule.compresses or rule.gathers):
+            return
+        name = type(rule).__name__
+        if trait(rule, "sends_other_numbers"):
             raise ConfigError(
-                f"GaussianMechanism.at 'server' needs rows that are at most as long as clipped, but "
-                f"{type(rule).__name__} compresses what clients send. Use at='client', or DPSign as vote."
+                f"GaussianMechanism protects rows as long as the model, but under {name} clients also send other "
+                "numbers, wherever the noise is added. Use a rule that only sends updates, such as Averaging."
             )
-        if self.at == "server" and rule.gathers:
+        if rule.compresses:
+            vote = ", or DPSign as vote" if hasattr(rule, "vote") else ""
             raise ConfigError(
-                f"GaussianMechanism.at 'server' adds noise to sums over clients, but the rule "
-                f"{type(rule).__name__} uses single clients' rows. Use at='client', or a rule that works on means."
+                f"GaussianMechanism.at 'server' needs rows that are at most as long as clipped, but {name} compresses "
+                f"what clients send. Use {self._at_clients}{vote}."
             )
+        raise ConfigError(
+            f"GaussianMechanism.at 'server' adds noise to sums over clients, but the rule {name} uses single clients' "
+            f"rows. Use {self._at_clients}, or a rule that works on means."
+        )
+
+    @property
+    def _at_clients(self) -> str:
+        """The fields with which the clients add the noise."""
+        return "at='client' and clip=Clip(norm=...)" if isinstance(self.clip, AdaptiveClip) else "at='client'"
 
     def told(self, context: ServerContext) -> dict[str, Tensor]:
         """Return the clipping's values for clients and, with client-side noise, the number of further exchanges."""
@@ -232,8 +246,8 @@ class GaussianMechanism(Privacy):
         if self.at == "server" and released != context.rows:
             raise ConfigError(
                 f"GaussianMechanism.at 'server' added noise to {released} means or sums, but clients sent "
-                f"{context.rows} rows each: the rule uses single clients' rows. Use at='client', or a rule that "
-                "works on means."
+                f"{context.rows} rows each: the rule uses single clients' rows. Use {self._at_clients}, or a rule "
+                "that works on means."
             )
         if context.rows:
             self._spend(context)
