@@ -8,7 +8,7 @@ import numbers
 import re
 import types
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeGuard
 
 import numpy as np
@@ -26,7 +26,11 @@ Numbers = dict[str, float]
 
 
 def read_result(
-    returned: Any, model: nn.Module, initial: Callable[[], Mapping[str, Tensor]], size: int
+    returned: Any,
+    model: nn.Module,
+    initial: Callable[[], Mapping[str, Tensor]],
+    size: int,
+    copies: Sequence[nn.Module] = (),
 ) -> Numbers:
     """Load the weights that a function returned into the model, and return its numbers by column.
 
@@ -37,6 +41,7 @@ def read_result(
         model: the model that it received.
         initial: returns the weights that the model began with.
         size: the client's number of examples.
+        copies: networks of the model's class that the function has called.
 
     Raises:
         ConfigError: it returned a network with other layers, whose weights would be lost, or too many numbers.
@@ -54,7 +59,7 @@ def read_result(
             "model, a trained copy of it, or its state_dict."
         )
     if reader.weights:
-        load(reader.weights, model, initial())
+        load(reader.weights, model, initial(), [*reader.networks, *copies])
     elif reader.weights is None and reader.other_network:
         warnings.warn(
             f"The function in Local.train returns a {reader.other_network} with other layers than the model's. Its "
@@ -82,6 +87,7 @@ class _Reader:
         self._model = model
         self._size = size
         self.weights: dict[str, Tensor] | None = None
+        self.networks: list[nn.Module] = []
         self.lost: list[str] = []
         self.other_network = ""
 
@@ -94,6 +100,7 @@ class _Reader:
         if (weights := weights_in(value, self._model)) is not None:
             if self.weights is None and _WEIGHTS.fullmatch(name):
                 self.weights = weights
+                self.networks = [value] if isinstance(value, nn.Module) else []
                 return {}
         elif isinstance(value, nn.Module):
             self.other_network = type(value).__name__
