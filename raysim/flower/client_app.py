@@ -1,0 +1,270 @@
+"""A ``ClientApp`` as an experiment: its handlers are the training and the evaluation function."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from torch import nn
+
+from raysim.core.callable_parts import called
+from raysim.core.local import Local
+from raysim.core.own_code import OwnEvaluation, OwnTraining
+from raysim.core.plugin import ConfigError, shown
+from raysim.data import Loaders
+from raysim.engine import global_generators
+from raysim.engine.own import passes
+from raysim.engine.own.client import Client
+from raysim.engine.own.returned_weights import weights_in
+from raysim.evaluation.evaluation import Evaluation
+from raysim.flower.messages import EVALUATE, TRAIN, WEIGHT, App, Arrays, Reply, Settings, array_record
+from raysim.simulation import Simulation
+from raysim.user_code.fingerprint import fingerprint
+
+Sizes = int | Sequence[int] | None
+
+
+def simulation(
+    app: Any,
+    model: Any,
+    clients: int,
+    *,
+    run_config: Mapping[str, Any] | None = None,
+    train_config: Mapping[str, Any] | None = None,
+    evaluate_config: Mapping[str, Any] | None = None,
+    evaluate_fn: Callable[[int, Any], Any] | None = None,
+    sizes: Sizes = None,
+    test_sizes: Sizes = None,
+    **fields: Any,
+) -> Simulation:
+    """Return an experiment whose clients train and are measured by the handlers of a Flower ``ClientApp``.
+
+    ::
+
+        rs.flower.simulation(app, Net, 10, run_config={"local-epochs": 1}, train_config={"lr": 0.1}, rounds=3).run()
+
+    Messages have the records "arrays" and "config" of Flower's ``FedAvg``, with "server-round". Each client has a
+    ``Context`` with "partition-id" and "num-partitions". What its train handler leaves in ``context.state`` is kept
+    from round to round, and in checkpoints. The evaluate handler reads a copy of it.
+
+    Clients are weighted by the "num-examples" of their replies. raysim needs these before round 1, so this function
+    calls the handlers once for each client, and discards all else that they return. ``sizes`` and ``test_sizes`` save
+    these calls, except one that shows which arrays the app sends.
+
+    The settings are fields of ``Local.train`` and ``Evaluation.function``, which sweeps can vary: the train handler's
+    "lr" is ``local.train.config_lr``, and its "local-epochs" ``local.train.run_local_epochs``.
+
+    Args:
+        app: the ``ClientApp``, with handlers or with a ``client_fn``.
+        model: the network whose ``state_dict`` the server holds, as in ``Simulation.model``.
+        clients: the number of nodes.
+        run_config: ``context.run_config``, as under ``[tool.flwr.app.config]``.
+        train_config: the "config" of messages for training.
+        evaluate_config: the same for evaluation.
+        evaluate_fn: the server's function (round, ``ArrayRecord``) -> ``MetricRecord``; None for none.
+        sizes: each client's number of training examples, or one for all; None asks the app.
+        test_sizes: the same for its evaluation.
+        fields: other fields of ``Simulation``, such as ``rounds``, ``rule`` and ``cohort``. ``evaluation`` gets
+            the app's function.
+
+    Raises:
+        ConfigError: it is no such app, or its replies do not fit the model.
+    """
+    if taken := fields.keys() & {"data", "partition", "local"}:
+        raise ConfigError(
+            f"A ClientApp loads each client's data and trains by itself. Leave out {min(taken)}."
+        )
+    wrapped = App(app, clients)
+    run = _flattened(run_config or {})
+    settings = {TRAIN: Settings(run, train_config or {}), EVALUATE: Settings(run, evaluate_config or {})}
+    # Runs record the fields, so a digest among them keeps a run from continuing with another app.
+    local = Local(train=_as_part(train, OwnTraining, settings[TRAIN], wrapped.handlers))
+    function = _as_part(evaluate, OwnEvaluation, settings[EVALUATE], evaluate_fn)
+    evaluation = dataclasses.replace(fields.pop("evaluation", Evaluation()), function=function)
+    bare = Simulation(data=Loaders(None, clients=clients), model=model, local=local, **fields)
+    trial = _Trial(wrapped, bare.initial_model(), settings)
+    trained, tested = trial.sizes(
+        _for_each("sizes", sizes, clients), _for_each("test_sizes", test_sizes, clients)
+    )
+    if not (evaluate_fn or any(tested)):
+        raise ConfigError(
+            "Nothing would measure the model. Give the app a handler with @app.evaluate(), or give evaluate_fn."
+        )
+    nodes = functools.partial(_node, wrapped, settings, trial.sent)
+    data = Loaders(
+        functools.partial(nodes, trained),
+        test=functools.partial(_Server, evaluate_fn, trial.sent) if evaluate_fn else None,
+        client_tests=functools.partial(nodes, tested) if any(tested) else None,
+        clients=clients,
+        sizes=trained,
+    )
+    return dataclasses.replace(bare, data=data, evaluation=evaluation)
+
+
+def _flattened(table: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a table of TOML with the keys of inner tables joined by dots, as Flower does."""
+    flat = {}
+    for key, value in table.items():
+        if isinstance(value, Mapping):
+            flat |= {f"{key}.{inner}": entry for inner, entry in _flattened(value).items()}
+        else:
+            flat[key] = value
+    return flat
+
+
+def _as_part(function: Callable[..., Any], kind: Any, settings: Settings, code: Any) -> Any:
+    fields = settings.as_fields() | {"app": fingerprint(code)}
+    return called(function, kind, fields)(**fields)
+
+
+def _for_each(name: str, sizes: Any, clients: int) -> list[int] | None:
+    if sizes is None:
+        return None
+    listed = list(sizes) if hasattr(sizes, "__iter__") else [sizes] * clients
+    if isinstance(sizes, Mapping) or len(listed) != clients:
+        raise ConfigError(f"{name} must be a number, or a list of {clients} numbers, got {shown(sizes)}.")
+    return listed
+
+
+# ---- what the functions get in place of loaders ----------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class _Node:
+    """A client's place in the app. ``sent`` names the arrays that the app sends; None for all."""
+
+    app: App
+    settings: Mapping[str, Settings]
+    sent: tuple[str, ...] | None
+    partition: int
+    examples: int
+
+    def __len__(self) -> int:
+        return self.examples
+
+
+def _node(
+    app: App,
+    settings: Mapping[str, Settings],
+    sent: tuple[str, ...] | None,
+    sizes: Sequence[int],
+    partition: int,
+) -> _Node:
+    return _Node(app, settings, sent, partition, sizes[partition])
+
+
+@dataclass(frozen=True)
+class _Server:
+    """The server's own evaluation."""
+
+    function: Callable[[int, Any], Any]
+    sent: tuple[str, ...] | None
+
+
+def train(model: nn.Module, loader: _Node, client: Client, **fields: Any) -> dict[str, Any]:
+    """Send the model's weights to a ClientApp's train handler, and return the weights and metrics of its reply."""
+    passes.count_copies()  # the handler trains a network of its own
+    arrays = _arrays_of(model, loader.sent if client.round else None)
+    settings = loader.settings[TRAIN].with_fields(fields)
+    reply = loader.app.send(TRAIN, loader.partition, client.round + 1, arrays, settings, client.state)
+    _warn_of_other_weight(reply, loader)
+    return {"weights": _weights_in(reply, model), "metrics": reply.metrics}
+
+
+def evaluate(model: nn.Module, loader: _Node | _Server, client: Client, **fields: Any) -> dict[str, Any]:
+    """Send the model's weights to a ClientApp's evaluate handler, or to the server's function; return the metrics."""
+    arrays = _arrays_of(model, loader.sent if client.round else None)
+    if isinstance(loader, _Server):
+        return _with_usual_names(loader.function(client.round, array_record(arrays)) or {})
+    if not client.round:  # Flower asks no client before round 1, and handlers count on that
+        return {}
+    settings = loader.settings[EVALUATE].with_fields(fields)
+    reply = loader.app.send(EVALUATE, loader.partition, client.round, arrays, settings, client.state)
+    return _with_usual_names(reply.metrics)
+
+
+def _arrays_of(model: nn.Module, names: Sequence[str] | None) -> Arrays:
+    """Return the weights. From round 2 on, Flower's server has only those that clients send."""
+    state = model.state_dict()
+    return {name: state[name].detach().cpu().numpy() for name in names or state}
+
+
+def _weights_in(reply: Reply, model: nn.Module) -> Mapping[str, Any]:
+    weights = weights_in(reply.arrays, model)
+    if not weights:
+        names = (
+            list(reply.arrays) if isinstance(reply.arrays, Mapping) else f"{len(reply.arrays or ())} arrays"
+        )
+        raise ConfigError(
+            f"The ClientApp's train handler replies with {shown(names)}, which do not have the names and shapes of the "
+            f"model's state_dict, {shown(list(model.state_dict()))}. Give the network that it trains as the model."
+        )
+    return weights
+
+
+def _with_usual_names(metrics: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the metrics with "eval_acc" and the like as the accuracy, which tables and figures look for."""
+    if any(name.endswith("accuracy") for name in metrics):
+        return dict(metrics)
+    is_short = lambda name: name.replace("-", "_").split("_")[-1] == "acc"
+    return {f"{name}uracy" if is_short(name) else name: value for name, value in metrics.items()}
+
+
+def _warn_of_other_weight(reply: Reply, node: _Node) -> None:
+    if reply.examples != node.examples:
+        warnings.warn(
+            f"The ClientApp replies with another {WEIGHT!r} than the client's entry in sizes, or than in its first "
+            "reply. That first number stays its weight.",
+            stacklevel=2,
+        )
+
+
+# ---- before the run --------------------------------------------------------------------------------------------------
+
+
+class _Trial:
+    """Calls the handlers before the run, with the initial weights and a state that is then discarded.
+
+    Attributes:
+        sent: the names of the arrays in the first reply; None if these are the whole ``state_dict``.
+    """
+
+    def __init__(self, app: App, model: nn.Module, settings: Mapping[str, Settings]) -> None:
+        self.app = app
+        self.sent: tuple[str, ...] | None = None
+        self._model = model
+        self._settings = settings
+
+    def sizes(
+        self, sizes: list[int] | None, test_sizes: list[int] | None
+    ) -> tuple[tuple[int, ...], tuple[int, ...]]:
+        """Return each client's number of examples for training and for evaluation; None asks the app."""
+        if not self.app.handles(EVALUATE):
+            test_sizes = [0] * self.app.clients
+        trained, tested = [], []
+        for partition in range(self.app.clients):
+            state: dict[Any, Any] = {}
+            if sizes is None or not partition:
+                trained.append(self._examples(TRAIN, partition, state))
+            if test_sizes is None:
+                tested.append(self._examples(EVALUATE, partition, state))
+        return tuple(sizes or trained), tuple(test_sizes or tested)
+
+    def _examples(self, kind: str, partition: int, state: dict[Any, Any]) -> int:
+        arrays = _arrays_of(self._model, self.sent if kind == EVALUATE else None)
+        with global_generators.seeded("first reply", kind, partition):
+            reply = self.app.send(kind, partition, 1, arrays, self._settings[kind], state)
+        if kind == TRAIN and not partition:
+            names = tuple(_weights_in(reply, self._model))
+            is_whole = len(names) == len(arrays) or not isinstance(reply.arrays, Mapping)
+            self.sent = None if is_whole else names
+        if reply.examples != int(reply.examples) or reply.examples < (kind == TRAIN):
+            raise ConfigError(
+                f"The ClientApp's {kind} handler replies with {WEIGHT!r} {reply.examples} for partition {partition}. "
+                "It must be a whole number, and a client needs examples to train."
+            )
+        return int(reply.examples)
