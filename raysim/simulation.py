@@ -31,6 +31,7 @@ from raysim.data import loading, own_items, test_sets
 from raysim.data.given_loaders import GivenLoaders
 from raysim.data.own_function import OwnData, as_data
 from raysim.data.partitions import ByGroup
+from raysim.data.partitions.names import with_names
 from raysim.data.partitions.partitioner import as_partition
 from raysim.data.partitions.shifted import shifted, shifts_in
 from raysim.data.public import Public, as_public, split_rest, with_public
@@ -41,6 +42,7 @@ from raysim.engine.file_array import LazyArray
 from raysim.engine.public_examples import NO_PUBLIC
 from raysim.engine.round_plan import Shards
 from raysim.engine.torch_defaults import torch_defaults
+from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.held_out import hold_out, learnt_from, training_clients, who_trains
 from raysim.evaluation.metric import fit_metrics
@@ -235,19 +237,20 @@ class Simulation(Plugin):
                 "clients, more data, or a more even partition (a larger alpha, min_examples=1)."
             )
         shards, order = hold_out(self.evaluation, shards, order, dataset.y_train, self.seed)
+        shards = with_names(shards, order, self.partition)
+        trains_N = who_trains(self.evaluation, shards, self.seed)
         fit_shards(self, shards)
         dataset = loading.stored(dataset, order, self.data)
         shifts = shifts_in(self.partition)
         clean = own_items.marks(dataset) if items and (self.uplink or shifts) else None
         for shift in shifts:
-            dataset = shifted(
-                dataset, shift, shards, who_trains(self.evaluation, shards, self.seed), self.seed
-            )
+            dataset = shifted(dataset, shift, shards, trains_N, self.seed)
         dataset = learnt_from(dataset, shards)
-        periods = poisoned(dataset, shards, self.uplink, self.seed)
+        roster = roster_of(dataset, shards, trains_N)
+        periods = poisoned(dataset, shards, roster.with_numbers(self.uplink), self.seed)
         if isinstance(items, GivenLoaders):
             items.warn_of_batches(self.local)
-            return items.served(dataset, shards, order, who_trains(self.evaluation, shards, self.seed))
+            return items.served(dataset, shards, order, roster)
         if items:
             for first, data in periods.items():
                 periods[first] = dataclasses.replace(data, items=own_items.served(items, order, data, clean))

@@ -109,7 +109,7 @@ class During(Attack):
     # ---- as the attack itself --------------------------------------------------------------------------------
 
     @property
-    def hostile(self) -> float | tuple[int, ...]:  # type: ignore[override]
+    def hostile(self) -> float | tuple[int | str, ...]:  # type: ignore[override]
         """The attack's clients."""
         return self.attack.hostile
 

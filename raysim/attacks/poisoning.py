@@ -15,7 +15,7 @@ from raysim.engine.round_plan import Shards
 T = TypeVar("T")
 
 
-def hostile_examples(hostile: float | tuple[int, ...], shards: Shards, seed: int) -> np.ndarray:
+def hostile_examples(hostile: float | tuple[int | str, ...], shards: Shards, seed: int) -> np.ndarray:
     """Return the positions of the examples that hostile clients train on, without those that they hold out."""
     hostile_N = np.zeros(shards.number, bool)
     hostile_N[hostile_ids(hostile, shards.number, seed)] = True

@@ -24,7 +24,7 @@ class Scale(Attack):
     https://arxiv.org/abs/1807.00459.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment) or a list of their numbers.
+        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
         factor: the factor, above 0.
     """
 

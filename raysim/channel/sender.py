@@ -13,6 +13,7 @@ from torch import Tensor
 
 from raysim.channel.named_shapes import NamedShapes
 from raysim.core import streams
+from raysim.core.named import ClientList
 from raysim.engine.cohort import Cohort
 
 
@@ -23,8 +24,8 @@ def _no_count(value: Any) -> Any:
 
 
 Share = Annotated[float, BeforeValidator(_no_count), Field(ge=0, le=1)]
-Hostile = Union[Share, tuple[Annotated[int, Field(ge=0)], ...]]  # noqa: UP007
-"""Hostile clients: a share of all, drawn once for the experiment, or their numbers."""
+Hostile = Union[Share, ClientList]  # noqa: UP007
+"""Hostile clients: a share of all, drawn once for the experiment, or their numbers or names."""
 
 
 class Sender:
@@ -80,7 +81,7 @@ class Sender:
         shapes = self.shapes if shapes is None else shapes
         return Sender(self.ids_C, key, memory, shapes, self.population, self.known, self.report, self.round)
 
-    def hostile(self, hostile: float | tuple[int, ...]) -> Tensor:
+    def hostile(self, hostile: float | tuple[int | str, ...]) -> Tensor:
         """Hostile senders, [C] bool."""
         return torch.from_numpy(np.isin(self.ids_C, hostile_ids(hostile, *self.population)))
 
@@ -96,8 +97,11 @@ class Sender:
 
 
 @functools.lru_cache(maxsize=8)
-def hostile_ids(hostile: float | tuple[int, ...], clients: int, seed: int) -> np.ndarray:
-    """Numbers of the hostile clients, in increasing order: those given, or a share drawn once for the experiment."""
+def hostile_ids(hostile: float | tuple[int | str, ...], clients: int, seed: int) -> np.ndarray:
+    """Numbers of the hostile clients, in increasing order: those given, or a share drawn once for the experiment.
+
+    Names must have been replaced by numbers, as they are in the transforms of a run's ``Channel``.
+    """
     if isinstance(hostile, tuple):
         return np.unique(np.array(hostile, np.int64))
     return streams.choice(streams.key(seed, "hostile"), clients, round(hostile * clients)).numpy()

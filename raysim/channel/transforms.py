@@ -181,10 +181,11 @@ class SideBySide(Compressor):
 class Attack(Transform):
     """Changes what hostile clients send, or the data that they train on.
 
-    The field ``hostile`` selects the clients: a share of all, drawn once for the experiment, or their numbers.
+    The field ``hostile`` selects the clients: a share of all, drawn once for the experiment, or their numbers. A
+    field of the type ``Hostile`` also takes names, which a run replaces by numbers.
     """
 
-    hostile: float | tuple[int, ...]
+    hostile: float | tuple[int | str, ...]
 
     def fit(self, rule: RuleTraits, clients: int) -> None:
         """Refuse unknown clients, and shares that select no client."""
@@ -194,11 +195,12 @@ class Attack(Transform):
                 "not wait for its clients, so they only know the updates that arrive together with theirs.",
                 stacklevel=2,
             )
-        unknown = [i for i in self.hostile if i >= clients] if isinstance(self.hostile, tuple) else []
+        listed = self.hostile if isinstance(self.hostile, tuple) else ()
+        unknown = [i for i in listed if not isinstance(i, str) and i >= clients]
         if unknown:
             raise ConfigError(
                 f"{type(self).__name__}.hostile names client {unknown[0]}, but the {clients} clients are numbered 0 to "
-                f"{clients - 1}. Name clients among them, or give a fraction such as 0.1."
+                f"{clients - 1}. Give numbers among them, names as text, or a fraction such as 0.1."
             )
         if isinstance(self.hostile, float) and 0 < self.hostile < 0.5 / clients:
             raise ConfigError(

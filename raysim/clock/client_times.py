@@ -18,6 +18,7 @@ from raysim.core import streams
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.engine.kinds import Kinds
+from raysim.engine.roster import Roster
 from raysim.engine.work import Work
 
 CHUNK = 1 << 18  # clients whose numbers are drawn at once
@@ -31,41 +32,33 @@ class ClientTimes:
         local: local training.
         seed: the experiment's seed.
         sizes_N: examples of each client.
-        trains_N: clients of the partition that train, bool; None for all.
-        names_N: names of the clients that train; None if they have none.
+        roster: the clients of the partition; None if all train, and have no names.
     """
 
     def __init__(
-        self,
-        devices: Devices,
-        local: Local,
-        seed: int,
-        sizes_N: np.ndarray,
-        trains_N: np.ndarray | None = None,
-        names_N: np.ndarray | None = None,
+        self, devices: Devices, local: Local, seed: int, sizes_N: np.ndarray, roster: Roster | None = None
     ) -> None:
+        roster = roster or Roster(np.ones(len(sizes_N), bool))
+        devices = roster.with_numbers(devices)
         self.devices, self.local, self.seed, self.sizes_N = devices, local, seed, sizes_N
-        held_out = trains_N is not None and not trains_N.all()
-        devices.fit(len(sizes_N), len(trains_N) if trains_N is not None else 0, names_N)
-        self._before = np.flatnonzero(trains_N) if held_out and trains_N is not None else None
-        self._names_N = names_N
+        devices.fit_roster(len(sizes_N), roster)
         self.kinds: Kinds | None = None
         """The clients' networks. They may follow the speeds, so they are set later."""
-        self._there_N = self._rows(devices.availability)
-        self.speed_N = self._numbers("speed", devices.speed)
-        self.up_N = self._numbers("up", devices.up)
-        self.down_N = self._numbers("down", devices.down)
-        self.latency_N = self._numbers("latency", devices.latency)
+        self._there_N = self._rows(devices.availability, roster)
+        self.speed_N = self._numbers("speed", devices.speed, roster)
+        self.up_N = self._numbers("up", devices.up, roster)
+        self.down_N = self._numbers("down", devices.down, roster)
+        self.latency_N = self._numbers("latency", devices.latency, roster)
         if devices.availability is not None and devices.availability.rows():
-            self._note_absent(devices.availability)
+            self._note_absent(devices.availability, roster)
 
-    def _numbers(self, name: str, value: Distribution | float | None) -> np.ndarray:
+    def _numbers(self, name: str, value: Distribution | float | None, roster: Roster) -> np.ndarray:
         """One number for each client, [N]; infinite for None."""
         number = len(self.sizes_N)
         if not isinstance(value, Distribution):
             return np.broadcast_to(np.float64(np.inf if value is None else value), number)
         value_N = np.empty(number, np.float32 if value.continuous else np.float64)
-        row_N, unit = self._rows(value), value.unit(name)
+        row_N, unit = self._rows(value, roster), value.unit(name)
         for a in range(0, number, CHUNK):
             ids = np.arange(a, min(number, a + CHUNK))
             value_N[a : a + CHUNK] = (
@@ -73,17 +66,17 @@ class ClientTimes:
             )
         return value_N
 
-    def _rows(self, part: Distribution | Availability | None) -> np.ndarray | None:
+    def _rows(self, part: Distribution | Availability | None, roster: Roster) -> np.ndarray | None:
         """Number of each client in a part's table, [N]; None if it is the client's own.
 
         Tables find clients by name, or list held-out clients too, and so number them as the partition does.
         """
         if part is None:
             return None
-        row_N = rows_by_name(part, self._names_N)
-        return self._before if row_N is None and part.rows() > len(self.sizes_N) else row_N
+        row_N = rows_by_name(part, roster)
+        return np.flatnonzero(roster.trains_M) if row_N is None and part.rows() > len(self.sizes_N) else row_N
 
-    def _note_absent(self, availability: Availability) -> None:
+    def _note_absent(self, availability: Availability, roster: Roster) -> None:
         """Warn of clients that a table never lets take part; refuse if there are no others."""
         absent = np.flatnonzero(self.next(np.arange(len(self.sizes_N)), 0) >= NEVER)
         if len(absent) == len(self.sizes_N):
@@ -91,7 +84,7 @@ class ClientTimes:
                 f"No client that trains is ever available, by {availability}. Add sessions for some of them."
             )
         if len(absent):
-            first = absent[0] if self._names_N is None else repr(self._names_N[absent[0]])
+            first = roster.label(int(absent[0]))
             warnings.warn(
                 f"{len(absent)} of {len(self.sizes_N)} clients are never available and take part in no round, the "
                 f"first of them client {first}. See Devices.availability.",
@@ -103,7 +96,7 @@ class ClientTimes:
         """The same devices with each of ``Devices.bandwidths`` on all links."""
         others: list[ClientTimes] = [copy.copy(self) for _ in self.devices.bandwidths]
         for other, bandwidth in zip(others, self.devices.bandwidths, strict=True):
-            other.up_N = other.down_N = self._numbers("up", bandwidth)
+            other.up_N = other.down_N = np.broadcast_to(np.float64(bandwidth), len(self.sizes_N))
             other.others = []
         return others
 

@@ -15,6 +15,7 @@ from raysim.clock.kinds import Availability, Distribution, Drawn, Seconds, Secon
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive, Probability
 from raysim.core.traits import trait
 from raysim.engine.global_generators import has_own_code
+from raysim.engine.roster import Roster
 
 AT, UNITS = "sim_seconds_at_", ((1e12, "Tbit"), (1e9, "Gbit"), (1e6, "Mbit"), (1e3, "kbit"), (1.0, "bit"))
 
@@ -174,23 +175,30 @@ class Devices(Plugin):
             before: number before some were held out, all of which a table may list.
             names_N: names of the clients that train; None if they have none.
         """
+        trains_M = np.arange(max(clients, before)) < clients if before or names_N is not None else None
+        self.fit_roster(clients, None if trains_M is None else Roster.of_trainers(trains_M, names_N))
+
+    def fit_roster(self, clients: int, roster: Roster | None) -> None:
+        """Do the same with all that is known of the partition's clients; None if that is only their number."""
+        roster = roster or Roster(np.ones(0, bool))
+        before = len(roster.trains_M)
         for part in (self.speed, self.jitter, self.up, self.down, self.latency, self.availability):
             if not isinstance(part, (Distribution, Availability)):
                 continue
-            row_N = rows_by_name(part, names_N)
+            row_N = rows_by_name(part, roster)
             if row_N is None:
-                if names_N is not None and part.names():
+                part.fit(before if part.rows() > clients and before else clients)
+                if part.names() and roster.lists:
                     warnings.warn(
-                        f"{part} names no client of the data, such as {names_N[0]!r}. Its devices go to clients in the "
-                        "order of their first rows.",
+                        f"{part} names no client of the data, such as {roster.label(0)}. Its devices go to clients in "
+                        "the order of their first rows.",
                         stacklevel=2,
                     )
-                part.fit(before if part.rows() > clients and before else clients)
                 continue
-            part.fit(part.rows())
-            if isinstance(part, Distribution) and names_N is not None and row_N.max() == part.rows():
+            part.fit_by_name()
+            if isinstance(part, Distribution) and row_N.max() == part.rows():
                 raise ConfigError(
-                    f"{part} has no row for client {names_N[row_N.argmax()]!r}. Add a row for every client."
+                    f"{part} has no row for client {roster.label(int(row_N.argmax()))}. Add a row for every client."
                 )
 
     def conflicts_in(self, experiment: Any) -> Iterator[str]:
@@ -242,14 +250,11 @@ def bandwidth_of(column: str) -> float | None:
     return float(found[1]) * next(size for size, unit in UNITS if unit == found[2]) if found else None
 
 
-def rows_by_name(part: Distribution | Availability, names_N: np.ndarray | None) -> np.ndarray | None:
-    """Number of each client's device in a table of names, and ``part.rows()`` for clients without one, [N].
+def rows_by_name(part: Distribution | Availability, roster: Roster) -> np.ndarray | None:
+    """Return the number of each client's device in a table, and ``part.rows()`` for clients without one, [N].
 
-    None if the table or the clients have no names, or none in common.
+    None if the table names no client. One that numbers its devices from 0 does so if all names are such numbers.
     """
-    names = part.names() if names_N is not None else ()
-    if names_N is None or not names:
-        return None
-    number = {name: i for i, name in enumerate(names)}
-    row_N = np.array([number.get(name, len(names)) for name in names_N])
-    return row_N if (row_N < len(names)).any() else None
+    if names := part.names():
+        return roster.rows_in(names)
+    return roster.rows_below(part.rows()) if part.rows() else None

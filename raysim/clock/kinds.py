@@ -71,6 +71,10 @@ class Distribution(Plugin):
     def fit(self, clients: int) -> None:
         """Raise ConfigError unless there is a number for each of these clients."""
 
+    def fit_by_name(self) -> None:
+        """Called in place of ``fit`` if clients find their rows in a table by name."""
+        self.fit(self.rows())
+
 
 Drawn = Union[Positive, Distribution]  # noqa: UP007
 """One number for all clients, or one for each."""
@@ -106,6 +110,10 @@ class Availability(Plugin):
 
     def fit(self, clients: int) -> None:
         """Raise ConfigError if it does not cover this many clients."""
+
+    def fit_by_name(self) -> None:
+        """Called in place of ``fit`` if clients find their rows in a table by name."""
+        self.fit(self.rows())
 
 
 class Waiting(Plugin):

@@ -10,6 +10,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.core.named import Named
+
 
 def same(a: Any, b: Any) -> bool:
     """Return whether two values are equal; values that cannot be compared are not."""
@@ -17,6 +19,8 @@ def same(a: Any, b: Any) -> bool:
         return True
     if type(a) is not type(b):
         return False
+    if isinstance(a, Named):
+        return a.client_names == b.client_names and same(a.without_names(), b.without_names())
     compare = _COMPARE.get(type(a))
     if compare is not None:
         return compare(a, b)

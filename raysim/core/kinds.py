@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -12,11 +12,14 @@ from torch import Tensor, nn
 
 from raysim.core import streams
 from raysim.core.interfaces import Dataset, Model
+from raysim.core.named import with_labels
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
 
-Assign = Literal["random", "speed"] | tuple[int, ...]
-"""Who gets which network: by chance, the costliest to the fastest devices, or the number of each client's kind."""
+Assign = Literal["random", "speed"] | tuple[int, ...] | dict[str | int, int]
+"""Who gets which network: by chance, the costliest to the fastest devices, or the number of each client's kind,
+in a list or by the clients' names."""
+InOrder = Callable[[Mapping[Any, int], str], list[int]]
 
 
 @dataclass(frozen=True, eq=False)
@@ -74,6 +77,11 @@ class ModelWithKinds(Model):
     shares: tuple[float, ...] | None
     assign: Assign
 
+    def __post_init__(self) -> None:
+        """Keep the names in the index of a Series, then check as usual."""
+        object.__setattr__(self, "assign", with_labels(self.assign))
+        super().__post_init__()
+
     @abstractmethod
     def kinds(self, dataset: Dataset, module: nn.Module) -> Sequence[Kind]:
         """Return the clients' networks, given the server's."""
@@ -118,7 +126,9 @@ def _other_conflicts(experiment: Any) -> Iterator[str]:
             yield f"the probe {type(probe).__name__} measures distances between clients"
 
 
-def assigned(model: ModelWithKinds, cost_G: np.ndarray, speed_N: np.ndarray, seed: int) -> np.ndarray:
+def assigned(
+    model: ModelWithKinds, cost_G: np.ndarray, speed_N: np.ndarray, seed: int, in_order: InOrder
+) -> np.ndarray:
     """Return the kind of each client, int64 [N].
 
     Args:
@@ -126,12 +136,14 @@ def assigned(model: ModelWithKinds, cost_G: np.ndarray, speed_N: np.ndarray, see
         cost_G: computation of each kind's network.
         speed_N: speed of each client's device.
         seed: the experiment's seed.
+        in_order: returns each client's value in a mapping by name; it gets the field's name too.
     """
     name = type(model).__name__
     kinds = len(cost_G)
     clients = len(speed_N)
     if not isinstance(model.assign, str):
-        kind_N = np.array(model.assign, np.int64)
+        given = in_order(model.assign, f"{name}.assign") if isinstance(model.assign, dict) else model.assign
+        kind_N = np.array(given, np.int64)
         if len(kind_N) != clients or kind_N.min() < 0 or kind_N.max() >= kinds:
             raise ConfigError(
                 f"{name}.assign needs a kind from 0 to {kinds - 1} for each of {clients} clients."

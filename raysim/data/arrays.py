@@ -13,10 +13,11 @@ import numpy as np
 
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.losses import HIDDEN, CrossEntropy, GivenLoss, MarkedCrossEntropy, OwnLoss, SquaredError
+from raysim.core.named import names_of
 from raysim.core.plugin import ConfigError, Count, Opaque
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
-from raysim.data.convert import as_float32, as_numbers, as_owners, warn_of_large_targets
+from raysim.data.convert import as_float32, as_numbers, owners_with_names, warn_of_large_targets
 from raysim.data.images import channels_first, from_bytes
 from raysim.data.several_inputs import Inputs, as_inputs, each, packed, require_same_names
 from raysim.engine.file_array import AnyArray
@@ -50,7 +51,7 @@ class Arrays(Data):
         y_train: labels [n], next tokens or labels of tokens [n, length], or targets [n] or [n, outputs].
         x_test: test inputs, as x_train.
         y_test: test targets, as y_train.
-        groups: natural owner of each training example, [n], integers or words; None for none.
+        groups: natural owner of each training example, [n], integers or words, which name the clients; None for none.
         classes: number of classes (or tokens), if larger than the largest label plus 1. Required if labels look like
             amounts because most classes have no example.
         loss: replaces cross-entropy or squared error: a function (out, y) -> one loss per example, such as
@@ -84,7 +85,7 @@ class Arrays(Data):
             _check_alike("x", x_train, x_test, bytes_differ=True)
         _check_alike("y", self.y_train, self.y_test, bytes_differ=False)
         if self.groups is not None:
-            object.__setattr__(self, "groups", as_owners(self.groups, len(self.y_train)))
+            object.__setattr__(self, "groups", owners_with_names(self.groups, len(self.y_train)))
         if isinstance(self.loss, OwnLoss):
             labels = self.y_train.dtype.kind != "f"
             object.__setattr__(self, "loss", dataclasses.replace(self.loss, labels=labels))
@@ -114,7 +115,8 @@ class Arrays(Data):
             hidden = min(y_train.min(), y_test.min()) == HIDDEN
             loss = self.loss or (MarkedCrossEntropy() if hidden else CrossEntropy())
             outputs = self.classes or _needed_classes(self)
-        groups = None if self.groups is None else self.groups.copy()
+        groups = None if self.groups is None else np.array(self.groups)
+        more |= {"owners": names_of(self.groups)}
         made = Dataset(x_train, y_train, x_test, y_test, loss=loss, outputs=outputs, groups=groups, **more)
         return augmented(made, self.augment)
 

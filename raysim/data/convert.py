@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
+from raysim.core.named import NamedOwners, names_of
 from raysim.core.plugin import ConfigError
 from raysim.data.spelling import unify_spelling
 from raysim.engine.file_array import AnyArray, FileArray, in_pieces, of_whole
@@ -259,7 +260,14 @@ def _ranges(value: AnyArray) -> tuple[np.ndarray, np.ndarray]:
 
 
 def as_owners(groups: Any, examples: int, name: str = "Arrays.groups") -> np.ndarray:
+    """Return the numbers of ``owners_with_names`` alone."""
+    return np.asarray(owners_with_names(groups, examples, name))
+
+
+def owners_with_names(groups: Any, examples: int, name: str = "Arrays.groups") -> np.ndarray:
     """Number owners 0, 1, ... in the order of their names, [n] int64; white space is ignored.
+
+    The result carries the names, unless they are these numbers.
 
     Args:
         groups: the owner of each example, integers or words, in any array, column or list.
@@ -269,6 +277,8 @@ def as_owners(groups: Any, examples: int, name: str = "Arrays.groups") -> np.nda
     Raises:
         ConfigError: length or type is wrong, or an owner is missing.
     """
+    if names_of(groups) and len(groups) == examples:
+        return groups
     if isinstance(groups, torch.Tensor):
         groups = groups.detach().cpu().numpy()
     masked = int(np.ma.getmaskarray(groups).sum()) if isinstance(groups, np.ma.MaskedArray) else 0
@@ -283,7 +293,13 @@ def as_owners(groups: Any, examples: int, name: str = "Arrays.groups") -> np.nda
             f"{(_UNOWNED if missing else _OWNERS).format(field=_variable(name))}"
         )
     names = unify_spelling(names) if names.dtype.kind == "U" else names
-    return np.unique(names, return_inverse=True)[1].astype(np.int64)
+    names, owner_n = np.unique(names, return_inverse=True)
+    owner_n = owner_n.astype(np.int64)
+    if names.dtype.kind in "iu" and np.array_equal(names, np.arange(len(names))):
+        return owner_n
+    if names.dtype.kind == "S":
+        names = np.char.decode(names, "utf-8", "backslashreplace")
+    return NamedOwners.of(owner_n, names.tolist())
 
 
 _OWNERS = (

@@ -19,8 +19,8 @@ _HEADING = re.compile(
 )
 
 
-def speeches_in(text: str, speakers: bool | None) -> tuple[list[str], int]:
-    """Return each speaker's text in alphabetical order of the names, and the number of characters before the first.
+def speeches_in(text: str, speakers: bool | None) -> tuple[dict[str, str], int]:
+    """Return each speaker's text by name in alphabetical order, and the number of characters before the first.
 
     Args:
         text: it is returned whole if it has fewer than two speakers.
@@ -32,11 +32,11 @@ def speeches_in(text: str, speakers: bool | None) -> tuple[list[str], int]:
     if len(set(names)) < 2 or not (
         _is_play(names, pieces[0], pieces[2::2]) if speakers is None else speakers
     ):
-        return [text], 0
+        return {"": text}, 0
     speeches: dict[str, list[str]] = {}
     for name, speech in zip(names, pieces[2::2], strict=True):
         speeches.setdefault(name, []).append(speech.strip("\n") + "\n")
-    return ["".join(speeches[name]) for name in sorted(speeches)], preface
+    return {name: "".join(speeches[name]) for name in sorted(speeches)}, preface
 
 
 def _is_play(names: Sequence[str], preface: str, speeches: Sequence[str]) -> bool:

@@ -70,21 +70,22 @@ class Text(Data):
         # Files that were joined have their byte order marks at the beginning of lines.
         text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")
         warn_unless_prose(file, text)
-        speeches, preface = speeches_in(text, self.speakers)
+        by_speaker, preface = speeches_in(text, self.speakers)
+        speeches = list(by_speaker.values())
         if self.speakers and len(speeches) < 2:
             raise DataError(
                 f"{file.absolute()} has fewer than two speakers. Begin each speech with an empty line and a line "
                 "NAME:, or leave Text.speakers out."
             )
         streams, tokens, notes = self._tokens(text, speeches)
-        kept = [stream for stream in streams if len(stream) > 2 * self.length]
+        kept = {name: s for name, s in zip(by_speaker, streams, strict=True) if len(s) > 2 * self.length}
         if not kept:
             raise DataError(
                 f"{file.absolute()} has {len(text)} characters, too few for any speaker to have two windows "
                 f"of {self.length} tokens and one more. Choose a smaller length or a longer text."
                 + (f" {_WHOLE}" if len(speeches) > 1 else "")
             )
-        train, test = zip(*(self._windows(stream) for stream in kept), strict=True)
+        train, test = zip(*(self._windows(stream) for stream in kept.values()), strict=True)
         x_train = np.concatenate([w[:, :-1] for w in train])
         x_test = np.concatenate([w[:, :-1] for w in test])
         y_train = np.concatenate([w[:, 1:] for w in train])
@@ -95,6 +96,7 @@ class Text(Data):
             loss=CrossEntropy(),
             outputs=tokens,
             groups=owner if len(speeches) > 1 else None,
+            owners=list(kept) if len(speeches) > 1 else (),
             notes=notes,
         )
         spoken = sum(map(len, speeches))
@@ -103,7 +105,7 @@ class Text(Data):
             LeftOut("in names of speakers and empty lines", len(text) - preface - spoken),
         )
         used = x_train.size + x_test.size + len(kept)  # a speaker's last token is only a target
-        enough = sum(map(len, kept))
+        enough = sum(map(len, kept.values()))
         advice = _WHOLE if len(speeches) > 1 else "Lower Text.length."
         uncut = (
             LeftOut("of speakers with fewer than two windows", sum(map(len, streams)) - enough, advice),

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, ClassVar
+from typing import ClassVar
 
 import numpy as np
-from pydantic import Field
 from torch import Tensor
 
 from raysim.clock.kinds import Distribution
+from raysim.core.named import ClientList
 from raysim.core.plugin import ConfigError, Positive
 
 
@@ -20,7 +20,7 @@ class Chosen(Distribution):
     Paper: none.
 
     Args:
-        clients: indices of the selected clients.
+        clients: the selected clients, by number or by name.
         value: the value for the selected clients.
         others: the value for all other clients.
     """
@@ -28,17 +28,17 @@ class Chosen(Distribution):
     example_fields = ({"clients": [0], "value": 0.1},)
     known: ClassVar[bool] = True
 
-    clients: tuple[Annotated[int, Field(ge=0)], ...]
+    clients: ClientList
     value: Positive
     others: Positive = 1.0
 
     def fit(self, clients: int) -> None:
         """Refuse clients that do not exist."""
-        unknown = [i for i in self.clients if i >= clients]
+        unknown = [i for i in self.clients if not isinstance(i, str) and i >= clients]
         if unknown:
             raise ConfigError(
                 f"Chosen.clients names client {unknown[0]}, but the {clients} clients are numbered 0 to {clients - 1}. "
-                "Name clients among them."
+                "Give numbers among them, or names as text."
             )
 
     def draw(self, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:

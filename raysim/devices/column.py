@@ -10,7 +10,7 @@ from torch import Tensor
 
 from raysim.clock.kinds import Distribution
 from raysim.core.plugin import ConfigError
-from raysim.devices.table_files import column_of, numbers_of, require_clients, table_of
+from raysim.devices.table_files import column_of, numbers_of, table_of
 from raysim.devices.units import Quantity, factor
 from raysim.files.file_paths import PathText
 
@@ -30,8 +30,9 @@ class Column(Distribution):
     Args:
         path: path of the file.
         column: name of the column, such as "speed", "up" or "down"; the unit may be left out.
-        clients: column with the clients' numbers from 0, or with names of devices. If the data name their clients, each
-            gets the device of its name. Otherwise devices go to clients in the order of their rows.
+        clients: column with the clients' numbers from 0, or with names of devices. If the clients have names, each gets
+            the device of its name, also if names are numbers. Otherwise devices go to clients in the order of their
+            rows.
     """
 
     example_fields = ()
@@ -63,8 +64,12 @@ class Column(Distribution):
 
     def fit(self, clients: int) -> None:
         """Refuse a table without exactly one positive number for each client."""
+        table_of(self.path, self.clients).require_order(self.path, clients)
+        self.fit_by_name()
+
+    def fit_by_name(self) -> None:
+        """Refuse a table without exactly one positive number for each of its devices."""
         table, value_n = table_of(self.path, self.clients), self._numbers()
-        require_clients(self.path, table.client_n, clients, table.names)
         name = lambda client: repr(table.names[client]) if table.names else client
         twice = np.flatnonzero(np.bincount(table.client_n) > 1)
         if len(twice):

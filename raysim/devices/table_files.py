@@ -33,17 +33,29 @@ class Table(NamedTuple):
     Args:
         source: the file.
         client_n: the device of each row, by number.
-        names: the devices' names, in the order of their first rows; () if the table numbers them.
+        names: the devices' names, in the order of their first rows; () if the table numbers them from 0. Numbers
+            with gaps are names too.
+        numbers: these numbers, which fit only clients of such names; () for other tables.
     """
 
     source: Source
     client_n: np.ndarray
     names: tuple[str, ...]
+    numbers: tuple[int, ...] = ()
 
     @property
     def devices(self) -> int:
         """The number of devices, inferred from the largest index."""
         return int(self.client_n.max(initial=-1)) + 1
+
+    @property
+    def written_n(self) -> np.ndarray:
+        """The device of each row by the number that is written there; that of ``client_n`` in a table of words."""
+        return np.array(self.numbers, np.int64)[self.client_n] if self.numbers else self.client_n
+
+    def require_order(self, path: str, clients: int) -> None:
+        """Refuse a table whose devices cannot go to so many clients by number, or in the order of their rows."""
+        require_clients(path, self.written_n, clients, () if self.numbers else self.names)
 
 
 def table_of(path: str, clients: str = "client") -> Table:
@@ -93,7 +105,7 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> Table:
             f"units or totals. {'Otherwise fill it in.' if empty else advice}"
         )
     if numbered:
-        return Table(source, value_n.astype(np.int64), ())
+        return _numbered(source, value_n.astype(np.int64))
     with without_fields():
         words = as_words(rows, header)
     warn_of_letter_case(f"{source.name}, column {header!r},", words.words)
@@ -107,6 +119,13 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> Table:
     text = not pd.api.types.is_numeric_dtype(column)
     names = column.iloc[first_N].astype(str) if text else [words.words[code] for code in codes]
     return Table(source, client_n.astype(np.int64), tuple(names))
+
+
+def _numbered(source: Source, number_n: np.ndarray) -> Table:
+    number_N, client_n = np.unique(number_n, return_inverse=True)
+    if np.array_equal(number_N, np.arange(len(number_N))):
+        return Table(source, number_n, ())
+    return Table(source, client_n.astype(np.int64), tuple(map(str, number_N)), tuple(number_N.tolist()))
 
 
 def _rows(source: Source, header: str, as_text: bool) -> Rows:
@@ -205,8 +224,9 @@ def numbers_of(source: Source, column: pd.Series, empty: bool = False) -> np.nda
 
 def columns_of(path: str, names: tuple[str, ...]) -> dict[str, np.ndarray]:
     """Columns of a table as they are written, for users' own parts: "client" as int64 and the others as float64."""
-    source, client_n, _ = table_of(path)
-    return {name: numbers_of(source, column_of(source, name)) for name in names} | {"client": client_n}
+    table = table_of(path)
+    columns = {name: numbers_of(table.source, column_of(table.source, name)) for name in names}
+    return columns | {"client": table.written_n}
 
 
 def require_clients(path: str, client_n: np.ndarray, clients: int, names: tuple[str, ...] = ()) -> None:

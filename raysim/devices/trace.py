@@ -13,7 +13,7 @@ from torch import Tensor
 from raysim.clock.kinds import LONGEST, NEVER, SECOND, Availability
 from raysim.core.plugin import ConfigError
 from raysim.devices.session_times import session_times
-from raysim.devices.table_files import require_clients, stamp, table_of
+from raysim.devices.table_files import stamp, table_of
 from raysim.files.file_paths import PathText
 
 
@@ -40,8 +40,8 @@ class Trace(Availability):
     Args:
         path: path of the file.
         repeat: start again after the last session of all clients. Otherwise the run ends there.
-        clients: column with the clients' numbers from 0, or with names of devices. If the data name their clients, each
-            gets the device of its name, and those without one are never available. Otherwise devices go to clients in
+        clients: column with the clients' numbers from 0, or with names of devices. If the clients have names, each gets
+            the device of its name, and those without one are never available. Otherwise devices go to clients in
             the order of their first rows.
     """
 
@@ -61,8 +61,12 @@ class Trace(Availability):
 
     def fit(self, clients: int) -> None:
         """Refuse a trace that lacks clients, or has sessions that end before they begin."""
+        table_of(self.path, self.clients).require_order(self.path, clients)
+        self.fit_by_name()
+
+    def fit_by_name(self) -> None:
+        """Refuse a trace without sessions, or with some that end before they begin."""
         table = table_of(self.path, self.clients)
-        require_clients(self.path, table.client_n, clients, table.names)
         start_n, end_n = session_times(table.source)
         last = np.nanmax(end_n, initial=0)
         if last > LONGEST:

@@ -36,6 +36,7 @@ Data and state:
     stored_order.py       each client's place in its examples, if its steps go on across rounds
     computed_order.py     random orders that are too long to store, or that last across rounds
     measured_sets.py      test and held-out sets; public_examples.py has those that everyone knows
+    roster.py             matches clients by name
     row_store.py          rows that clients keep from round to round; client_state.py is a block's view of them
 
 Memory and machine:
@@ -44,7 +45,7 @@ Memory and machine:
     network_size.py       counts a large network's parameters before it is built
     alignment.py          aligns rows in memory
     allocator.py          makes glibc reuse freed memory
-    gpu_choice.py         decides whether a GPU is worthwhile
+    gpu_choice.py         decides whether a GPU is worthwhile; flop_formulas.py sizes the operations that it counts
     steppers.py           the server's step on several cores or a GPU; server_on_device.py is what stays there
     kernels.py            records the processor, GPU and libraries
     threads.py            sets the number of threads; torch_defaults.py sets torch's default dtype, device and mode

@@ -60,10 +60,12 @@ class Shards:
         start_N: first example of each client and, at the end, one past the last: int64 [N + 1].
         held: examples that clients hold out of training, by purpose; they follow in the same arrays, again client after
             client.
+        names_N: the names that the partition gives to the clients; None if it gives none.
     """
 
     start_N: np.ndarray
     held: Mapping[str, Shards] = field(default_factory=dict)
+    names_N: np.ndarray | None = None
 
     @property
     def number(self) -> int:

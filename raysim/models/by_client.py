@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import torch
@@ -34,14 +34,14 @@ class ByClient(ModelWithKinds):
         models: the network of each kind; in Python also an ``nn.Module``, or a class or function that creates one.
         shares: the share of the clients for each; None for equal ones.
         assign: who gets which: "random", "speed" (the costliest to the fastest devices), or each client's position in
-            ``models``.
+            ``models``, in a list or by the clients' names.
     """
 
     example_fields = ({"models": [{"name": "MLP", "hidden": [8]}, {"name": "MLP", "hidden": [16, 8]}]},)
 
     models: tuple[AnyModel, ...]
     shares: tuple[Positive, ...] | None = None
-    assign: Assign = "random"
+    assign: Assign = field(default="random", hash=False)
 
     def check(self) -> None:
         """Require a share for each model, and take ``output`` from them."""

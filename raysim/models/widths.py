@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated
 
 import numpy as np
@@ -39,7 +39,7 @@ class Widths(ModelWithKinds):
         rates: the share of the hidden units for each kind of client. One of them is 1.
         shares: the share of the clients for each rate; None for equal ones.
         assign: who gets which rate: "random", "speed" (the widest to the fastest devices), or each client's position
-            in ``rates``.
+            in ``rates``, in a list or by the clients' names.
         layers: names of the hidden layers that lose outputs, with wildcards.
     """
 
@@ -48,7 +48,7 @@ class Widths(ModelWithKinds):
     model: AnyModel
     rates: tuple[Rate, ...] = (1.0, 0.5, 0.25)
     shares: tuple[Positive, ...] | None = None
-    assign: Assign = "random"
+    assign: Assign = field(default="random", hash=False)
     layers: tuple[str, ...] = ("*",)
 
     def check(self) -> None:

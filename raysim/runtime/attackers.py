@@ -7,7 +7,7 @@ import warnings
 import numpy as np
 
 from raysim.channel.sender import hostile_ids
-from raysim.channel.transforms import ALL_ROUNDS, Attack
+from raysim.channel.transforms import ALL_ROUNDS, Attack, Transform
 from raysim.core import streams
 from raysim.core.traits import trait
 from raysim.engine.round_plan import cohort_ids
@@ -23,15 +23,16 @@ class Attackers:
 
     Args:
         experiment: the experiment.
+        uplink: its transforms, with the numbers of their hostile clients.
         clients: the number of clients that train.
     """
 
-    def __init__(self, experiment: Experiment, clients: int) -> None:
+    def __init__(self, experiment: Experiment, uplink: tuple[Transform, ...], clients: int) -> None:
         self._experiment = experiment
         self._clients = clients
         self._joining: list[tuple[range, np.ndarray]] = []
         self._drawn: dict[int, tuple[range, np.ndarray]] = {}
-        for place, attack in enumerate(experiment.uplink):
+        for place, attack in enumerate(uplink):
             rounds = trait(attack, "active_rounds")
             joins = trait(attack, "joins_cohort")
             if not isinstance(attack, Attack) or (rounds == ALL_ROUNDS and not joins):

@@ -11,7 +11,7 @@ from raysim.channel.exchange import ROWS_LIMIT
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.plugin import ConfigError, DataError, shown
 from raysim.engine.round_plan import Shards
-from raysim.evaluation.client_names import client_names
+from raysim.evaluation.client_names import owner_names, roster_of
 from raysim.evaluation.held_out import who_trains
 from raysim.files.on_driver import on_driver
 from raysim.files.tables.names import tidy
@@ -36,12 +36,14 @@ def client_groups(sim: Simulation, dataset: Dataset, shards: Shards, P: int) -> 
     asked, field = sim.rule.two_level_groups, f"{type(sim.rule).__name__}.groups"
     if asked is None:
         return None
+    trains_N = who_trains(sim.evaluation, shards, sim.seed)
     if isinstance(asked, int):
         given_N = groups_of(shards.number, asked)
     elif isinstance(asked, str):
         given_N = _from_column(sim, dataset, shards, field, asked)
+    elif isinstance(asked, Mapping):
+        given_N = np.array(roster_of(dataset, shards, trains_N).in_order(asked, field))
     else:
-        trains_N = who_trains(sim.evaluation, shards, sim.seed)
         if len(asked) != len(trains_N):
             raise ConfigError(
                 f"{field} lists the groups of {len(asked)} clients, but the partition has {len(trains_N)}. Give one "
@@ -62,7 +64,7 @@ def _from_column(sim: Simulation, dataset: Dataset, shards: Shards, field: str, 
         of_owner = {tidy(name): value for name, value in _by_owner(sim.data, column).items()}
     except (ConfigError, DataError) as error:
         raise type(error)(f"{field} is the column {shown(column)}: {error}") from None
-    names_N = client_names(dataset, shards)
+    names_N = owner_names(dataset, shards)
     if names_N is None:
         raise ConfigError(
             f"{field} is the column {shown(column)}, but the partition {type(sim.partition).__name__} gives clients "

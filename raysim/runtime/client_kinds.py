@@ -18,6 +18,7 @@ from raysim.engine.gpu_choice import training_flops
 from raysim.engine.host import share_initial
 from raysim.engine.kinds import CheckedNetwork, Kinds
 from raysim.engine.layout import Layout
+from raysim.engine.roster import Roster
 from raysim.network import shared_state
 from raysim.network.copying import copy_network
 from raysim.network.function import NetworkFunction
@@ -99,7 +100,7 @@ def _require_columns(kind: Kind, network: NetworkFunction, server: NetworkFuncti
         )
 
 
-def kinds_of(sim: Simulation, built: list[BuiltKind], P: int, speed_N: np.ndarray) -> Kinds:
+def kinds_of(sim: Simulation, built: list[BuiltKind], P: int, speed_N: np.ndarray, roster: Roster) -> Kinds:
     """Return the kinds of a run whose server has P parameters, and whose devices have these speeds."""
     assert isinstance(sim.model, ModelWithKinds)
     cost_G = np.array([each.flops for each in built], float)
@@ -111,7 +112,7 @@ def kinds_of(sim: Simulation, built: list[BuiltKind], P: int, speed_N: np.ndarra
         shapes = tuple(network.shapes)
         names = tuple(network.names)
         checked.append(CheckedNetwork(network.facts, each.form, shapes, network.statistics, names))
-    kind_N = assigned(sim.model, cost_G, speed_N, sim.seed)
+    kind_N = assigned(sim.model, cost_G, speed_N, sim.seed, roster.in_order)
     kinds = Kinds(tuple(each.kind for each in built), tuple(checked), kind_N, cost_G / cost_G.max(), P)
     if not kinds.holders().all() and not kinds.clients_G.all():
         warnings.warn(

@@ -80,7 +80,7 @@ def _finished(table: pd.DataFrame, ready: Prepared, round: int) -> pd.DataFrame:
     """Sort the table, add the columns that do not depend on the round, and fix the column types."""
     table = table.sort_values("client", kind="stable", ignore_index=True)
     simulation, ids_C = ready.simulation, table["client"].to_numpy(np.int64)
-    shares = [getattr(transform, "hostile", ()) for transform in simulation.uplink]
+    shares = [getattr(transform, "hostile", ()) for transform in ready.channel.uplink]
     hostile = [hostile_ids(share, ready.shards.number, simulation.seed) for share in shares]
     table.insert(0, "round", np.int32(round))
     table.insert(2, "examples", ready.shards.sizes_N[ids_C])

@@ -113,6 +113,7 @@ def _clock(simulation: Simulation, title: str, _: object) -> Figure:
 def _devices(simulation: Simulation, title: str, recorded: Clients | None) -> Figure:
     from raysim.clock.client_times import ClientTimes
     from raysim.clock.kinds import SECOND
+    from raysim.engine.roster import Roster
     from raysim.evaluation.held_out import trains_among
     from raysim.report.client_figures import draw_devices
     from raysim.stored.outline import clients_of
@@ -121,11 +122,13 @@ def _devices(simulation: Simulation, title: str, recorded: Clients | None) -> Fi
         raise ConfigError(
             "This experiment has no devices. Give it some, such as devices: {step_seconds: 0.01, speed: LogNormal}."
         )
-    clients = recorded or clients_of(*simulation.load(), simulation.devices)
+    clients = recorded or clients_of(*simulation.load(), simulation)
     sizes_N = np.array(clients["sizes"])
     trains_N = trains_among(simulation.evaluation, len(sizes_N) + clients["unseen"], simulation.seed)
-    names_N = np.array(clients["names"], object) if simulation.devices.named and clients["names"] else None
-    times = ClientTimes(simulation.devices, simulation.local, simulation.seed, sizes_N, trains_N, names_N)
+    roster = Roster(trains_N, lambda: clients["roster"])
+    if "roster" not in clients:  # earlier releases named only the clients that train
+        roster = Roster.of_trainers(trains_N, clients["names"] or None)
+    times = ClientTimes(simulation.devices, simulation.local, simulation.seed, sizes_N, roster)
     numbers = {
         "speed, 1 for step_seconds": times.speed_N,
         "uplink, Mbit/s": times.up_N / 1e6,

@@ -69,7 +69,7 @@ class Rounds:
         self._pool: Pool | None = None  # of the round in progress
         self._candidates: Clients | None = None  # who reported their losses for it
         self._held_sums = HeldSums(fleet)
-        self._attackers = Attackers(sim, ready.shards.number)
+        self._attackers = Attackers(sim, ready.channel.uplink, ready.shards.number)
         self._attackers.warn_of_absence()
 
     def defer_model(self, clients: Clients | Arrivals) -> None:

@@ -34,6 +34,7 @@ from raysim.clock.devices import Devices
 from raysim.core import streams
 from raysim.core.callable_parts import Called, code_of
 from raysim.core.interfaces import Data, Dataset, Model, Partition
+from raysim.core.named import names_of
 from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.core.traits import trait
@@ -238,11 +239,15 @@ def describe_part(value: Any) -> Any:
         return {"class": type(value).__qualname__, **_code(thing), **plain}
     if isinstance(value, (list, tuple)):
         return [describe_part(item) for item in value]
+    if isinstance(value, dict):
+        return [[str(key), describe_part(value[key])] for key in sorted(value, key=str)]
     return value if value is None or isinstance(value, (str, bool, int, float)) else HIDDEN
 
 
 def _hidden(value: Any, digested: bool) -> Any:
     """Describe what no file can hold by its import path, if it has one, and its code."""
+    if names := names_of(value):  # digests of the data leave them out
+        return {"class": HIDDEN, "names": fingerprint(names)}
     path = _path(value)
     return HIDDEN if path is None and digested else {"class": path or HIDDEN, **_code(value)}
 

@@ -13,13 +13,13 @@ from typing import Any, TypedDict
 
 import numpy as np
 
-from raysim.clock.devices import Devices
 from raysim.core import streams
 from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, SquaredError, Standardized
 from raysim.engine.round_plan import Shards
-from raysim.evaluation.client_names import client_names
-from raysim.evaluation.held_out import UNSEEN
+from raysim.evaluation.client_names import client_names, roster_of
+from raysim.evaluation.held_out import UNSEEN, who_trains
+from raysim.experiment import Experiment
 from raysim.network.packed_inputs import columns, pack
 from raysim.report.client_figures import label_counts
 from raysim.stored import manifest
@@ -52,10 +52,11 @@ class Clients(TypedDict):
 
     Attributes:
         sizes: training examples of each.
-        names: of each; empty unless every client is one owner in the data.
-        named: False if the owners have no names, and only a table of devices calls them "owner 0" and so on.
+        names: of each; empty if they have none.
+        named: False if they have none. Earlier releases then wrote "owner 0" and so on for a table of devices.
         labels: examples with each label, for the clients that a figure shows; empty without labels.
         unseen: number of further clients, which are only measured.
+        roster: with devices, all lists of names of the partition's clients. Earlier releases wrote none.
     """
 
     sizes: list[int]
@@ -63,6 +64,7 @@ class Clients(TypedDict):
     named: bool
     labels: list[list[int]]
     unseen: int
+    roster: list[list[str]]
 
 
 class Outline(TypedDict):
@@ -72,9 +74,9 @@ class Outline(TypedDict):
     clients: Clients
 
 
-def outline_text(dataset: Dataset, shards: Shards, devices: Devices | None) -> str:
+def outline_text(dataset: Dataset, shards: Shards, simulation: Experiment) -> str:
     """Return the content of data_outline.json for data that are sorted by client."""
-    return json.dumps(Outline(examples=examples_of(dataset), clients=clients_of(dataset, shards, devices)))
+    return json.dumps(Outline(examples=examples_of(dataset), clients=clients_of(dataset, shards, simulation)))
 
 
 def read_outline(place: Path | str) -> Outline | None:
@@ -92,18 +94,20 @@ def read_outline(place: Path | str) -> Outline | None:
     return None if content is None else json.loads(content)
 
 
-def clients_of(dataset: Dataset, shards: Shards, devices: Devices | None) -> Clients:
+def clients_of(dataset: Dataset, shards: Shards, simulation: Experiment) -> Clients:
     """Return the outline of the clients of data that are sorted by client."""
-    names_N = client_names(dataset, shards, invent=devices is not None and bool(devices.named))
+    names_N = client_names(dataset, shards)
+    roster = roster_of(dataset, shards, who_trains(simulation.evaluation, shards, simulation.seed))
     counts = None
     if isinstance(dataset.y_train, np.ndarray):  # other labels would have to be read one by one
         counts = label_counts(dataset, shards.number, lambda c: slice(*shards.start_N[c : c + 2]))
     return Clients(
         sizes=shards.sizes_N.tolist(),
         names=[] if names_N is None else [str(name) for name in names_N],
-        named=len(dataset.owners) > 0,
+        named=names_N is not None,
         labels=[] if counts is None else counts.tolist(),
         unseen=shards.held[UNSEEN].number if UNSEEN in shards.held else 0,
+        roster=[list(names) for names in roster.lists] if simulation.devices else [],
     )
 
 

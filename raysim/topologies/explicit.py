@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import warnings
 from dataclasses import dataclass
 from typing import Any
 
@@ -35,6 +36,7 @@ class ExplicitMixing(Topology):
 
     def __post_init__(self) -> None:
         """Convert arrays and lists to tuples, then check as usual."""
+        _warn_of_labels(self.matrix)
         object.__setattr__(self, "matrix", _rows(self.matrix))
         super().__post_init__()
 
@@ -84,6 +86,16 @@ class ExplicitMixing(Topology):
     @functools.cached_property
     def _csr(self) -> csr_array:
         return read_only(csr_array(np.array(self.matrix)))
+
+
+def _warn_of_labels(matrix: Any) -> None:
+    """Warn of a DataFrame whose rows have names: a topology knows its clients only by number."""
+    if hasattr(matrix, "iloc") and list(matrix.index) != list(range(len(matrix))):
+        warnings.warn(
+            "ExplicitMixing.matrix has names in its index, but its rows and columns go to the clients in their order. "
+            "With their names in that order, write matrix.loc[names, names].to_numpy().",
+            stacklevel=4,
+        )
 
 
 def _rows(matrix: Any) -> tuple[tuple[float, ...], ...]:

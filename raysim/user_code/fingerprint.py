@@ -30,6 +30,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
+from raysim.core.named import Named
 from raysim.user_code.import_paths import is_own
 
 T = TypeVar("T")
@@ -62,6 +63,9 @@ def fingerprint(value: Any) -> str:
     Equal values have equal fingerprints in every process. Files and random generators that code may depend on are not
     covered.
     """
+    if isinstance(value, Named):
+        names = fingerprint(value.client_names).rpartition(" ")[2]
+        return f"{fingerprint(value.without_names())} names:{names}"
     hasher = _Hasher()
     hasher.add(value)
     return f"{_description(value)} {'code:' if hasher.code else ''}{hasher.digest.hexdigest()[:16]}"
@@ -71,9 +75,11 @@ def same_prints(recorded: str, current: str) -> bool:
     """Return whether a recorded text with fingerprints agrees with a new one.
 
     Early releases covered less of a function and wrote ``mine.net 77b2e0...`` without ``code:``. Their digests are
-    not compared.
+    not compared. Nor did they record the names of clients.
     """
     recorded, current = " ".join(recorded.split()), " ".join(current.split())
+    if " names:" not in recorded:
+        current = re.sub(" names:[0-9a-f]{16}", "", current)
     earlier = re.sub("code:[0-9a-f]{16}", "[0-9a-f]{16}", re.escape(current))
     return recorded == current or re.fullmatch(earlier, recorded) is not None
 
@@ -141,6 +147,8 @@ class _Hasher:
         self.code = False  # whether there is more than numbers and words
 
     def add(self, value: Any) -> None:
+        if isinstance(value, Named):
+            value = value.without_names()
         if isinstance(value, torch.Tensor):
             value = _array(value)
         if isinstance(value, np.ndarray) and value.dtype != object:

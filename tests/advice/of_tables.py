@@ -259,7 +259,7 @@ def _():
 def _():
     for names in (("7", "x"), ("17", "4")):
         file = saved(pd.DataFrame({"client": names, "up": 1}), f"{names[0]}.csv")
-        (fields,) = settings(said(lambda file=file: require_clients(file, table_of(file).client_n, 2)))
+        (fields,) = settings(said(lambda file=file: require_clients(file, table_of(file).written_n, 2)))
         file = saved(pd.DataFrame({fields["clients"]: names, "up": 1}), f"new{file}")
         said(rs.devices.Column(file, "up").names)
         assert tuple(rs.devices.Column(file, "up", **fields).names()) == names

@@ -34,7 +34,7 @@ def test_the_same_columns(name, tmp_path):
     with (
         pytest.warns(UserWarning, match="name of a row") if "row names" in name else contextlib.nullcontext()
     ):
-        source, client_n, _ = table_of(str(file))
+        source, client_n = table_of(str(file)).source, table_of(str(file)).written_n
     np.testing.assert_array_equal(client_n, right.client)
     for column in ("start", "end"):
         np.testing.assert_array_equal(

@@ -9,6 +9,7 @@ import pytest
 import raysim as rs
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.kinds import NEVER, SECOND
+from raysim.engine.roster import Roster
 from tests.experiments import digits
 
 d = rs.devices
@@ -20,9 +21,9 @@ def table(folder, text, name="table.csv"):
 
 
 def times(clients, names=None, **devices):
-    names_N = None if names is None else np.array(names, object)
+    roster = Roster.of_trainers(np.ones(clients, bool), names)
     local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=1)
-    return ClientTimes(rs.Devices(**devices), local, 0, np.ones(clients, np.int64), None, names_N)
+    return ClientTimes(rs.Devices(**devices), local, 0, np.ones(clients, np.int64), roster)
 
 
 def available(times, second):

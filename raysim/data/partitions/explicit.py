@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Any
 
@@ -10,6 +10,7 @@ import numpy as np
 import torch
 
 from raysim.core.interfaces import Dataset, Partition
+from raysim.core.named import NamedEntries, names_of, with_labels
 from raysim.core.plugin import ConfigError, Opaque
 
 
@@ -19,7 +20,8 @@ class Explicit(Partition):
 
     Args:
         indices: positions in the training set, a list of integer arrays (numpy, torch, lists or sets), or a mapping
-            from clients to these. Clients 0, 1, ... are sorted, others keep the mapping's order.
+            from clients to these. Clients 0, 1, ... are sorted. Other keys keep the mapping's order, and are the
+            clients' names.
 
     Paper: none. Your own partition.
     """
@@ -28,9 +30,11 @@ class Explicit(Partition):
 
     def check(self) -> None:
         """Convert and check the index vectors."""
-        object.__setattr__(
-            self, "indices", tuple(_vector(i, v) for i, v in enumerate(_to_list(self.indices)))
+        given, keys = _entries(with_labels(self.indices))
+        vectors = tuple(
+            _vector(key, value) for key, value in zip(keys or range(len(given)), given, strict=True)
         )
+        object.__setattr__(self, "indices", NamedEntries.of(vectors, keys) if keys else vectors)
         if not self.indices:
             raise ConfigError("Explicit.indices is empty. It needs one index vector per client.")
         everything = np.concatenate(self.indices)
@@ -63,22 +67,24 @@ class Explicit(Partition):
         return [vector.copy() for vector in self.indices]
 
 
-def _to_list(indices: Any) -> list[Any]:
+def _entries(indices: Any) -> tuple[list[Any], Sequence[Any]]:
+    """Return each client's entry, and the clients' names if they have any."""
     if isinstance(indices, Mapping):
-        numbered = set(indices) == set(range(len(indices)))
-        return [indices[client] for client in (range(len(indices)) if numbered else indices)]
+        if set(indices) == set(range(len(indices))):
+            return [indices[client] for client in range(len(indices))], ()
+        return list(indices.values()), list(indices)
     if isinstance(indices, (str, bytes)) or not hasattr(indices, "__iter__"):
         raise ConfigError(f"Explicit.indices must be a list of index vectors, got {type(indices).__name__}.")
-    return list(indices)
+    return list(indices), names_of(indices)
 
 
-def _vector(client: int, value: Any) -> np.ndarray:
+def _vector(client: Any, value: Any) -> np.ndarray:
     """Return one client's positions, sorted, int64."""
     value = list(value) if isinstance(value, (set, frozenset)) else value
     vector = value.detach().cpu().numpy() if isinstance(value, torch.Tensor) else np.asarray(value)
     if vector.ndim != 1 or not vector.size or vector.dtype.kind not in "iu":
         raise ConfigError(
-            f"Explicit.indices[{client}] must be a vector of at least one integer, got {vector.dtype} of "
+            f"Explicit.indices[{client!r}] must be a vector of at least one integer, got {vector.dtype} of "
             f"shape {vector.shape}. {_advice(vector)}"
         )
     return np.sort(vector.astype(np.int64))

@@ -315,7 +315,7 @@ class RunFolder(RunRecord):
         if notes := ready.setup.dataset.notes:
             self._write_listed(NOTES, json.dumps({"notes": notes}, indent=1, ensure_ascii=False).encode())
         self._write_listed(
-            OUTLINE, outline_text(ready.setup.dataset, ready.shards, ready.simulation.devices).encode()
+            OUTLINE, outline_text(ready.setup.dataset, ready.shards, ready.simulation).encode()
         )
 
     def _truncate_cohorts(self, last: int) -> None:

@@ -89,14 +89,14 @@ def predictions(path, folder):
 
 def links(path, _):
     column = rs.devices.Column(path, "up", clients="phone")
-    times = ClientTimes(rs.Devices(up=column), LOCAL, 0, np.ones(4, np.int64), None, None)
+    times = ClientTimes(rs.Devices(up=column), LOCAL, 0, np.ones(4, np.int64))
     assert [*map(tidy, column.names())] == NAMES
     return times.up_N
 
 
 def sessions(path, _):
     trace, ids = rs.devices.Trace(path, clients="phone"), np.arange(4)
-    times = ClientTimes(rs.Devices(availability=trace), LOCAL, 0, np.ones(4, np.int64), None, None)
+    times = ClientTimes(rs.Devices(availability=trace), LOCAL, 0, np.ones(4, np.int64))
     assert [*map(tidy, trace.names())] == NAMES
     return np.concatenate([times.next(ids, 0), times.left(ids, times.next(ids, 0))])
 

@@ -1,0 +1,65 @@
+"""What release 0.5.0 and those before it got wrong in matching clients by name, in returned weights and in flops."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from raysim.clock.devices import rows_by_name
+from raysim.clock.kinds import Availability, Distribution
+from raysim.data import Arrays, Npz, OnDisk, Text
+from raysim.data.given_loaders import GivenLoaders
+from raysim.data.own_function import OwnData
+from raysim.engine.gpu_choice import training_flops
+from raysim.engine.roster import Roster
+from raysim.evaluation.client_names import owner_names, roster_of
+from raysim.evaluation.held_out import who_trains
+
+if TYPE_CHECKING:
+    from raysim.runtime.prepare import Prepared
+
+_HAD_NO_NAMES = (Arrays, Npz, OnDisk, OwnData, Text)
+
+
+def wrong_matches_in_fifth(ready: Prepared) -> Iterator[str]:
+    """Yield the faults that a run had."""
+    sim, dataset = ready.simulation, ready.setup.dataset
+    roster = roster_of(dataset, ready.shards, who_trains(sim.evaluation, ready.shards, sim.seed))
+    if any(
+        _had_other_rows(part, ready, roster) for part in (vars(sim.devices).values() if sim.devices else ())
+    ):
+        yield "clients got the devices of a table by their positions, and not by their names"
+    listed = (sim.uplink, sim.devices)
+    if roster.with_numbers(listed) != listed and roster.is_renumbered:
+        yield "the numbers in a list of clients were positions, although the clients have these numbers as names"
+    if isinstance(dataset.items, GivenLoaders) and len(dataset.items.train.names) == 1:
+        for source in dataset.items.held.values():
+            row_N = None if isinstance(source.names, range) else roster.rows_in(list(map(str, source.names)))
+            if _is_reordered(row_N, roster):
+                yield f"clients got the loaders of Loaders.{source.field} by their positions, and not by their names"
+    if sim.local.train:
+        yield "changes or gradients that a training function returned may have been taken for its weights"
+    if sim.devices and sim.devices.flops and not ready.network.facts.uncalled:
+        counts = {training_flops(ready.network, dataset, as_released) for as_released in (False, True)}
+        if len(counts) > 1:
+            yield "Devices.flops miscounted some products, such as those of experts or sparse matrices"
+
+
+def _had_other_rows(part: object, ready: Prepared, roster: Roster) -> bool:
+    """Return whether a table went by position, where names now give another order."""
+    if not isinstance(part, (Distribution, Availability)):
+        return False
+    if not isinstance(ready.simulation.data, _HAD_NO_NAMES):
+        names_N = owner_names(ready.setup.dataset, ready.shards)
+        if names_N is not None and set(names_N) & set(part.names()):
+            return False
+    row_N = rows_by_name(part, roster)
+    if row_N is not None and part.rows() == len(row_N):
+        return not np.array_equal(row_N, np.arange(len(row_N)))
+    return _is_reordered(row_N, roster)
+
+
+def _is_reordered(row_N: np.ndarray | None, roster: Roster) -> bool:
+    return row_N is not None and not np.array_equal(row_N, np.flatnonzero(roster.trains_M))
