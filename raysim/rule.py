@@ -16,8 +16,9 @@ from raysim.core.server import Server
 from raysim.core.traits import trait
 from raysim.engine.cohort import Cohort
 
-ClientGroups = int | str | tuple[int | str, ...]
-"""A number of groups, a column of the data that names each client's group, or each client's group."""
+ClientGroups = int | str | tuple[int | str, ...] | dict[str | int, int | str]
+"""A number of groups, a column of the data that names each client's group, or each client's group: in a list,
+or by the clients' names."""
 Kept = Callable[[str, Tensor], Tensor]
 """Returns the row that one client keeps under a name, or else the given row."""
 

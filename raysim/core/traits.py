@@ -21,6 +21,7 @@ Trait = Literal[
     "only_gossips",
     "predict",
     "sends_after_training",
+    "sends_other_numbers",
     "several_models",
     "takes_plain_mean",
     "trains_alone",

@@ -20,6 +20,7 @@ from raysim.core.plugin import ConfigError
 from raysim.data.client_sets import called
 from raysim.engine.computed_order import AnyOrder
 from raysim.engine.own.client_loaders import length_of
+from raysim.engine.roster import Roster
 from raysim.engine.round_plan import Shards
 
 _MARKED = 16  # entries of a list or tensor that a resumed run compares
@@ -215,7 +216,7 @@ class GivenLoaders:
             )
 
     def served(
-        self, dataset: Dataset, shards: Shards, order_n: AnyOrder, trains_N: np.ndarray
+        self, dataset: Dataset, shards: Shards, order_n: AnyOrder, roster: Roster
     ) -> tuple[Dataset, Shards]:
         """Return data and shards with these loaders.
 
@@ -223,12 +224,12 @@ class GivenLoaders:
             dataset: the data, sorted by client.
             shards: each client's examples.
             order_n: the position of each stored example in the data as they were loaded.
-            trains_N: which clients of the partition train.
+            roster: the clients of the partition.
 
         Raises:
             ConfigError: the loaders do not fit the partition, or the shares that are held out.
         """
-        at_n = np.asarray(order_n)
+        at_n, trains_N = np.asarray(order_n), roster.trains_M
         if not callable(self.train.given):  # refuses now what the first round would
             self.train.part(at_n[: shards.start_N[1]])
         clients = np.flatnonzero(trains_N)
@@ -247,6 +248,11 @@ class GivenLoaders:
                 raise ConfigError(
                     f"Loaders.{source.field} has {len(source.names)} loaders for {len(trains_N)} clients."
                 )
+            if len(self.train.names) == 1:  # the partition names the clients
+                clients = np.flatnonzero(trains_N)
+                if roster.lists and not isinstance(source.names, range):
+                    place_of = {name: place for place, name in enumerate(source.names)}
+                    clients = np.array(roster.in_order(place_of, f"Loaders.{source.field}"))
             start_N = end + np.concatenate([[0], np.cumsum(source.sizes_N[clients])])
             held[part] = Shards(start_N)
             for first, client in zip(start_N.tolist(), clients.tolist(), strict=False):

@@ -11,12 +11,14 @@ import numpy as np
 from torch.utils import data as torch_data
 
 from raysim.core.interfaces import Data, Dataset
+from raysim.core.named import with_labels
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
 from raysim.core.unread import Unread
 from raysim.data.client_sets import called, is_function, needs_argument
 from raysim.data.convert import as_owners
 from raysim.data.given_loaders import GivenLoaders, Source, require_reusable, size_of
 from raysim.engine.measured_sets import CLIENTS_TEST, VALIDATION
+from raysim.engine.roster import Roster
 
 
 @dataclass(frozen=True)
@@ -49,12 +51,13 @@ class Loaders(Data):
     client_tests: Annotated[Any, Opaque] = None
     validation: Annotated[Any, Opaque] = None
     clients: Annotated[Any, Opaque] = None
-    sizes: Count | tuple[Count, ...] | None = None
+    sizes: Count | tuple[Count, ...] | dict[str | int, Count] | None = None
     labels: Annotated[Any, Opaque] = None
 
     def __post_init__(self) -> None:
         """Keep a list as the test data, where other fields turn lists into tuples."""
         test = self.test
+        object.__setattr__(self, "sizes", with_labels(self.sizes))
         super().__post_init__()
         object.__setattr__(self, "test", test)
 
@@ -141,6 +144,9 @@ class Loaders(Data):
             raise ConfigError(
                 f"Loaders.train must have a loader for each client, but its keys are {list(names)}."
             )
+        if isinstance(sizes, dict):
+            roster = Roster.of_trainers(np.ones(len(names), bool), list(map(str, names)))
+            sizes = tuple(roster.in_order(sizes, "Loaders.sizes"))
         if isinstance(sizes, tuple) and len(sizes) != len(names):
             raise ConfigError(f"Loaders.sizes has {len(sizes)} numbers for {len(names)} clients.")
         return Source("train", given, names, sizes), names

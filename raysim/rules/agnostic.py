@@ -40,6 +40,7 @@ class AgnosticFL(Rule):
     """
 
     gathers: ClassVar[bool] = True
+    sends_other_numbers: ClassVar[bool] = True
     exchanges: ClassVar[int] = 2
     kept_rows: ClassVar[int] = 0
     example_fields = ({}, {"lr": 0.5, "server": {"name": "SGD", "lr": 0.5, "momentum": 0.5}})

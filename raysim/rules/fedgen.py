@@ -57,6 +57,7 @@ class FedGen(Rule):
     trains_at_server: ClassVar[bool] = True
     several_models: ClassVar[bool] = True
     gathers: ClassVar[bool] = True
+    sends_other_numbers: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     example_fields = ({"steps": 2, "batch_size": 8, "hidden": 4, "noise": 2, "lr": 0.01},)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 import numpy as np
@@ -18,6 +18,7 @@ from raysim.clock.kinds import SecondsOrZero
 from raysim.core import vectors
 from raysim.core.interfaces import Optimizer
 from raysim.core.local import Local
+from raysim.core.named import with_labels
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
@@ -50,7 +51,7 @@ class Hierarchical(Rule):
     Args:
         groups: their number, for groups of consecutive clients that are equal in size to within one; or the column of
             a ``Table`` or ``HuggingFace`` data set that names each client's group; or a list with the number or name of
-            each client's group.
+            each client's group; or a mapping from the clients' names to these.
         period: rounds between updates at the top.
         server: optimiser of the top on the pseudo-gradient -Δ; None adds Δ.
         weighting: weights proportional to the number of "examples", or "uniform".
@@ -76,7 +77,9 @@ class Hierarchical(Rule):
         },
     )
 
-    groups: Count | str | tuple[CountOrZero | str, ...]
+    groups: Count | str | tuple[CountOrZero | str, ...] | dict[str | int, CountOrZero | str] = field(
+        hash=False
+    )
     period: Count = 1
     server: Optimizer | None = None
     weighting: Weighting = "examples"
@@ -85,6 +88,11 @@ class Hierarchical(Rule):
     up: Positive | None = None
     down: Positive | None = None
     latency: SecondsOrZero = 0.0
+
+    def __post_init__(self) -> None:
+        """Keep the names in the index of a Series, then check as usual."""
+        object.__setattr__(self, "groups", with_labels(self.groups))
+        super().__post_init__()
 
     @property
     def two_level_groups(self) -> ClientGroups:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -36,6 +37,7 @@ class IFCA(Clustered):
         weighting: of the clients in a cluster: "uniform" as in the paper, or by their number of "examples".
     """
 
+    sends_other_numbers: ClassVar[bool] = True
     example_fields = ({"clusters": 2},)
 
     clusters: Count = 4

@@ -39,7 +39,7 @@ from raysim.engine.round_plan import (
     number_of_blocks,
     plan_round,
 )
-from raysim.evaluation.client_names import client_names
+from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.held_out import who_trains
 from raysim.models.custom import is_users
 from raysim.network.copying import copy_network, require_plain_layers
@@ -227,9 +227,10 @@ def prepare(
     layout = layout_of(network, keep)
     layout.local(sim.local)  # refuses settings for layers that the network does not have
     fit_statistics(sim, network, dataset, shards, layout.statistics)
+    roster = roster_of(dataset, shards, who_trains(sim.evaluation, shards, sim.seed))
     channel = Channel(
         sim.seed,
-        planned.with_noise(sim, shards.number),
+        roster.with_numbers(planned.with_noise(sim, shards.number)),
         sim.downlink,
         tuple(layout.shapes),
         layout.statistics,
@@ -283,11 +284,10 @@ def prepare(
         devices = devices.computing(flops)
     if devices and devices.dropout_steps and sim.local.steps:
         devices = devices.failing(sim.local.steps)
-    trains_N = who_trains(sim.evaluation, shards, sim.seed)
-    names_N = client_names(dataset, shards, invent=True) if devices and devices.named else None
-    times = devices and ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, trains_N, names_N)
+    times = devices and ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, roster)
     if built:
-        setup.kinds = kinds_of(sim, built, layout.P, times.speed_N if times else np.ones(shards.number))
+        speed_N = times.speed_N if times else np.ones(shards.number)
+        setup.kinds = kinds_of(sim, built, layout.P, speed_N, roster)
         channel = replace(channel, kinds=setup.kinds)
         if times:
             times.kinds = setup.kinds

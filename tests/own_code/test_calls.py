@@ -153,8 +153,8 @@ def test_differences_are_not_taken_for_weights_silently():
     with pytest.warns(UserWarning, match="the entry 'gradients'"):
         read_result({"gradients": small}, model, lambda: begin, 30)
     torch.testing.assert_close(model.state_dict(), end, rtol=0, atol=0)
-    with pytest.warns(UserWarning, match="far smaller"):
-        read_result(small, model, lambda: begin, 30)
+    with pytest.warns(UserWarning, match="far smaller"):  # no network was trained
+        read_result(small, model, lambda: end, 30)
 
 
 @pytest.mark.parametrize("quick", [True, False])

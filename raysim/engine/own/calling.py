@@ -96,7 +96,7 @@ class Caller:
             assert training.clients is not None
             training.clients.work.uncounted = NOT_SEEN
         steps, seen = self._steps(passes, loader, client, size, batch)
-        return read_result(returned, model, initial, size) | {
+        return read_result(returned, model, initial, size, passes.copies) | {
             STEPS: steps,
             EXAMPLES: seen,
             PASSES: passes.in_a_step,

@@ -20,6 +20,7 @@ MARK = "_raysim_counts"
 """An attribute of the network, which copies keep. With a hook of its own it could not be pickled or scripted."""
 HOOK = -1
 """The hook's place in torch's tables. A new one for each client would make ``torch.compile`` compile again."""
+COPIES = 4
 _OF_HOOKS = (
     ".*when there are global hooks on modules"  # a warning of compiled modules, which is not about this hook
 )
@@ -37,11 +38,16 @@ class Passes:
         backward: their examples.
         full: backward passes with as many examples as a batch.
         forward: examples in forward passes.
+        copies: the last other networks with the model's class and layers that were called with gradients, newest first.
+        counts_copies: whether their passes count too. Those of a ``deepcopy`` always do.
     """
 
     def __init__(self, batch: int) -> None:
         self.steps = self.backward = self.forward = 0
         self.full = 0
+        self.copies: list[nn.Module] = []
+        self.counts_copies = False
+        self._model: nn.Module | None = None
         self._batch = batch
         self._gradients = [0, 0]
 
@@ -59,6 +65,7 @@ class Passes:
     def counting(self, model: nn.Module) -> Iterator[None]:
         """Count the calls of a network inside the context."""
         vars(model)[MARK] = True
+        self._model = model
         if not any(getattr(rule[1], "pattern", "") == _OF_HOOKS for rule in warnings.filters):
             warnings.filterwarnings("ignore", _OF_HOOKS)
         tables = vars(nn.modules.module)
@@ -78,6 +85,16 @@ class Passes:
             _counting.remove(self)
             if not _counting:
                 del hooks[HOOK], with_kwargs[HOOK]
+
+    def note(self, module: nn.Module) -> bool:
+        """Remember a module that is like the model, and return whether its passes count."""
+        model = self._model
+        if module is model or type(module) is not type(model) or model is None:
+            return MARK in vars(module)
+        is_copy = dict(module.named_children()).keys() == dict(model.named_children()).keys()
+        if is_copy and torch.is_grad_enabled():
+            self.copies = [module, *(other for other in self.copies if other is not module)][:COPIES]
+        return MARK in vars(module) or (is_copy and self.counts_copies)
 
     def called(self, args: Any, kwargs: Any, out: Any) -> None:
         """Count a forward pass, and later the backward passes through its outputs."""
@@ -99,8 +116,19 @@ class Passes:
         self.backward += examples
 
 
+def copies() -> list[nn.Module]:
+    """Return ``Passes.copies`` of the training function that is running; none outside one."""
+    return _counting[-1].copies if _counting else []
+
+
+def count_copies() -> None:
+    """Set ``Passes.counts_copies`` for the training function that is running."""
+    if _counting:
+        _counting[-1].counts_copies = True
+
+
 def _hook(module: nn.Module, args: Any, kwargs: Any, out: Any) -> None:
-    if not torch.compiler.is_compiling() and MARK in vars(module):
+    if not torch.compiler.is_compiling() and _counting[-1].note(module):
         _counting[-1].called(args, kwargs, out)
 
 
