@@ -15,6 +15,7 @@ from torch.nn import functional as F
 
 from raysim.core.interfaces import Loss
 from raysim.core.plugin import ConfigError, Opaque
+from raysim.core.torch_hits import hits_under
 
 
 @dataclass(frozen=True)
@@ -153,9 +154,8 @@ class OwnLoss(Loss):
         return loss.squeeze(1) if isinstance(loss, Tensor) and loss.shape == (len(out), 1) else loss
 
     def hits(self, out: Tensor, y: Tensor) -> Tensor | None:
-        """Return hits for torch's cross-entropy, and None for other functions, whose correct answers are unknown."""
-        known = isinstance(self.function, nn.CrossEntropyLoss) and y.dim() == 1 and self.labels
-        return CrossEntropy().hits(out, y) if known else None
+        """Return hits for torch's losses of classes, and None for functions whose correct answers are unknown."""
+        return hits_under(self.function, out, y)
 
 
 def _as_loss(value: Any) -> Any:

@@ -1,0 +1,40 @@
+"""Which outputs are right under the usual losses of torch, for the column accuracy."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+_OF_LABELS = (
+    (nn.CrossEntropyLoss, nn.NLLLoss, nn.MultiMarginLoss),
+    (F.cross_entropy, F.nll_loss, F.multi_margin_loss),
+)
+_OF_LOGITS = (
+    (nn.BCEWithLogitsLoss, nn.SoftMarginLoss, nn.MultiLabelSoftMarginLoss),
+    (F.binary_cross_entropy_with_logits, F.soft_margin_loss, F.multilabel_soft_margin_loss),
+)
+_OF_PROBABILITIES = (nn.BCELoss,), (F.binary_cross_entropy,)
+
+
+def hits_under(loss: Callable[..., Any], out: Tensor, y: Tensor) -> Tensor | None:
+    """Return the share of each example's outputs that are right, [B]; None if the loss does not tell."""
+    if _is_one_of(loss, *_OF_LABELS):
+        if out.dim() != 2:
+            return None
+        label_B = y.argmax(1) if y.shape == out.shape else y  # the targets may be probabilities of classes
+        return (out.argmax(1) == label_B).to(torch.float32)
+    for kinds, threshold in ((_OF_LOGITS, 0.0), (_OF_PROBABILITIES, 0.5)):
+        if _is_one_of(loss, *kinds) and out.numel() == y.numel():
+            right = (out.reshape(len(out), -1) > threshold) == (y.reshape(len(y), -1) > 0.5)
+            return right.to(torch.float32).mean(1)
+    return None
+
+
+def _is_one_of(loss: Any, classes: tuple[type, ...], functions: tuple[Any, ...]) -> bool:
+    function = loss.func if isinstance(loss, functools.partial) else loss
+    return isinstance(function, classes) or any(function is each for each in functions)
