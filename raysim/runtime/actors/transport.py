@@ -40,6 +40,7 @@ from raysim.engine.alignment import aligned
 from raysim.engine.table import LazyTable, Table
 from raysim.network import gradient_hooks, parametrized
 from raysim.network.tensors import as_tensor
+from raysim.runtime.actors import loader_workers
 from raysim.runtime.cluster import placement_groups
 from raysim.user_code import import_paths
 
@@ -371,6 +372,7 @@ def pickled(value: Any) -> bytes:
 
 # torch would drop the hooks on parameters' gradients. Parameters without any are pickled as before.
 ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduced  # type: ignore[index]
+loader_workers.serve_ray_worker()  # every process that receives an experiment imports this module
 
 
 def carried(value: Any, tensors: Iterable[Tensor] = (), read_only: bool = False, always: bool = False) -> Any:
