@@ -24,6 +24,7 @@ from raysim.data.items import INPUT, TARGET, Reader, is_picture
 from raysim.engine.computed_order import AnyOrder
 from raysim.engine.file_array import AnyArray, FileArray, in_pieces
 from raysim.engine.own.client_loaders import WholeBatches
+from raysim.engine.own.subsets import Joined, subset_of
 from raysim.network.packed_inputs import unpack
 
 Items = Callable[[int, int], Any]
@@ -66,8 +67,8 @@ class OwnItems:
         parts, sizes = [sets[client] for client in clients.tolist()], sets.sizes_N[clients]
         if len(parts) == 1 and np.array_equal(index_n, np.arange(sizes[0])):
             return parts[0]
-        whole = parts[0] if len(parts) == 1 else torch_data.ConcatDataset(parts)
-        return torch_data.Subset(whole, ((np.cumsum(sizes) - sizes)[part_n] + index_n).tolist())
+        whole = parts[0] if len(parts) == 1 else Joined(parts)
+        return subset_of(whole, ((np.cumsum(sizes) - sizes)[part_n] + index_n).tolist())
 
 
 @dataclass(frozen=True)
@@ -159,8 +160,9 @@ def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | No
         return None
     if items.unseeded:
         warnings.warn(
-            f"TorchDataset: {items.random} draws from a random generator of its own, so the next run will differ, and "
-            "this one may not resume. Draw from the global generators of torch, NumPy or Python, which raysim seeds.",
+            f"TorchDataset: {items.random} draws from a random generator of its own that raysim cannot seed, so the "
+            "next run will differ, and this one may not resume. Draw from the global generators of torch, NumPy or "
+            "Python.",
             stacklevel=2,
         )
     return replace(items, other_y=items.other_y or other_y)
@@ -219,7 +221,7 @@ def _as_given(items: OwnItems, serve: Items, a: int, b: int) -> Any:
 
 def _chosen(items: Items, order_n: AnyOrder, a: int, b: int) -> torch_data.Subset:
     first, end = int(order_n[a:b].min()), int(order_n[a:b].max()) + 1
-    return torch_data.Subset(items(first, end), (order_n[a:b] - first).tolist())
+    return subset_of(items(first, end), (order_n[a:b] - first).tolist())
 
 
 class _Revised(torch_data.Dataset):

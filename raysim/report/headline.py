@@ -53,8 +53,10 @@ def tests_clients(experiment: Experiment) -> bool:
 
 
 def tests_only_clients(experiment: Experiment) -> bool:
-    """Return whether the clients' test loaders stand in for a test set."""
-    return _has_loaders(experiment, "client_tests") and not _has_loaders(experiment, "test")
+    """Return whether the clients' test data stand in for a test set."""
+    has_loaders = hasattr(getattr(experiment, "data", None), "client_tests")
+    holds_out = has_loaders and experiment.evaluation.test > 0 and _has_loaders(experiment, "train")
+    return (holds_out or _has_loaders(experiment, "client_tests")) and not _has_loaders(experiment, "test")
 
 
 def validates(experiment: Experiment) -> bool:

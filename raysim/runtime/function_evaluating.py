@@ -12,6 +12,8 @@ import numpy as np
 from raysim.channel.exchange import Exchange, joined_reports
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.unread import why_unread
+from raysim.engine.host import ClientError
 from raysim.engine.kinds import SERVER
 from raysim.engine.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VALIDATION, named_sets
 from raysim.engine.personal_layers import whole_model
@@ -23,6 +25,7 @@ from raysim.report.headline import tests_only_clients
 from raysim.runtime.actors.local_fleet import RunFleet
 from raysim.runtime.evaluating import Evaluator
 from raysim.runtime.prepare import Prepared
+from raysim.runtime.unprotected_settings import claimed
 
 Reports = dict[str, np.ndarray]
 PERCENT = (
@@ -45,14 +48,17 @@ class FunctionEvaluator(Evaluator):
         self.settings.require_clients(CLIENTS_TEST in self.held, UNSEEN in self.held)
         self._of_server: dict[str, list[ClientNumbers]] = {}  # by set, in the current evaluation
         self._percent = False
+        data = ready.setup.dataset
+        self._lacks_test_set = bool(why_unread(data)) and data.test_items is None
+        # Under a guarantee, only an experiment that shows it may report its clients' data as the test set.
+        may_stand_in = self._lacks_test_set and CLIENTS_TEST in self.held and not claimed(ready.simulation)
+        self._tests_only_clients = tests_only_clients(ready.simulation) or may_stand_in
+        self._needs_loader = False
 
     def of_server(self, server: Server) -> dict[str, float]:
         """See ``Evaluator``. The clients' test data stand in for a test set that is missing."""
         self._of_server = {}
-        if tests_only_clients(self.ready.simulation):
-            row = self._over_clients(server, CLIENTS_TEST)
-        else:
-            row = self._on_test_set(server, TEST)
+        row = self._over_clients(server, CLIENTS_TEST) if self._tests_only_clients else self._tested(server)
         if VALIDATION in self.held:
             row |= {f"val_{name}": value for name, value in self._over_clients(server, VALIDATION).items()}
         data = self.ready.setup.dataset
@@ -69,9 +75,20 @@ class FunctionEvaluator(Evaluator):
             warnings.warn(PERCENT, stacklevel=2)
         return row
 
+    def _tested(self, server: Server) -> dict[str, float]:
+        """The numbers on the test set. Without one, a function that needs a loader measures only what is held out."""
+        if not self._needs_loader:
+            try:
+                return self._on_test_set(server, TEST)
+            except ClientError:
+                if not (self._lacks_test_set and self.held):
+                    raise
+                self._needs_loader = True  # another fault shows again on the other data
+        return {}
+
     def _of_kind(self, server: Server, kind: int) -> dict[str, float]:
         assert self.ready.kinds is not None
-        if tests_only_clients(self.ready.simulation):
+        if self._tests_only_clients or self._needs_loader:
             return {}
         return self._on_test_set(server.at(self.ready.kinds.cut(server.x_P, kind)), TEST, kind)
 

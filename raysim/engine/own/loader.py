@@ -7,9 +7,10 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch.utils.data import DataLoader, Dataset, IterableDataset, Sampler, Subset, default_collate
+from torch.utils.data import DataLoader, Dataset, IterableDataset, Sampler, default_collate
 
 from raysim.core import streams
+from raysim.engine.own.subsets import subset_of
 
 TRAIN = "train"
 """The name of the training set, beside those in ``measured_sets.py``."""
@@ -126,6 +127,8 @@ def loader_of(data: Any, batch_size: int | None, shuffle: bool, key: Tensor, dro
     if isinstance(data, IterableDataset):
         if type(data).__getitem__ is Dataset.__getitem__ or not isinstance(data, Sized):
             return DataLoader(data, batch_size)
-        data = Subset(data, range(len(data)))  # it has an index too, but DataLoader would refuse a sampler
+        data = subset_of(
+            data, list(range(len(data)))
+        )  # it has an index, but DataLoader would refuse a sampler
     sampler = Shuffled(len(data), key.cpu()) if shuffle and batch_size else None
     return DataLoader(data, batch_size or len(data), sampler=sampler, collate_fn=collate, drop_last=drop_last)
