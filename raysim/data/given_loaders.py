@@ -18,8 +18,10 @@ from raysim.core.interfaces import DataError, Dataset
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.data.client_sets import called
+from raysim.data.loader_sizes import Size, size_of, some_of_batches, with_batches_counted
 from raysim.engine.computed_order import AnyOrder
 from raysim.engine.own.client_loaders import length_of
+from raysim.engine.own.subsets import subset_of
 from raysim.engine.round_plan import Shards
 
 _MARKED = 16  # entries of a list or tensor that a resumed run compares
@@ -36,21 +38,6 @@ _SETTINGS = (
     "timeout",
     "worker_init_fn",
 )
-
-
-def size_of(loader: Any) -> int | None:
-    """Return the number of examples behind a loader, without reading any; None if it is not known."""
-    if isinstance(loader, torch_data.DataLoader):
-        sampler: Any = getattr(loader.batch_sampler, "sampler", loader.sampler)
-        choosing = (torch_data.SubsetRandomSampler, torch_data.DistributedSampler, Sequence, np.ndarray)
-        chooses = isinstance(sampler, choosing) or hasattr(sampler, "indices")
-        return length_of(sampler if chooses else loader.dataset)
-    if isinstance(loader, (tuple, Mapping)):  # such as (x, y), or labelled and unlabelled data
-        parts = list(loader.values() if isinstance(loader, Mapping) else loader)
-        return size_of(parts[0]) if parts else 0
-    if hasattr(loader, "__getitem__"):
-        return length_of(loader)
-    return length_of(getattr(loader, "dataset", loader))
 
 
 def marks_of(loader: Any) -> Iterator[np.ndarray]:
@@ -106,8 +93,13 @@ class Source:
         self.names = names
         for client, loader in enumerate(() if callable(given) else given):
             require_reusable(self.name(client), loader)
+        self.found: list[Size] = []
+        """What the loaders tell of their sizes; empty if the user has given them."""
         if sizes is None:
-            sizes = [self._size(client) for client in range(len(names))]
+            self.found = [self._size(client) for client in range(len(names))]
+            if len(names) > 1:  # otherwise there is nothing to weigh
+                self.found = with_batches_counted(self.found)
+            sizes = [size.examples or 0 for size in self.found]
         self.sizes_N = np.broadcast_to(sizes, len(names)).astype(np.int64)
         self.start_N = np.concatenate([[0], np.cumsum(self.sizes_N)])
 
@@ -124,17 +116,17 @@ class Source:
             f"Loaders.{self.field}({name!r})" if callable(self.given) else f"Loaders.{self.field}[{name!r}]"
         )
 
-    def _size(self, client: int) -> int:
+    def _size(self, client: int) -> Size:
         loader = self[client]
-        size = 0 if loader is None else size_of(loader)
+        size = Size(0) if loader is None else size_of(loader)
         if self.field != "train":
-            return 1 if size is None else size
-        if size is None:
+            return Size(1) if size.examples is None else size
+        if size.examples is None:
             raise ConfigError(
                 f"{self.name(client)} has no length. Give the clients' numbers of examples as Loaders.sizes, or "
                 "sizes=1 for equal weights."
             )
-        if not size:
+        if not size.examples:
             raise DataError(f"{self.name(client)} has no items. Leave such clients out.")
         return size
 
@@ -150,6 +142,8 @@ class Source:
         loader = self[client]
         if len(index_n) == size:
             return loader
+        if self.found and sum(self.found[client].rows) == size:
+            return some_of_batches(loader, index_n)
         data = loader.dataset if _is_plain(loader) else loader
         whole = isinstance(data, (torch_data.IterableDataset, tuple, Mapping))
         if whole or not hasattr(data, "__getitem__") or length_of(data) != size:
@@ -160,7 +154,7 @@ class Source:
             )
         if data is loader and isinstance(data, list):
             return [data[i] for i in index_n]
-        subset = torch_data.Subset(data, index_n.tolist())
+        subset = subset_of(data, index_n.tolist())
         if data is loader:
             return subset
         settings = {name: getattr(loader, name) for name in _SETTINGS}
@@ -203,7 +197,8 @@ class GivenLoaders:
         return self.train.part(np.arange(a, b) if self.at_n is None else self.at_n[a:b])
 
     def warn_of_batches(self, local: Local) -> None:
-        """Warn if ``Local`` states or needs a batch size, and the first loader has another."""
+        """Warn if a size may count batches or the like, or if the first loader has other batches than ``Local``."""
+        self._warn_of_guess(batches_items=local.batch_size is not None)
         if local.undeclared and local.batch_size is None:
             return
         size = getattr(self.train[0], "batch_size", None)
@@ -213,6 +208,18 @@ class GivenLoaders:
                 f"field only declares the work here, with steps or epochs. Set it to {size}.",
                 stacklevel=2,
             )
+
+    def _warn_of_guess(self, batches_items: bool) -> None:
+        sizes = self.train.found
+        for client, size in enumerate(sizes if len(sizes) > 1 else ()):
+            if size.doubt and not (size.of_items and batches_items):
+                warnings.warn(
+                    f"Clients are weighted by their numbers of examples, but {self.train.name(client)} {size.doubt}. "
+                    f"raysim takes it for {size.examples}. Give the numbers as Loaders.sizes, or sizes=1 for "
+                    "equal weights.",
+                    stacklevel=3,
+                )
+                return
 
     def served(
         self, dataset: Dataset, shards: Shards, order_n: AnyOrder, trains_N: np.ndarray

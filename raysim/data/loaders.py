@@ -15,7 +15,8 @@ from raysim.core.plugin import ConfigError, Count, Opaque, shown
 from raysim.core.unread import Unread
 from raysim.data.client_sets import called, is_function, needs_argument
 from raysim.data.convert import as_owners
-from raysim.data.given_loaders import GivenLoaders, Source, require_reusable, size_of
+from raysim.data.given_loaders import GivenLoaders, Source, require_reusable
+from raysim.data.loader_sizes import stated_length
 from raysim.engine.measured_sets import CLIENTS_TEST, VALIDATION
 
 
@@ -35,8 +36,8 @@ class Loaders(Data):
         client_tests: each client's test loader, as a list, a mapping or a function. A client may have None.
         validation: likewise each client's validation loader.
         clients: the number of clients, whose ids count from 0, or a list of their ids. Functions of the client need it.
-        sizes: each client's number of training examples, or one for all; they weight the clients. None takes the length
-            of each loader's data set, or 1 without data.
+        sizes: each client's number of training examples, or one for all; they weight the clients. None counts the
+            examples that each loader serves, and warns if that is a guess; without data it is 1.
         labels: the class of each example of a single data set, [n], for partitions by label. None takes its
             ``targets`` or ``labels``, or the second tensor of a ``TensorDataset``.
 
@@ -86,7 +87,7 @@ class Loaders(Data):
         if names is not None and self.labels is not None:
             raise ConfigError("Loaders.labels is for one data set with a partition. Leave it out.")
         y_n = self._labels(train[0], n) if names is None else np.zeros((n, 1), np.float32)
-        tests = size_of(_made(self.test)) or 1
+        tests = stated_length(_made(self.test)) or 1
         tested = self.test is not None or self.train is None
         return Dataset(
             np.zeros((n, 1), np.float32),
@@ -100,6 +101,16 @@ class Loaders(Data):
             items=GivenLoaders(train, held),
             test_items=functools.partial(_made, self.test) if tested else None,
         )
+
+    def was_miscounted(self) -> bool:
+        """Return whether some client's loader states another length than its number of examples."""
+        items = self.load().items
+        assert isinstance(items, GivenLoaders)
+        for source in (items.train, *items.held.values()):
+            for client, size in enumerate(source.found):
+                if stated_length(source[client]) not in (None, size.examples):
+                    return True
+        return False
 
     def _ids(self) -> Sequence[Any]:
         ids = self.clients.tolist() if hasattr(self.clients, "tolist") else self.clients
@@ -206,4 +217,4 @@ def _stated_labels(data: Any) -> np.ndarray | None:
         y_n = np.asarray(labels)
     except (TypeError, ValueError, RuntimeError):  # such as boxes, whose number differs
         return None
-    return y_n if y_n.shape == (size_of(data),) and y_n.dtype.kind in "iu" else None
+    return y_n if y_n.shape == (stated_length(data),) and y_n.dtype.kind in "iu" else None

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError
-from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Table, Text
+from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Loaders, Table, Text
 from raysim.data.earlier_text import FAULTS, earlier_readings
 from raysim.stored import origin
 
@@ -33,6 +33,8 @@ _CORRECTED: list[tuple[int, type[Data], str]] = [
 def misread(data: Data, format: int) -> str:
     """Return what the release with this format misread in such data; "" if nothing."""
     data = getattr(data, "data", data)  # what UnitSphere scales
+    if format <= 5 and isinstance(data, Loaders) and data.was_miscounted():
+        return "the numbers of examples in loaders, which weight the clients"
     return "; ".join(
         fault for last, reader, fault in _CORRECTED if format <= last and isinstance(data, reader)
     )
