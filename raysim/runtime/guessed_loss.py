@@ -10,7 +10,10 @@ from torch import Tensor
 
 from raysim.core.losses import HIDDEN, CrossEntropy, MarkedCrossEntropy, SquaredError, Standardized
 from raysim.core.traits import trait
+from raysim.engine import global_generators
 from raysim.models.custom import is_users
+from raysim.network.function import NetworkFunction
+from raysim.network.running_statistics import Norm
 from raysim.network.tensors import as_tensor
 
 if TYPE_CHECKING:
@@ -50,6 +53,8 @@ def doubt(ready: Prepared) -> Doubt:
             "The run has no test loss or accuracy, and stop rules on them never apply. To measure the model, give "
             f"Evaluation(function=test). {reason}"
         )
+    if runs_across_examples(ready):
+        return _across_examples(ready.simulation)
     if not is_guessed(ready.simulation):
         return Doubt()
     data = ready.setup.dataset
@@ -71,6 +76,56 @@ def doubt(ready: Prepared) -> Doubt:
             "return logits, or set Simulation.loss to a function (out, y) -> loss of each example",
         )
     return Doubt()
+
+
+def runs_across_examples(ready: Prepared) -> bool:
+    """Return whether the user's network, called with the examples first, lets one example's outputs depend on others.
+
+    That is not asked of a network that normalises by the batch even in evaluation: it means to.
+    """
+    network, data = ready.network, ready.setup.dataset
+    if not (ready.simulation.local.is_own and is_users(ready.simulation.model)):
+        return False  # other training has checked this
+    if network.facts.uncalled or data.loss.of_network:
+        return False
+    if any(isinstance(layer, Norm) and layer.running_mean is None for layer in network.module.modules()):
+        return False
+    last = len(data.x_test) - 1
+    middle = last // 2
+    x_P = _perturbed_weights(network)
+    outputs = []
+    for rows in ([0, middle, last], [middle] * 3):
+        with global_generators.seeded("across examples"), torch.no_grad():
+            out_n = network.predicted(x_P, as_tensor(data.x_test[rows]))
+        outputs.append(out_n[1].float())
+    is_coarse = any(p.dtype.itemsize < 4 for p in network.module.parameters())
+    gap = (outputs[0] - outputs[1]).abs().max()
+    return bool(gap > (0.03 if is_coarse else 1e-4) * outputs[0].abs().max())
+
+
+def _perturbed_weights(network: NetworkFunction) -> Tensor:
+    """Return a row near the initial one. A layer that begins at zero would hide what comes before it."""
+    x_P = network.initial().clone()
+    with global_generators.seeded("across examples"):
+        parameters_P = x_P[: network.P - network.statistics]
+        parameters_P.add_(torch.randn_like(parameters_P), alpha=0.01)
+    return x_P
+
+
+def _across_examples(simulation: Simulation) -> Doubt:
+    found = (
+        "raysim calls the network with the examples as the first axis, and the outputs of one example then depend on "
+        "the others. The network may take time as the first axis, as torch's LSTM does without batch_first=True."
+    )
+    if simulation.local.train is None:
+        return Doubt(
+            f"{found} If so, it trains and is measured across examples: transpose inside its forward."
+        )
+    return Doubt(
+        f"{found} So the run has no test loss, accuracy or metrics, and stop rules on them never apply. To measure the "
+        "model, give Evaluation(function=test), or transpose inside the network's forward.",
+        (*_LOSSES, "accuracy", *(metric.column for metric in simulation.evaluation.metrics)),
+    )
 
 
 def _of_numbers(y_n: np.ndarray) -> Doubt:
