@@ -1,4 +1,4 @@
-"""Which parameters of a training or evaluation function receive the model, the loaders, the device and the client."""
+"""Which parameters of a training or evaluation function receive the model, the loaders, and so on."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ VALIDATION = "validation"
 TEST = "test"
 DEVICE = "device"
 CLIENT = "client"
+OPTIMIZER = "optimizer"
+SCHEDULER = "scheduler"
 
 _LOADER = "((data)?loaders?|dl|iter|iterator|batches)"
 _VALIDATION = "(val|valid|validation|eval|dev)"
@@ -30,6 +32,8 @@ OF_TRAINING = {
     VALIDATION: _loader_of(_VALIDATION) + "|validation",
     TEST: _loader_of("test"),
     DEVICE: "device",
+    OPTIMIZER: "(local|client)?(optimi[sz]er|optim|opt)",
+    SCHEDULER: "(local|client)?(lr)?(scheduler|sched)",
 }
 """The usual names of each argument, as a pattern for a name in lower case without underscores."""
 

@@ -34,7 +34,8 @@ class Local(Plugin):
 
     Args:
         optimizer: the clients' optimiser. Its step size may be a schedule over rounds or steps. Also a class of
-            ``torch.optim``, or a function that returns such an optimiser for a model; None with ``train``.
+            ``torch.optim``, or a function that returns such an optimiser for a model. With ``train``, only such a
+            one, for a function that has a parameter ``optimizer``; otherwise None.
         steps: steps per round; 0 returns the model unchanged, to measure overhead.
         epochs: passes over the client's data per round, instead of ``steps``.
         batch_size: examples per batch; None for all of the client's data.
@@ -50,7 +51,8 @@ class Local(Plugin):
             ``Simulation.devices``), and ``steps`` is the mean. Once the cohort has taken ``steps`` times its size in
             total, each client finishes its current step.
         scheduler: for a torch optimiser, a class of ``torch.optim.lr_scheduler``, or a function that returns such a
-            scheduler for an optimiser. It takes a step after each local step.
+            scheduler for an optimiser. It takes a step after each local step, or goes to the parameter ``scheduler``
+            of ``train``.
         train: a function ``train(model, loader)`` or ``train(model, loader, client)`` that does all of the training, in
             place of an optimiser. It may return a loss, or a dictionary of numbers. ``steps`` or ``epochs`` then only
             declare how long it takes, where that must be known beforehand.

@@ -15,10 +15,20 @@ from typing import Any, ClassVar, NoReturn, TypeVar
 import torch
 from torch import Tensor, nn
 
-from raysim.core.arguments import CLIENT, DEVICE, LOADER, MODEL, OF_EVALUATION, OF_TRAINING, Binding
+from raysim.core.arguments import (
+    CLIENT,
+    DEVICE,
+    LOADER,
+    MODEL,
+    OF_EVALUATION,
+    OF_TRAINING,
+    OPTIMIZER,
+    SCHEDULER,
+    Binding,
+)
 from raysim.core.callable_parts import Called, called
 from raysim.core.optimizer import Coefficient, Optimizer, Rows, Velocity
-from raysim.core.plugin import ConfigError, Plugin, Rate, Schedule, shown
+from raysim.core.plugin import ConfigError, Plugin, Rate, Schedule, counts_steps, shown
 
 
 class OwnCode(Called):
@@ -31,9 +41,13 @@ class OwnCode(Called):
         """True if the code has a parameter for the client."""
         return CLIENT in inspect.signature(type(self).thing).parameters
 
+    def code(self) -> Callable[..., Any]:
+        """Return the code with the fields as its arguments."""
+        return functools.partial(type(self).thing, **self._arguments())
+
     def bound(self) -> Callable[..., Any]:
         """Return the code as a function of its first arguments, and of the keyword ``client``."""
-        code = functools.partial(type(self).thing, **self._arguments())
+        code = self.code()
         return code if self.takes_client else lambda *first, client, **more: code(*first, **more)
 
 
@@ -98,7 +112,7 @@ class OwnFunction(OwnCode):
 
     def bound(self) -> Callable[..., Any]:
         """Return the code as a function of (model, loader), and of the keywords ``client``, ``device`` and others."""
-        code = functools.partial(type(self).thing, **self._arguments())
+        code = self.code()
         binding = self.filled_parameters()
         return lambda model, loader, **more: binding.call(code, {MODEL: model, LOADER: loader, **more})
 
@@ -144,9 +158,9 @@ NOT_ON_ROWS = (
 )
 
 UNKNOWN_STEP_SIZE = (
-    "This rule computes with the clients' step size, which only your own code or its scheduler knows. Give "
-    "Local.optimizer a parameter lr and no scheduler, or use a rule that only needs the clients' updates, such as "
-    "Averaging."
+    "This rule computes with the clients' step size, which only your own code or its scheduler knows. Train "
+    "with a Local.optimizer that has a parameter lr, and without Local.scheduler or Local.train. Or use a rule that "
+    "only needs the clients' updates, such as Averaging."
 )
 
 FIELDS: dict[type[OwnCode], str] = {
@@ -155,6 +169,11 @@ FIELDS: dict[type[OwnCode], str] = {
     OwnTraining: "train",
 }
 """The field of ``Local`` for each kind of code."""
+
+_EXAMPLES = {
+    OPTIMIZER: "functools.partial(torch.optim.SGD, lr=0.1)",
+    SCHEDULER: "functools.partial(torch.optim.lr_scheduler.ExponentialLR, gamma=0.9)",
+}
 
 K = TypeVar("K", bound=OwnCode)
 
@@ -238,15 +257,17 @@ def require_one_way(local: Any) -> None:
             "Local needs an optimizer, such as SGD(lr=0.1) or torch.optim.AdamW, or a function train(model, loader)."
         )
     if local.train is not None:
-        unread = "optimizer scheduler keep_state head_steps objective work clip_norm accumulate layers"
+        unread = "head_steps objective work clip_norm accumulate layers " + _unread_by_function(local)
         reason = "the function in Local.train does all of the training"
-        cures = {"keep_state": "Keep what you need in client.state."}
+        cures = {
+            name: f"Give the function a parameter {name}, which receives one for each client, or leave it out."
+            for name in (OPTIMIZER, SCHEDULER)
+        }
+        cures["keep_state"] = "Keep what you need in client.state."
     elif isinstance(optimizer, OwnOptimizer):
         unread, reason = "head_steps objective layers", "Local.optimizer is a torch optimiser"
         cures = dict.fromkeys(("head_steps", "objective"), "Use one of raysim's optimisers, or Local.train.")
         cures["layers"] = "Give the optimiser groups of parameters instead."
-        if isinstance(optimizer.lr, Schedule) and local.scheduler is not None:
-            raise ConfigError("Local has a scheduler, and a schedule as its optimiser's lr. Use one of them.")
     else:
         unread, reason = "scheduler", "Local.optimizer is not a torch optimiser"
         cures = {"scheduler": "Use a class of torch.optim, or a schedule such as Cosine as the step size."}
@@ -256,5 +277,40 @@ def require_one_way(local: Any) -> None:
             raise ConfigError(
                 f"Local.{field.name} is {shown(value)}, but {reason}. {cures.get(field.name, 'Leave it out.')}"
             )
+    if local.scheduler is not None and isinstance(optimizer.lr, Schedule):
+        raise ConfigError("Local has a scheduler, and a schedule as its optimiser's lr. Use one of them.")
     if local.train is not None and local.steps == 0:
         raise ConfigError("Local.steps is 0, but Local.train is given. Leave one of them out.")
+
+
+def _unread_by_function(local: Any) -> str:
+    """Return the fields about optimisers that a training function has no parameter for.
+
+    Raises:
+        ConfigError: it has one that these fields cannot fill.
+    """
+    binding = local.train.filled_parameters()
+    takes = binding.needed | binding.optional
+    has_optimizer = isinstance(local.optimizer, OwnOptimizer)
+    has_other = not has_optimizer and not isinstance(local.optimizer, NoOptimizer)
+    lacking = {
+        OPTIMIZER: not has_optimizer and (OPTIMIZER in binding.needed or (has_other and OPTIMIZER in takes)),
+        SCHEDULER: local.scheduler is None and SCHEDULER in binding.needed,
+    }
+    for argument, example in _EXAMPLES.items():
+        if lacking[argument]:
+            name = takes[argument]
+            function = type(local.train).__name__
+            raise ConfigError(
+                f"Local.train: {function} takes {name}, and each client's model needs its own. Give Local.{argument} "
+                f"a class of torch, or a function that creates one: Local({argument}={example}, train={function}). If "
+                f"{name} is something else, write functools.partial({function}, {name}=...)."
+            )
+    if has_optimizer and OPTIMIZER in takes and counts_steps(local.optimizer.lr):
+        raise ConfigError(
+            "The lr of Local.optimizer is a schedule by step, but the function in Local.train takes the steps. Use a "
+            "schedule by round, or Local.scheduler."
+        )
+    if not has_optimizer or OPTIMIZER not in takes:
+        return "optimizer scheduler keep_state"
+    return "" if SCHEDULER in takes else SCHEDULER

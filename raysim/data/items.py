@@ -16,6 +16,7 @@ from raysim.core.plugin import shown
 from raysim.data.client_sets import ClientSets, seed_generators
 from raysim.data.convert import NUMBERS, of_tensor
 from raysim.engine import global_generators
+from raysim.engine.own import generators
 from raysim.network.packed_inputs import pack
 
 INPUT, TARGET = "the input", "the target"  # the spaces distinguish them from names of inputs
@@ -114,6 +115,8 @@ class Reader:
 
     def __init__(self, sets: ClientSets, x: str | tuple[str, ...] | None, y: str | None) -> None:
         self.sets, self._draws = sets, False
+        self._has_generators = False
+        self._searched: tuple[Any, generators.Found] = None, {}  # the last data set, and its generators
         self.random: str | None = None
         """An item that was found to depend on random numbers, for messages."""
         self.unseeded = False
@@ -127,6 +130,9 @@ class Reader:
             """True if inputs are images of Pillow."""
             self._probe(range(min(_PROBES, sets.sizes_N[0])))
         sets.item_bytes = sum(array.nbytes for array in self.first.values())
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_searched": (None, {})}
 
     @property
     def repeats(self) -> bool:
@@ -177,8 +183,14 @@ class Reader:
     def _seeded(self, at: int, draw: int = 0) -> Any:
         client, index = self.sets.located(np.array(at))
         data = self.sets[int(client)]
-        seed_generators(int(streams.key(self.sets.field, "item", at, draw)))
-        return data[int(index)]
+        key = streams.key(self.sets.field, "item", at, draw)
+        seed_generators(int(key))
+        if not self._has_generators:
+            return data[int(index)]
+        if self._searched[0] is not data:
+            self._searched = data, generators.found_in(data)
+        with generators.seeded(self._searched[1], key):
+            return data[int(index)]
 
     def _probe(self, positions: Sequence[int]) -> None:
         """Find out whether items depend on random numbers, by reading some with the same seed and with another."""
@@ -188,6 +200,11 @@ class Reader:
                 {part: a.copy() for part, a in self._parts(self._seeded(at, draw), at).items()}
                 for draw in (0, 0, k + 1)
             )
+            if not self._has_generators and not _alike(first, again):  # searching for them is slow
+                self._has_generators = self._draws = True
+                self._probe(positions)
+                self.random = self.random or self.sets.place(at)
+                return
             self.unseeded |= not _alike(first, again)
             if self.unseeded or not _alike(first, other):
                 self.random = self.random or self.sets.place(at)

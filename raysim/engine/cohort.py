@@ -256,7 +256,7 @@ class Cohort:
     def require_one_step_size(self) -> None:
         """Raise ConfigError if layers have step sizes of their own, or only the user's code knows them."""
         local = self.host.local
-        if local.is_own and (local.scheduler or math.isnan(self.plan.lr)):
+        if local.is_own and (local.train or local.scheduler or math.isnan(self.plan.lr)):
             raise ConfigError(UNKNOWN_STEP_SIZE)
         if self._by_layer and not self._by_layer.one_step_size:
             raise ConfigError(ONE_STEP_SIZE.format("This rule"))

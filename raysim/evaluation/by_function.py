@@ -17,7 +17,7 @@ from raysim.engine import global_generators
 from raysim.engine.cohort import Cohort
 from raysim.engine.host import ClientError
 from raysim.engine.measured_sets import UNSEEN
-from raysim.engine.own import client as states
+from raysim.engine.own import client as states, generators
 from raysim.engine.own.client import Client
 from raysim.engine.own.separate import separate_module
 from raysim.engine.stacks import out_of_memory
@@ -83,7 +83,11 @@ def _call(
     model = separate_module(host.modules, x_P)
     if prediction is not None:
         prediction.attach(model)
-    with global_generators.seeded(draws), host.loaders.opened(part, owner, draws) as loader:
+    with (
+        global_generators.seeded(draws),
+        generators.seeded(generators.found_in(function.code()), draws, "function"),
+        host.loaders.opened(part, owner, draws) as loader,
+    ):
         try:
             with torch.enable_grad():
                 returned = function.bound()(model, loader, client=client, device=host.device)

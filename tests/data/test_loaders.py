@@ -106,7 +106,7 @@ KINDS = {
     "drop_last": (of_client, None),
     "collate_fn": (lambda c: td.DataLoader(SETS[c], 2, collate_fn=lambda items: items[0]), None),
     "indices into one data set": (lambda c: td.DataLoader(WHOLE, 4, sampler=ROWS[c]), None),
-    "batch sampler": (lambda c: td.DataLoader(SETS[c], batch_sampler=[[0], [1, 2, 3, 4]]), None),
+    "batch sampler": (lambda c: td.DataLoader(SETS[c], batch_sampler=[[0], list(range(1, SIZES[c]))]), None),
     "stream": (lambda c: td.DataLoader(Stream(c), 4), SIZES),
     "list of batches": (lambda c: list(of_client(c)), SIZES),
     "generator": (lambda c: (batch for batch in of_client(c)), SIZES),
@@ -153,7 +153,7 @@ def test_with_sizes_only_the_cohort_is_opened():
         return LOADERS[0]
 
     experiment(Loaders(make, clients=1000, sizes=5), cohort=2).run(None)
-    assert len(asked) == 4
+    assert len(asked) == 4 + 1  # the first call is repeated
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -53,7 +53,7 @@ def test_whole_data_sets_are_the_users_own_objects():
 def test_items_are_in_the_stored_order(data, fields):
     dataset, shards, sets = loaded(data, **fields)
     end = shards.start_N[-1]
-    assert all(type(own) is Subset and list(own[0]) == ["img", "label", "id"] for own in sets)
+    assert all(isinstance(own, Subset) and list(own[0]) == ["img", "label", "id"] for own in sets)
     np.testing.assert_array_equal(column(sets, "img"), dataset.x_train[:end].astype(float), strict=True)
     np.testing.assert_array_equal(column(sets, "label"), dataset.y_train[:end])
     there = cloudpickle.loads(cloudpickle.dumps(dataset.items))
@@ -131,9 +131,8 @@ def test_a_single_client_with_random_transforms_is_found():
 
 
 def test_random_transforms_that_cannot_be_right():
-    own = np.random.default_rng(0)
     with pytest.warns(UserWarning, match="generator of its own"):
-        loaded(both(lambda x, y: (x + own.random(), y))[0])
+        loaded(both(lambda x, y: (x + np.random.default_rng().random(), y))[0])
     with pytest.raises(ConfigError, match="ToTensor"):
         loaded(both(lambda x, y: (Image.fromarray(picture(x + torch.rand(5))), y))[0])
 

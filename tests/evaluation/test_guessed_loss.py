@@ -9,6 +9,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim.runtime import evaluating
 from raysim.runtime.folder.metric_corrections import wrong_metrics_in_fourth
+from raysim.runtime.folder.own_corrections import wrong_own_code_in_fifth
 from raysim.runtime.guessed_loss import Doubt
 from raysim.runtime.prepare import prepare
 from raysim.stored import manifest
@@ -99,3 +100,49 @@ def test_runs_that_stored_the_guess(tmp_path, monkeypatch):
     assert result.totals["round"] == 2
     assert "loss" not in result.metrics
     assert not result.table()["diverged"].any()
+
+
+class Words(nn.Module):
+    """Its last layer begins at zero, so its first outputs depend on nothing."""
+
+    def __init__(self, middle):
+        super().__init__()
+        self.embed, self.middle, self.out = nn.Embedding(7, 4), middle, nn.Linear(4, 7)
+        nn.init.zeros_(self.out.weight)
+
+    def forward(self, x):
+        h = self.middle(self.embed(x))
+        return self.out(h[0] if isinstance(h, tuple) else h)
+
+
+MIDDLES = {
+    "LSTM": lambda first: nn.LSTM(4, 4, batch_first=first),
+    "attention": lambda first: nn.TransformerEncoderLayer(4, 1, 8, batch_first=first),
+}
+
+
+def language_model(middle, batch_first):
+    loss = lambda out, y: F.cross_entropy(out.mT, y)
+    return trained_by(loss, TOKENS, (TOKENS + 1) % 7, Words(MIDDLES[middle](batch_first)))
+
+
+@pytest.mark.parametrize("loss", [None, rs.losses.CrossEntropy()])
+@pytest.mark.parametrize("middle", MIDDLES)
+def test_a_network_with_time_first_is_not_measured_across_examples(middle, loss):
+    sim = language_model(middle, False).replaced(loss=loss)
+    with pytest.warns(UserWarning, match="depend on the others.*Evaluation.function=test"):
+        assert not {"loss", "accuracy"} & set(sim.run(None).metrics)
+    assert len(list(wrong_own_code_in_fifth(prepare(sim)))) == 1
+
+
+@pytest.mark.parametrize("middle", MIDDLES)
+def test_a_network_with_the_examples_first_is_measured(middle):
+    sim = language_model(middle, True)
+    assert "loss" in sim.run(None).metrics
+    assert not list(wrong_own_code_in_fifth(prepare(sim)))
+
+
+def test_a_torch_optimizer_warns_of_time_first():
+    sim = language_model("LSTM", False).replaced(local=rs.Local(torch.optim.Adam, steps=1))
+    with pytest.warns(UserWarning, match="trains and is measured across examples"):
+        sim.run(None)

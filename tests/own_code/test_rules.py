@@ -12,7 +12,7 @@ import raysim as rs
 from tests import laws
 from tests.experiments import arrays, same
 from tests.laws import assert_same_everywhere, ragged
-from tests.own_code.usual import experiment, groups, remembering, sgd
+from tests.own_code.usual import experiment, groups, remembering, sgd, with_optimizer
 from tests.rules.test_laws import EXAMPLES as RULES
 
 HALF = lambda optimizer: torch.optim.lr_scheduler.ConstantLR(optimizer, 0.5, 10**6)
@@ -21,6 +21,7 @@ WAYS = {
     "function": {"optimizer": lambda model: torch.optim.SGD(model.parameters(), 0.1)},
     "scheduler": {"optimizer": functools.partial(torch.optim.SGD, lr=0.2), "scheduler": HALF},
     "train": {"train": sgd},
+    "argument": {"train": with_optimizer, "optimizer": functools.partial(torch.optim.SGD, lr=0.1)},
 }
 ALWAYS = """Averaging Robust Gossip Leader FedBuff FedAsync FedProx FedDyn Ditto EASGD DiLoCo LocalOnly FedExP
 StochasticGradientPush ChocoSGD"""

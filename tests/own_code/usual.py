@@ -35,6 +35,19 @@ def sgd(model, loader, lr=0.1, passes=1):
     return np.mean(losses)
 
 
+def with_optimizer(model, loader, optimizer, scheduler=None):
+    losses = []
+    for x, y in loader:
+        optimizer.zero_grad()
+        loss = F.cross_entropy(model(x), y)
+        loss.backward()
+        optimizer.step()
+        if scheduler:
+            scheduler.step()
+        losses.append(loss.item())
+    return np.mean(losses)
+
+
 def recipe(model, loader, epochs=2):
     """Mixup, AdamW with groups, OneCycle and clipping; it draws from all three global generators."""
     optimizer = torch.optim.AdamW(groups(model), lr=1e-2, weight_decay=0.05)

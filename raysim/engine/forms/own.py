@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import itertools
 import math
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
+from raysim.core.arguments import OPTIMIZER, SCHEDULER
 from raysim.core.local import Local
-from raysim.core.own_code import NOT_ON_ROWS
-from raysim.core.plugin import ConfigError
+from raysim.core.own_code import NOT_ON_ROWS, OwnOptimizer
+from raysim.core.plugin import ConfigError, Schedule
 from raysim.engine import global_generators
 from raysim.engine.forms.client_batches import client_by_client
 from raysim.engine.forms.loop import Loop
@@ -29,6 +32,23 @@ from raysim.engine.own.stepping import Stepper
 from raysim.engine.work import PASSES, STEPS
 from raysim.network.function import NetworkFunction, tensor_named
 from raysim.network.shared_state import as_real
+
+_NOT_MOVED_BY_FUNCTION = (
+    "The function in Local.train left the model as it was: no parameter has moved. Train the model that it receives, "
+    "or return the state_dict of the copy that you train. An optimiser must hold that model's parameters: create it in "
+    "the function, or give Local.optimizer, which fills a parameter called optimizer."
+)
+_NOT_MOVED_BY_OPTIMIZER = (
+    "Local.optimizer left the model as it was: no parameter has moved. Check that its step size is above 0, and that "
+    "the loss depends on the parameters that it holds."
+)
+_DOES_NOT_REPEAT = (
+    "The function in Local.train does not repeat: called twice for one client with the same seeds, it gave other "
+    "weights. So the next run will differ, as will a resumed one. It or its loader may draw from a random generator "
+    "that raysim cannot seed, such as a new np.random.default_rng(), or go on from its last call. Draw from the "
+    "global generators, and keep state in client.state."
+)
+_ON_GPUS = 0.05  # share of an update by which two calls may differ there, since sums have no fixed order
 
 
 class Own(Loop):
@@ -57,7 +77,8 @@ class Own(Loop):
         self._modules = Modules(module, network)
         self._caller = Caller(local, loaders) if local.train else None
         self._trains_copies = False
-        self._stepper = None if local.train else Stepper(local, network)
+        self._stepper = Stepper(local, network) if isinstance(local.optimizer, OwnOptimizer) else None
+        self._is_tried = self._has_moved = False
         self._keeps = local.remembers
 
     @torch.no_grad()
@@ -82,9 +103,15 @@ class Own(Loop):
         found: list[dict[str, float]] = []
         with global_generators.restored():
             for c, (end_P, begin_P) in enumerate(zip(x_CP, training.begin.expand_as(x_CP), strict=True)):
-                model, kept, numbers = self._train(training, c, begin_P, key_C[c], steps)
+                tries = self._caller is not None and not clients.round and not self._is_tried
+                train = functools.partial(self._train, training, c, begin_P, key_C[c], steps)
+                model, kept, numbers = train(watched=tries)
                 found.append(numbers)
-                self._finish(model, begin_P, end_P, training.change, first=not clients.round)
+                if tries:
+                    self._warn_unless_repeated(model, begin_P, train)
+                if self._must_move(clients.round, numbers):
+                    self._warn_unless_moved(model, begin_P)
+                self._finish(model, begin_P, end_P, training.change)
                 if kept:
                     states.store(clients.state, c, kept, device)
         names = dict.fromkeys(name for numbers in found for name in numbers)
@@ -98,9 +125,10 @@ class Own(Loop):
         begin_P: Tensor,
         key: Tensor,
         steps: Iterator[tuple[Tensor, Tensor, Any]],
+        watched: bool = False,
         repeated: bool = False,
     ) -> tuple[nn.Module, dict[str, Any], dict[str, float]]:
-        """Train the block's client c. Return its model, what it keeps, and its metrics."""
+        """Train the block's client c. Return its model, what it keeps, and its metrics; see ``Caller.call``."""
         model, tensors = self._modules.new(begin_P)
         step = training.step.rows(c, c + 1)
         received = Received(self._modules, step.loss, by_function=self._caller is not None)
@@ -114,20 +142,42 @@ class Own(Loop):
             self._modules.check_rest(model)
         else:
             hooks = additions.in_steps(self._trains_copies)
-            with torch.enable_grad(), hooks.hooked():
-                numbers = self._caller.call(training, c, client, model, lambda: self.network.named(begin_P))
+            initial = functools.partial(self.network.named, begin_P)
+            with torch.enable_grad(), hooks.hooked(), self._optimizing(model, client, step, kept) as made:
+                numbers = self._caller.call(training, c, client, model, initial, made, watched)
             self._modules.check_rest(model)
             # Only the end of a call shows whether it trains a copy in the model's place. The last call is the guess.
             if hooks.misplaced and not repeated:
                 self._trains_copies = not self._trains_copies
                 additions.forget()
-                return self._train(training, c, begin_P, key, steps, repeated=True)
+                return self._train(training, c, begin_P, key, steps, watched, repeated=True)
             received.require_used()
             additions.require_applied(hooks, model, begin_P)
+            if watched and not self._caller.has_left_traces:  # another call follows
+                additions.forget()
         self._require_unchanged(frozen, model, begin_P)
         if kept or client.state:
             kept["client"] = client.state
         return model, kept, numbers
+
+    @contextlib.contextmanager
+    def _optimizing(
+        self, model: nn.Module, client: Client, step: LocalStep, kept: dict[str, Any]
+    ) -> Iterator[dict[str, Any]]:
+        """Yield the optimiser and the scheduler for a training function, and keep their states afterwards."""
+        if self._stepper is None:
+            yield {}
+            return
+        kept = self._kept_for(step, kept)
+        optimizer, scheduler = self._stepper.create(model, client, float(step.lr), kept)
+        yield {OPTIMIZER: optimizer, SCHEDULER: scheduler}
+        self._stepper.keep(optimizer, scheduler, getattr(scheduler, "last_epoch", 0), kept)
+
+    def _kept_for(self, step: LocalStep, kept: dict[str, Any]) -> dict[str, Any]:
+        """Return where the state of the optimiser is kept. Each choice of layers has its own."""
+        if step.frozen is not None and self._local.keep_state:
+            return kept.setdefault(state_name(step.frozen), {})
+        return kept
 
     def _freeze(self, tensors: list[Tensor], step: LocalStep) -> list[str]:
         """Take the gradient from the parameters that must not move, and return their names."""
@@ -180,8 +230,7 @@ class Own(Loop):
         if not client.steps:
             return {STEPS: 0}
         batches = ((x_B, y_B) for x_B, y_B, _ in itertools.islice(steps, client.steps))
-        if step.frozen is not None and self._local.keep_state:
-            kept = kept.setdefault(state_name(step.frozen), {})
+        kept = self._kept_for(step, kept)
         total, gradients = self._stepper.train(model, client, batches, step, additions, kept)
         return {
             "train_loss": float(total) / client.steps,
@@ -189,16 +238,45 @@ class Own(Loop):
             PASSES: gradients / client.steps,
         }
 
-    def _finish(self, model: nn.Module, begin_P: Tensor, end_P: Tensor, change: bool, first: bool) -> None:
-        """Write a trained module, or its change, to ``end_P``, which may be the row that it began from."""
-        check = first and self._caller is not None
-        before_P = begin_P.clone() if check and end_P.data_ptr() == begin_P.data_ptr() else begin_P
+    def _warn_unless_repeated(
+        self, model: nn.Module, begin_P: Tensor, train: Callable[[], tuple[Any, ...]]
+    ) -> None:
+        """Call a training function again, and compare. Not one that counts or keeps something: that would change it."""
+        assert self._caller is not None
+        self._is_tried = True
+        if self._caller.has_left_traces:
+            return
+        first_P = self._row(model)
+        again_P = self._row(train()[0])
+        allowed = 0.0 if first_P.is_cpu else _ON_GPUS * float((first_P - begin_P).nan_to_num_(0, 0, 0).norm())
+        if again_P.sub_(first_P).nan_to_num_(0, 0, 0).norm() > allowed:
+            warnings.warn(_DOES_NOT_REPEAT, stacklevel=2)
+
+    def _must_move(self, round: int, numbers: dict[str, float]) -> bool:
+        """Return whether it is a mistake if a client's parameters stay. A warm-up may begin with a step size of 0."""
+        local = self._local
+        warms_up = isinstance(local.optimizer.lr, Schedule) or (
+            local.scheduler is not None and local.keep_state
+        )
+        if round != (2 if warms_up else 0):
+            return False
+        return self._caller is not None or (bool(numbers[STEPS]) and not self._has_moved)
+
+    def _warn_unless_moved(self, model: nn.Module, begin_P: Tensor) -> None:
+        """Warn if no parameter has changed. Running statistics change in every forward pass, so they do not count."""
+        parameters = self.network.P - self.network.statistics
+        if not torch.equal(self._row(model)[:parameters], begin_P[:parameters]):
+            self._has_moved = True
+        else:
+            warnings.warn(_NOT_MOVED_BY_FUNCTION if self._caller else _NOT_MOVED_BY_OPTIMIZER, stacklevel=2)
+
+    def _row(self, model: nn.Module) -> Tensor:
+        x_P = torch.empty(self.network.P, device=self.network.device)
+        self._modules.read(self._modules.tensors(model), x_P)
+        return x_P
+
+    def _finish(self, model: nn.Module, begin_P: Tensor, end_P: Tensor, change: bool) -> None:
+        """Write a trained module, or its change, to ``end_P``."""
         self._modules.read(self._modules.tensors(model), end_P)
-        if check and torch.equal(end_P, before_P):
-            warnings.warn(
-                "The function in Local.train left the model as it was. Train the model that it receives, or return "
-                "the state_dict of the copy that you train.",
-                stacklevel=2,
-            )
         if change:
-            end_P.sub_(before_P)
+            end_P.sub_(begin_P)

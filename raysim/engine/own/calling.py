@@ -15,10 +15,12 @@ from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.engine.local_training import LocalTraining
 from raysim.engine.measured_sets import CLIENTS_TEST, VALIDATION
+from raysim.engine.own import generators
 from raysim.engine.own.client import Client
 from raysim.engine.own.client_loaders import ClientLoaders, length_of
 from raysim.engine.own.loader import TRAIN, StoredItems
 from raysim.engine.own.passes import Passes
+from raysim.engine.own.reach import visible_state
 from raysim.engine.own.returned import read_result
 from raysim.engine.work import EXAMPLES, PASSES, STEPS
 
@@ -57,6 +59,10 @@ class Caller:
         self._local = local
         self._loaders = loaders
         self._function = local.train.bound()
+        self._code = local.train.code()
+        self._generators = generators.found_in(self._code)
+        self.has_left_traces = False
+        """Whether a call that was watched has changed something outside the model, such as a global variable."""
         self._held: dict[str, str] = {}
         binding = local.train.filled_parameters()
         for argument, (part, cure) in _HELD.items():
@@ -77,12 +83,25 @@ class Caller:
         client: Client,
         model: nn.Module,
         initial: Callable[[], Mapping[str, Tensor]],
+        made: Mapping[str, Any],
+        watched: bool,
     ) -> dict[str, float]:
-        """Train the block's client c, and return its metrics. ``initial`` returns the weights that it began with."""
+        """Train the block's client c, and return its metrics.
+
+        Args:
+            training: of the block.
+            c: the client's place in it.
+            client: the client.
+            model: its model.
+            initial: returns the weights that it began with.
+            made: its optimiser and scheduler, if ``Local`` has them.
+            watched: set ``has_left_traces``.
+        """
         loaders = self._loaders
         key = training.batches.key_C[c]
         size = loaders.size(TRAIN, client.id)
         with contextlib.ExitStack() as stack:
+            stack.enter_context(generators.seeded(self._generators, key, "function"))
             loader = stack.enter_context(loaders.opened(TRAIN, client.id, key, training.batches.examples))
             held = {
                 argument: stack.enter_context(loaders.opened(part, client.id, streams.key(key, part)))
@@ -90,8 +109,11 @@ class Caller:
             }
             batch = loaders.batch(loader, client.id)
             passes = Passes(batch)
+            reach = [self._code, loader, held]
+            before = watched and visible_state(reach)
             with passes.counting(model):
-                returned = self._function(model, loader, client=client, device=client.device, **held)
+                returned = self._function(model, loader, client=client, device=client.device, **held, **made)
+            self.has_left_traces |= watched and visible_state(reach) != before
         if not passes.steps:
             assert training.clients is not None
             training.clients.work.uncounted = NOT_SEEN

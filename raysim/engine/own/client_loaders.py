@@ -55,6 +55,7 @@ class ClientLoaders:
         self._inputs = inputs
         self._device = device
         self._unread = bool(why_unread(dataset))
+        self._has_own_items = dataset.items is not None or dataset.test_items is not None
 
     def use(self, dataset: Dataset) -> None:
         """Switch to the data of another period (see ``Dataset.from_round``)."""
@@ -106,7 +107,7 @@ class ClientLoaders:
             loader = loader_of(
                 loader, batch_size, trains and bool(self._local.shuffle), key, trains and drops
             )
-        with generators.seeded(loader, key) if self._unread else contextlib.nullcontext():
+        with generators.seeded(generators.found_in(loader) if self._has_own_items else {}, key):
             yield loader
 
     def _needs_batches(self, data: Any) -> bool:

@@ -1,4 +1,4 @@
-"""Seeds the random generators that a user's loader holds, which would carry their state from one call to the next."""
+"""Seeds the random generators of a user's loader or function, which would carry their state to the next call."""
 
 from __future__ import annotations
 
@@ -14,25 +14,47 @@ from torch import Tensor
 from torch.utils.data import DataLoader
 
 from raysim.core import streams
+from raysim.engine.own.reach import reached_from
 
 _KINDS = (torch.Generator, np.random.Generator, np.random.RandomState, random.Random, DataLoader)
 _SKIPPED = (Tensor, type, types.ModuleType, random.SystemRandom)
 _PLAIN = frozenset({int, float, bool, str, type(None), Tensor, np.ndarray, types.FunctionType})
+_OF_NUMPY, _OF_PYTHON = vars(np.random.mtrand)["_rand"], vars(random)["_inst"]
 _DEPTH = 6  # reaches loader.dataset.dataset.transform.transforms[0].generator
 _LONGEST = 32  # longer lists hold examples
 
 
+Found = dict[int | str, Any]
+"""Generators and ``DataLoader`` objects by their place, which decides their seed."""
+
+
 @contextlib.contextmanager
-def seeded(loader: Any, key: Tensor) -> Iterator[None]:
-    """Seed the generators of a loader, its samplers, data set and transforms; restore them afterwards."""
+def seeded(found: Found, key: Tensor, purpose: str = "loader") -> Iterator[None]:
+    """Seed generators inside the context, and restore them afterwards."""
     with contextlib.ExitStack() as undo:
-        for i, found in enumerate(_inside(loader)):
-            if isinstance(found, DataLoader):
-                _end_workers(found)
-                undo.callback(_end_workers, found)
-            elif found is not torch.default_generator:
-                _seed(found, int(streams.key(key, "loader", i)) % (1 << 63), undo)
+        for place, each in found.items():
+            if isinstance(each, DataLoader):
+                _end_workers(each)
+                undo.callback(_end_workers, each)
+            else:
+                _seed(each, int(streams.key(key, purpose, place)) % (1 << 63), undo)
         yield
+
+
+def found_in(root: Any) -> Found:
+    """Return the generators that a loader or function can reach, except the global ones."""
+    found: Found = dict(enumerate(_in_near_attributes(root)))
+    known = set(map(id, found.values()))
+    for path, value in reached_from(root):
+        if isinstance(value, _KINDS) and id(value) not in known and not isinstance(value, _SKIPPED):
+            found[path] = value
+    is_global = lambda each: each is torch.default_generator or each is _OF_NUMPY or each is _OF_PYTHON
+    return {place: each for place, each in found.items() if not is_global(each)}
+
+
+def is_generator(found: Any) -> bool:
+    """Return whether a value of ``found_in`` is a generator."""
+    return not isinstance(found, DataLoader)
 
 
 def _end_workers(loader: DataLoader) -> None:
@@ -56,8 +78,11 @@ def _seed(generator: Any, seed: int, undo: contextlib.ExitStack) -> None:
         generator.seed(seed)
 
 
-def _inside(loader: Any) -> Iterator[Any]:
-    """Yield each generator and ``DataLoader`` in an object once, the nearest first."""
+def _in_near_attributes(loader: Any) -> Iterator[Any]:
+    """Yield each generator and ``DataLoader`` in an object's attributes once, the nearest first.
+
+    Released runs seed these by their number in this order, so it must stay.
+    """
     seen = set()
     level = [loader]
     for _ in range(_DEPTH + 1):

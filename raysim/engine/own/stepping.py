@@ -10,6 +10,7 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.optim.lr_scheduler import ReduceLROnPlateau
 
 from raysim.core.local import Local
 from raysim.core.own_code import OwnOptimizer
@@ -54,7 +55,7 @@ class Stepper:
             additions: the rule's term and pull.
             kept: the states of optimiser and scheduler under ``keep_state``, which are replaced by the new ones.
         """
-        optimizer, scheduler = self._created(model, client, float(step.lr), kept)
+        optimizer, scheduler = self.create(model, client, float(step.lr), kept)
         rates = [group.get("lr") for group in optimizer.param_groups]
         wants_closure, total = _wants_closure(type(optimizer)), torch.zeros((), device=client.device)
         gradients = steps = 0
@@ -77,13 +78,17 @@ class Stepper:
             gradients += len(losses)
             steps += 1
         _switch(optimizer, "eval")
+        self.keep(optimizer, scheduler, kept.get("steps", 0) + steps, kept)
+        return total, gradients
+
+    def keep(self, optimizer: Any, scheduler: Any, steps: int, kept: dict[str, Any]) -> None:
+        """Put the states into ``kept`` under ``keep_state``, with the scheduler's steps in all rounds so far."""
         if self._local.keep_state:
             kept["optimizer"] = optimizer.state_dict()
             kept["settings"] = self._settings
-            kept["steps"] = kept.get("steps", 0) + steps
+            kept["steps"] = steps
             if scheduler is not None:  # its constructor makes its functions again
                 kept["scheduler"] = {k: v for k, v in scheduler.state_dict().items() if not callable(v)}
-        return total, gradients
 
     def _gradient(
         self,
@@ -110,7 +115,7 @@ class Stepper:
             nn.utils.clip_grad_norm_(model.parameters(), self._local.clip_norm)
         return whole
 
-    def _created(self, model: nn.Module, client: Client, lr: float, kept: dict[str, Any]) -> tuple[Any, Any]:
+    def create(self, model: nn.Module, client: Client, lr: float, kept: dict[str, Any]) -> tuple[Any, Any]:
         """Return the optimiser and the scheduler or None, with the state that the client has kept."""
         optimizer: Any = _checked("optimizer", lambda: self._optimizer(model, client, lr))
         own = {id(p) for p in model.parameters()}
@@ -121,7 +126,7 @@ class Stepper:
             )
         make = self._scheduler
         scheduler = make and _checked("scheduler", lambda: make(optimizer, client=client))
-        if isinstance(scheduler, torch.optim.lr_scheduler.ReduceLROnPlateau):
+        if isinstance(scheduler, ReduceLROnPlateau) and not self._local.train:
             raise ConfigError(
                 "Local.scheduler takes a step after every batch, but ReduceLROnPlateau needs a validation loss. Use "
                 "another scheduler, or write the loop yourself as Local.train."
@@ -148,7 +153,7 @@ def _restore_with_new_settings(optimizer: Any, scheduler: Any, kept: dict[str, A
 
     The scheduler takes all its steps again, so that it is where its new settings would have led.
     """
-    if scheduler is not None:
+    if scheduler is not None and not isinstance(scheduler, ReduceLROnPlateau):  # whose losses are gone
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # that it steps before the optimiser
             for _ in range(kept["steps"]):
