@@ -22,6 +22,7 @@ import raysim as rs
 from raysim import spec
 from raysim.channel import answer
 from raysim.engine.cohort import Cohort
+from raysim.engine.forms import Own
 from raysim.parts import Compressor, Optimizer, Rule, Table
 from tests import laws
 from tests.experiments import arrays
@@ -216,7 +217,9 @@ FUNCTIONS = {
 
 
 @pytest.mark.parametrize("train", FUNCTIONS)
-def test_training_functions(train, beneath):
+def test_training_functions(train, beneath, monkeypatch):
+    # This check calls the function once more. It is raysim's work, and no client's.
+    monkeypatch.setattr(Own, "_warn_unless_repeated", lambda *_: None)
     last = require_true_time(experiment(local=rs.Local(train=train, batch_size=8), rounds=1), beneath)
     assert last["local_steps"] == FUNCTIONS[train]
 

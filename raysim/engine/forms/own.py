@@ -48,7 +48,8 @@ _DOES_NOT_REPEAT = (
     "that raysim cannot seed, such as a new np.random.default_rng(), or go on from its last call. Draw from the "
     "global generators, and keep state in client.state."
 )
-_ON_GPUS = 0.05  # share of an update by which two calls may differ there, since sums have no fixed order
+_ON_CPUS, _ON_GPUS = 1e-3, 0.05
+"""Share of an update by which two calls may differ: TorchScript optimises late, and GPUs add in any order."""
 
 
 class Own(Loop):
@@ -248,7 +249,8 @@ class Own(Loop):
             return
         first_P = self._row(model)
         again_P = self._row(train()[0])
-        allowed = 0.0 if first_P.is_cpu else _ON_GPUS * float((first_P - begin_P).nan_to_num_(0, 0, 0).norm())
+        share = _ON_CPUS if first_P.is_cpu else _ON_GPUS
+        allowed = share * (first_P - begin_P).nan_to_num_(0, 0, 0).norm()
         if again_P.sub_(first_P).nan_to_num_(0, 0, 0).norm() > allowed:
             warnings.warn(_DOES_NOT_REPEAT, stacklevel=2)
 
