@@ -144,10 +144,10 @@ def server_optimizer(block: RegimesConfig, simulation: Simulation) -> Optimizer 
 
 def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
     local, server = simulation.local, server_optimizer(block, simulation)
-    if local.is_own and "lr" not in vars(local.optimizer):
+    if local.train or (local.is_own and "lr" not in vars(local.optimizer)):
         raise ConfigError(
             "The step size is searched for, but only your own code knows it. Use an optimiser with a parameter lr as "
-            "local.optimizer, or sweep over your function's parameters."
+            "local.optimizer and no local.train, or sweep over your function's parameters."
         )
     if not isinstance((server or local.optimizer).lr, (int, float)):
         raise ConfigError(

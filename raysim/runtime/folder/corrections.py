@@ -50,6 +50,8 @@ from raysim.rules import (
 )
 from raysim.runtime.folder.cost_corrections import wrong_costs_in_fourth
 from raysim.runtime.folder.metric_corrections import wrong_metrics_in_fourth
+from raysim.runtime.folder.name_corrections import wrong_matches_in_fifth
+from raysim.runtime.folder.own_corrections import wrong_own_code_in_fifth
 from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
 from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_fourth
 from raysim.stored.checkpoint import Checkpoint
@@ -84,6 +86,7 @@ def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoin
         *(_wrong_in_second(ready) if format < 3 else ()),
         *(_wrong_in_third(ready) if format < 4 else ()),
         *(wrong_in_fourth(ready) if format < 5 else ()),
+        *(wrong_in_fifth(ready) if format < 6 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -101,6 +104,12 @@ def wrong_in_fourth(ready: Prepared) -> Iterator[str]:
     yield from wrong_metrics_in_fourth(ready)
     yield from wrong_costs_in_fourth(ready)
     yield from wrong_augmentation_in_fourth(ready.simulation.data)
+
+
+def wrong_in_fifth(ready: Prepared) -> Iterator[str]:
+    """Yield what the fifth release and those before it got wrong in an experiment. Audits find wrong networks."""
+    yield from wrong_own_code_in_fifth(ready)
+    yield from wrong_matches_in_fifth(ready)
 
 
 def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:

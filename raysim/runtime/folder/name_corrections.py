@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import types
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -13,6 +14,7 @@ from raysim.data import Arrays, Npz, OnDisk, Text
 from raysim.data.given_loaders import GivenLoaders
 from raysim.data.own_function import OwnData
 from raysim.engine.gpu_choice import training_flops
+from raysim.engine.own.reach import reached_from
 from raysim.engine.roster import Roster
 from raysim.evaluation.client_names import owner_names, roster_of
 from raysim.evaluation.held_out import who_trains
@@ -39,12 +41,18 @@ def wrong_matches_in_fifth(ready: Prepared) -> Iterator[str]:
             row_N = None if isinstance(source.names, range) else roster.rows_in(list(map(str, source.names)))
             if _is_reordered(row_N, roster):
                 yield f"clients got the loaders of Loaders.{source.field} by their positions, and not by their names"
-    if sim.local.train:
-        yield "changes or gradients that a training function returned may have been taken for its weights"
+    # Other functions that returned such arrays were warned of while they ran.
+    if sim.local.train and _may_call_flower(sim.local.train.code()):
+        yield "changes or gradients that a Flower client returned were taken for its weights, if it returned any"
     if sim.devices and sim.devices.flops and not ready.network.facts.uncalled:
         counts = {training_flops(ready.network, dataset, as_released) for as_released in (False, True)}
         if len(counts) > 1:
             yield "Devices.flops miscounted some products, such as those of experts or sparse matrices"
+
+
+def _may_call_flower(code: object) -> bool:
+    functions = (value for _, value in reached_from(code) if isinstance(value, types.FunctionType))
+    return any("flower" in (f.__module__ or "") or "flower" in f.__code__.co_names for f in functions)
 
 
 def _had_other_rows(part: object, ready: Prepared, roster: Roster) -> bool:

@@ -15,6 +15,8 @@ def wrong_own_code_in_fifth(ready: Prepared) -> Iterator[str]:
     sim = ready.simulation
     if sim.local.train and sim.evaluation.function is None and runs_across_examples(ready):
         yield "a network that takes time as the first axis was measured across the test examples"
+    if sim.local.is_own and generators.found_in(ready.setup.module):
+        yield "a random generator in the network drew the same numbers for every client and round"
     if _had_unseeded_generators(ready):
         yield "random generators in a function or deep inside a data set were not seeded"
 
