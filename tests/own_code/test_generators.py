@@ -161,3 +161,12 @@ def test_a_function_that_keeps_something_is_not_called_again(kind):
     count, counted = counters()[kind]
     experiment(Loaders([Noisy(float)] * 2), lambda model, loader: (count(), sgd(model, loader))[1]).run(None)
     assert counted() == 4
+
+
+def test_a_function_that_writes_a_file_is_not_called_again(tmp_path):
+    def train(model, loader):
+        sgd(model, loader)
+        torch.save(model.state_dict(), tmp_path / f"{len(list(tmp_path.iterdir()))}.pt")
+
+    experiment(Loaders([Noisy(float)] * 2), train).run(None)
+    assert len(list(tmp_path.iterdir())) == 4

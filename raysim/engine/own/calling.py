@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import warnings
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any
 
 from torch import Tensor, nn
@@ -43,6 +45,15 @@ _HELD = {
 """For each further loader that a function may take: its set, and how an experiment gets one."""
 
 
+def _traces(reach: object) -> tuple[object, object]:
+    """Return a value that changes with the objects in reach, and whenever this thread writes to a file or a socket."""
+    try:
+        written = re.findall(r"wchar: \d+", Path("/proc/thread-self/io").read_text())
+    except OSError:  # only Linux counts them, so any call may have
+        written = object()
+    return visible_state(reach), written
+
+
 class Caller:
     """Calls the function in ``Local.train``.
 
@@ -62,7 +73,7 @@ class Caller:
         self._code = local.train.code()
         self._generators = generators.found_in(self._code)
         self.has_left_traces = False
-        """Whether a call that was watched has changed something outside the model, such as a global variable."""
+        """Whether the last watched call has changed something outside the model, such as a variable or a file."""
         self._held: dict[str, str] = {}
         binding = local.train.filled_parameters()
         for argument, (part, cure) in _HELD.items():
@@ -110,10 +121,10 @@ class Caller:
             batch = loaders.batch(loader, client.id)
             passes = Passes(batch)
             reach = [self._code, loader, held]
-            before = watched and visible_state(reach)
+            before = watched and _traces(reach)
             with passes.counting(model):
                 returned = self._function(model, loader, client=client, device=client.device, **held, **made)
-            self.has_left_traces |= watched and visible_state(reach) != before
+            self.has_left_traces = watched and _traces(reach) != before
         if not passes.steps:
             assert training.clients is not None
             training.clients.work.uncounted = NOT_SEEN
