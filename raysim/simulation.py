@@ -283,7 +283,7 @@ class Simulation(Plugin):
     @torch_defaults()
     def given_model(self, dataset: Dataset) -> nn.Module:
         """Return the network as the model builds it for this seed. It may be the user's own, so leave it as it is."""
-        return seeded_network(self.model, self.seed, dataset, self.local.is_own)
+        return seeded_network(self.model, self.seed, dataset)
 
     def run(
         self,

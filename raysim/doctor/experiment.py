@@ -170,7 +170,7 @@ def need(simulation: Simulation) -> Need:
 
     sim = simulation
     dataset, shards = sim.load()
-    facts = NetworkFacts(state=SharedState() if sim.local.is_own else None)
+    facts = NetworkFacts(state=SharedState())  # which has no limits on layers
     network = NetworkFunction(sim.initial_model(dataset), dataset.loss, facts=facts)
     sizes = sizes_of(sim, network, dataset)
     own_model = sizes.model

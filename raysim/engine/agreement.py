@@ -21,6 +21,7 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.batches import Examples
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.forms import Form, Loop
+from raysim.engine.own.plain_network import function_of
 from raysim.engine.round_plan import Shards
 from raysim.engine.stacks import out_of_memory
 from raysim.network.batch import Batch
@@ -50,7 +51,7 @@ def failure_on(
     """
     few = as_tensor(dataset.x_train[:FEW])
     try:
-        moved_network = NetworkFunction(module, dataset.loss, device, network.facts, few)
+        moved_network = function_of(module, dataset.loss, device, network.facts, few)
         examples = examples_of(dataset, shards, moved_network.device, streamed=True)
         x_2P, batch = _two_clients(moved_network, examples)
         Loop(moved_network).gradient(x_2P, batch)[1].cpu()

@@ -44,8 +44,9 @@ class Execution(Plugin):
     client with about a million parameters or more.
     The doctor names an experiment's form, and the layer that rules out ``fused``.
     ``fastest`` times the forms on the first block instead and records its choice.
-    A torch optimiser or a training function in ``Local`` always runs client by client, in the form ``own``, and
-    ``Local.privacy`` in the form ``private``.
+    In the form ``own``, each client trains a plain copy of your network. A run takes it by itself for a torch optimiser
+    or a training function in ``Local``, and for a network that the other forms would not train as PyTorch does.
+    ``Local.privacy`` runs in the form ``private``.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
     ``Placement.threads`` threads. Its results have the same bits on any number of threads and on any CPU.
@@ -53,7 +54,7 @@ class Execution(Plugin):
     Paper: none.
 
     Args:
-        form: "auto", "fastest", "loop", "stacked", "inplace", "fused" or "compiled".
+        form: "auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled" or "own".
         block: clients per block, the unit of training and of summation; None chooses by the size of the model.
         precision: "float32"; "tf32", in which GPUs multiply matrices and convolve with 11 significant bits, in training
             and evaluation, and CPUs as in float32; or "bfloat16" for torch's autocast: local training then computes the
@@ -63,7 +64,7 @@ class Execution(Plugin):
             where it has none. False is faster for some networks. CPUs always give the same bits.
     """
 
-    form: Literal["auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled"] = "auto"
+    form: Literal["auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled", "own"] = "auto"
     block: Count | None = None
     precision: Literal["float32", "bfloat16", "tf32"] = "float32"
     deterministic: bool = True
@@ -116,6 +117,7 @@ def choose_execution(
 
     if local.is_own:
         _fit_own(execution, local)
+    if local.is_own or network.facts.plain:
         return "own", execution.block or choose_block(cohort, network.P, device, form="own")
 
     def block_of(form: str) -> int:
@@ -140,7 +142,7 @@ def choose_execution(
 def _fit_own(execution: Execution, local: Local) -> None:
     """Refuse settings that the user's own training code would not follow."""
     code = "the function in Local.train" if local.train else "a torch optimiser"
-    if execution.form not in ("auto", "fastest", "loop"):
+    if execution.form not in ("auto", "fastest", "loop", "own"):
         raise ConfigError(
             f"Execution.form is {execution.form!r}, but {code} trains one client after the other. Use 'auto', or one "
             "of raysim's optimisers."

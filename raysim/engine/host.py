@@ -30,7 +30,7 @@ from raysim.engine.alignment import aligned
 from raysim.engine.batches import Batches
 from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.file_array import CorpusArray, FileArray
-from raysim.engine.forms import FORMS, Form, Own
+from raysim.engine.forms import FORMS, Form, Own, Plain
 from raysim.engine.kind_rows import KindRows
 from raysim.engine.kinds import SERVER, Kinds
 from raysim.engine.local_training import LocalStep, LocalTraining
@@ -38,6 +38,7 @@ from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
 from raysim.engine.mixing import Mixing, mix
 from raysim.engine.own.client_loaders import ClientLoaders
 from raysim.engine.own.modules import Modules
+from raysim.engine.own.plain_network import function_of
 from raysim.engine.personal_layers import layout_of
 from raysim.engine.public_examples import PublicExamples, public_examples
 from raysim.engine.round_plan import RoundPlan, Shards, Tasks
@@ -142,7 +143,7 @@ class Host:
         self.device, self._setup, data = torch.device(device), setup, setup.dataset
         self.arithmetic, self.seed, self.module = setup.arithmetic, setup.seed, setup.module
         few = as_tensor(data.x_train[:FEW])
-        self.network = NetworkFunction(setup.module, data.loss, self.device, setup.facts, few)
+        self.network = function_of(setup.module, data.loss, self.device, setup.facts, few)
         share_initial(self.network, setup.module)
         self.network.autocast = setup.precision != "float32"
         self.streamed = not _fits(data, self.device)
@@ -239,7 +240,7 @@ class Host:
         """Loss sum, hit sum and number of examples of each chunk of a set (see ``engine/measured_sets.py``)."""
         if kind is not None:
             return self.of_kind(kind).evaluate(self._row_of(x, kind), chunks, part)
-        x_P, network = self._model(x), self.network
+        x_P, network = self.model_here(x), self.network
         return self.by_examples(chunks, part, lambda x_n, y_n: network.evaluate(x_P, x_n, y_n))
 
     @with_gpu_arithmetic
@@ -257,7 +258,7 @@ class Host:
         """
         if kind is not None:
             return self.of_kind(kind).scores(self._row_of(x, kind), chunks, part, outputs)
-        x_P, network = self._model(x), self.network
+        x_P, network = self.model_here(x), self.network
 
         def score(x_n: Tensor, y_n: Tensor) -> Scores:
             out_n = network.predicted(x_P, x_n)
@@ -270,7 +271,8 @@ class Host:
         """Makes ordinary modules for an evaluation function."""
         return Modules(self.module, self.network)
 
-    def _model(self, x: Tensor | np.ndarray) -> Tensor:
+    def model_here(self, x: Tensor | np.ndarray) -> Tensor:
+        """Return a model from the coordinator on this device."""
         x_P = self.server.instead_of(x) if isinstance(x, Tensor) else as_tensor(x)
         return self.stacks.alone(lambda: aligned(x_P.to(self.device)))
 
@@ -297,11 +299,13 @@ class Host:
             self._setup.kinds
         ):  # nobody trains the server's network here, and it may not suit the clients' form
             form = "loop"
-        if form == "own":
+        if form == "own" and self.local.is_own:
             self.form: Form = Own(self.network, self.module, self.local, self.loaders)
+        elif form == "own":
+            self.form = Plain(self.network, self.local.objective)
         else:
             self.form = FORMS[form](self.network, self.local.objective)
-        self.width = self._widest() if self.form.fixed_width else None
+        self.width = self.largest_batch() if self.form.fixed_width else None
         self._drawn: Drawn | None = None
 
     @with_gpu_arithmetic
@@ -335,7 +339,7 @@ class Host:
         """The public examples, which move to the device when clients first read them."""
         return public_examples(self._setup.dataset, self.device)
 
-    def _widest(self) -> int:
+    def largest_batch(self) -> int:
         """Number of examples in the largest batch."""
         largest = int(self.examples.shards.sizes_N.max())
         return min(largest, self.local.examples_per_step or largest)

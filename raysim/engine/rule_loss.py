@@ -14,6 +14,7 @@ from torch import Tensor, nn
 
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, shown
+from raysim.engine.own.plain_network import function_of
 from raysim.engine.work import FORWARD
 from raysim.network.function import EVALUATION, ClientLoss, NetworkFunction
 from raysim.network.random_functions import KeyedRandomness
@@ -70,7 +71,7 @@ def _copy_of(network: NetworkFunction, module: nn.Module, number: int) -> Networ
     """Return a network for one frozen model, whose mode, parameters and statistics leave the trained one alone."""
     copies = _copies.setdefault(network, [])
     while len(copies) <= number:
-        copies.append(NetworkFunction(module, network.loss, network.device, network.facts, network.few))
+        copies.append(function_of(module, network.loss, network.device, network.facts, network.few))
         copies[-1].train(False)
     copies[number].autocast = network.autocast
     return copies[number]

@@ -1,20 +1,20 @@
 """Checks a user's network, and calls it as a function of parameters, inputs and a random key.
 
 ``prepare`` in runtime/prepare.py has the order: ``Simulation.initial_model`` builds and copies the network,
-``prove_network`` checks it, and ``choose_execution`` picks a form, and ``agreeing_forms`` holds that to PyTorch.
-engine/host.py makes the copy that trains.
+``prove_network`` checks it, and ``choose_execution`` picks a form. engine/host.py makes the copy that trains, and
+runtime/audit holds it to PyTorch. A network that fails a check trains in plain copies (engine/own/plain_network.py).
 
 Checks before a run:
     copying.py               copies the network, or refuses one that cannot train as a row
     gradient_hooks.py        hooks on gradients, which torch does not copy
     parametrized.py          pickles layers with parametrisations
-    modes.py                 which layers stay in evaluation mode
+    modes.py                 which layers stay in evaluation mode, and what a change of mode does
     proof.py                 runs all checks on a few examples
     outputs.py               finds the scores, and checks that they fit the targets
     own_loss.py              checks networks that compute their own loss
     counted_tokens.py        finds the labels over which such a loss is a mean
     purity.py                checks that outputs depend only on parameters, inputs and key
-    plain_steps.py           trains the user's own module with torch.optim, for comparison
+    plain_steps.py           calls the user's own module as it is, for comparison
     errors.py                finds the layer that causes an error, and gives advice
 
 Calling the network:

@@ -15,7 +15,7 @@ import functools
 import itertools
 import types
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import torch
@@ -25,6 +25,7 @@ from torch.nn.parameter import is_lazy
 from raysim.core.plugin import ConfigError
 from raysim.network.errors import first_line
 from raysim.network.gradient_hooks import Hooks, hooks_of, register
+from raysim.network.modes import has_own_switch, start_training, switch_uses_tensors
 
 CONTAINERS = (list, tuple, set, Mapping)
 
@@ -46,12 +47,22 @@ def copy_network(module: nn.Module, share_frozen: bool = False) -> nn.Module:
         _refuse_storage(name, t)
     _refuse_shared_memory(module)
     try:
-        return move(deep_copy(module, share_frozen), torch.device("cpu"))
+        copied = move(deep_copy(module, share_frozen), torch.device("cpu"))
     except Exception as error:  # a layer may hold anything
         raise ConfigError(
             f"The model {type(module).__name__} cannot be copied ({first_line(error)}), but every client needs its own "
             f"copy. {_advice(module)}"
         ) from None
+    if not all(layer.training for layer in module.modules()) and computes_in_switch(module):
+        start_training(copied)  # or adapters would stay merged, with their first values
+    return copied
+
+
+def computes_in_switch(module: nn.Module) -> bool:
+    """Return whether ``train()`` or ``eval()`` computes with a network's tensors, as adapters that merge do."""
+    if not any(map(has_own_switch, module.modules())):
+        return False
+    return switch_uses_tensors(copy_sharing(module, module.parameters()))
 
 
 def move(module: nn.Module, device: torch.device) -> nn.Module:
@@ -71,6 +82,17 @@ def deep_copy(module: nn.Module, share_frozen: bool = False) -> nn.Module:
         module: the network.
         share_frozen: see ``copy_network``.
     """
+    return copy_sharing(module, shareable(module) if share_frozen else ())
+
+
+def shareable(module: nn.Module) -> list[nn.Parameter]:
+    """Return the parameters whose memory copies can share: the frozen ones, unless ``eval()`` may write to them."""
+    frozen = [p for p in module.parameters() if not p.requires_grad]
+    return [] if frozen and computes_in_switch(module) else frozen
+
+
+def copy_sharing(module: nn.Module, shared: Iterable[nn.Parameter]) -> nn.Module:
+    """Return what ``deep_copy`` does, with the memory of these parameters in common."""
     functions: dict[int, types.FunctionType] = {}
     seen: set[int] = set()
     empty: dict[int, Any] = {}  # a layer has a dozen empty tables of hooks, which would take most of the time
@@ -88,12 +110,7 @@ def deep_copy(module: nn.Module, share_frozen: bool = False) -> nn.Module:
     memo: dict[int, Any] = copies | empty
     for b in filter(is_lazy, module.buffers()):  # torch copies only lazy parameters
         memo[id(b)] = nn.UninitializedBuffer(False, b.device, b.dtype)  # type: ignore[call-arg]
-    if share_frozen:
-        memo |= {
-            id(p): _same_memory(p)
-            for p in module.parameters()
-            if type(p) is nn.Parameter and not p.requires_grad
-        }
+    memo |= {id(p): nn.Parameter(p.data, p.requires_grad) for p in shared if type(p) is nn.Parameter}
     copied = copy.deepcopy(module, memo)
     for key, function in functions.items():
         _fill(copies[key], function, memo)
@@ -124,22 +141,19 @@ def _refuse_scripts(module: nn.Module) -> None:
 
 
 def require_plain_layers(module: nn.Module) -> None:
-    """Refuse layers that only the user's own training code can train."""
+    """Refuse layers that only train in plain copies of the network."""
     for name, layer in module.named_modules():
         if any(map(_is_computed, vars(layer).values())):
-            raise ConfigError(
-                f"The model {type(module).__name__} cannot be copied with its gradients, but every client needs its "
-                f"own copy. {_advice(module)}"
-            )
+            raise ConfigError(f"The model holds a tensor that is computed from parameters. {_advice(module)}")
         if isinstance(layer, (nn.DataParallel, nn.parallel.DistributedDataParallel)):
             raise ConfigError(
-                f"The model has {_described(name, layer)}, which distributes a batch over devices, but raysim "
-                f"distributes clients. Use the wrapped network, {name + '.' if name else 'model.'}module."
+                f"The model has {_described(name, layer)}, which distributes a batch over devices. The wrapped "
+                f"network, {name + '.' if name else 'model.'}module, trains faster."
             )
         if isinstance(layer, (nn.Embedding, nn.EmbeddingBag)) and layer.sparse and layer.weight.requires_grad:
             raise ConfigError(
-                f"The model has {_described(name, layer)} with sparse=True, and raysim needs dense gradients. Remove "
-                "sparse=True; the values stay the same."
+                f"The model has {_described(name, layer)} with sparse=True. Without that it trains faster, to "
+                "the same values."
             )
 
 
@@ -208,14 +222,11 @@ def _advice(module: nn.Module) -> str:
             continue
         its = f"Its layer '{name}' ({type(layer).__name__})" if name else "It"
         if f"{computed[0]}_orig" in layer._parameters:
-            return (
-                f"{its} is pruned: make the pruning permanent with "
-                f"torch.nn.utils.prune.remove(layer, '{computed[0]}')."
-            )
+            return f"{its} is pruned."
         if f"{computed[0]}_g" in layer._parameters:
             return (
-                f"{its} uses the deprecated torch.nn.utils.weight_norm: use "
-                "torch.nn.utils.parametrizations.weight_norm instead."
+                f"{its} uses the deprecated torch.nn.utils.weight_norm; that of "
+                "torch.nn.utils.parametrizations trains faster."
             )
         return (
             f"{its} stores the computed tensor '{computed[0]}' as an attribute: remove it, or "
@@ -228,11 +239,6 @@ def _advice(module: nn.Module) -> str:
 
 
 # ---- functions that refer to layers ------------------------------------------------------------------------------
-
-
-def _same_memory(frozen: nn.Parameter) -> nn.Parameter:
-    """Return a new parameter that shares this one's memory."""
-    return nn.Parameter(frozen.data, requires_grad=False)
 
 
 def _collect_functions(value: Any, found: dict[int, types.FunctionType], seen: set[int]) -> None:

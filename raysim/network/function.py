@@ -82,8 +82,9 @@ class NetworkFacts:
         labels: start and end of the columns of the inputs over which its own loss is a mean, leaving out -100; ()
             if all examples weigh alike.
         uncalled: why only the user's functions call the network; "" if raysim can.
-        state: what else a row holds if the user's own code trains; None if raysim's loops do, with their limits on
-            layers, and in runs that an earlier release began.
+        state: what else a row holds in the form "own"; None in the other forms, with their limits on layers, and in
+            runs that an earlier release began.
+        keeps_form: an earlier release began the run, so it goes on as it is if an audit fails.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()
@@ -99,6 +100,12 @@ class NetworkFacts:
     labels: tuple[int, ...] = ()
     uncalled: str = ""
     state: SharedState | None = None
+    keeps_form: bool = False
+
+    @property
+    def plain(self) -> str:
+        """See ``SharedState``."""
+        return self.state.plain if self.state else ""
 
     def to_json(self) -> dict[str, Any]:
         """Return plain data."""
@@ -121,6 +128,7 @@ class NetworkFacts:
             unused=tuple(tree.get("unused", ())),
             labels=tuple(tree.get("labels", ())),
             uncalled=tree.get("uncalled", ""),
+            keeps_form=tree.get("keeps_form", True),
         )
 
 
@@ -233,8 +241,12 @@ class NetworkFunction:
                 f"out. {self.facts.uncalled}"
             )
 
-    def activations(self) -> float:
-        """Return how many numbers the network's layers put out for one example; 0 if no inputs were given."""
+    def activations(self, weight: Callable[[nn.Module], int] = lambda layer: 1) -> float:
+        """Return how many numbers the network's layers put out for one example; 0 if no inputs were given.
+
+        Args:
+            weight: how often each number of a layer counts.
+        """
         if self.few is None or self.facts.uncalled:
             return 0
         few = self.few
@@ -243,7 +255,7 @@ class NetworkFunction:
             length = few.shape[1]
             few = few[:, :1]
         call = lambda: self.predicted(self.initial(), few.to(self.device, copy=True))
-        return length * layer_outputs(self.module, call) / len(few)
+        return length * layer_outputs(self.module, call, weight) / len(few)
 
     @property
     def keyed(self) -> bool:
@@ -366,11 +378,32 @@ class NetworkFunction:
         call = lambda x_B, key: selected(self.returned(state, x_B, key, real_B), self.facts.output)
         if not self.loss.of_network:
             out = call(x_B, key)
+        elif whole:
+            out = call(x_B, key).expand(len(x_B))
         else:
-            out = call(x_B, key).expand(len(x_B)) if whole else _own_losses(call, x_B, key, self.target)
+            out = self._each_loss(call, x_B, key)
         if isinstance(out, Tensor) and out.dtype == self.dtype == torch.float64:
             return out.float()
         return out.float() if isinstance(out, Tensor) and out.dtype in HALF else out
+
+    def _each_loss(
+        self, call: Callable[[Tensor, Tensor | None], Any], x_B: Tensor, key: Tensor | None
+    ) -> Tensor:
+        """Return the loss that the network computes itself for each example, [B], by calling it on each alone.
+
+        Args:
+            call: returns the network's loss on a batch, from inputs and key.
+            x_B: inputs, [B, ...].
+            key: for random numbers in training, which differ between examples; None outside training.
+        """
+        leave_masks_unread()
+        of_example = lambda x, b: call(
+            x.unsqueeze(0), None if key is None else streams.key(key, "example", b)
+        )
+        with stackable(x_B.device, torch.is_autocast_enabled(x_B.device.type), self.target):
+            # Torch's generator may only be needed until the network's draws are known:
+            losses = vmap(of_example, randomness="different")
+            return losses(x_B, torch.arange(len(x_B), device=x_B.device)).float()
 
     def returned(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None = None
@@ -417,7 +450,7 @@ class NetworkFunction:
         args, named = arguments(self.inputs(x_B))
         axes = self.facts.draws if self.module.training else self.facts.evaluation_draws
         direct = lambda: self.module(*args, **named)
-        call = direct if not state else lambda: _call_with(self.module, state, args, named)
+        call = direct if not state else lambda: call_with(self.module, state, args, named)
         with self._trainable(), with_key(self.dropouts.values(), key if present else None):
             if not axes:
                 return call()
@@ -659,26 +692,7 @@ def selected(out: Any, output: Output) -> Any:
     return out if output is None or isinstance(out, Tensor) else parts(out)[output]
 
 
-def _own_losses(
-    call: Callable[[Tensor, Tensor | None], Any], x_B: Tensor, key: Tensor | None, target: str
-) -> Tensor:
-    """Return the loss that a network computes itself for each example, [B], by calling it on every example alone.
-
-    Args:
-        call: returns the network's loss on a batch, from inputs and key.
-        x_B: inputs, [B, ...].
-        key: for random numbers in training, which differ between examples; None outside training.
-        target: see ``stackable``.
-    """
-    leave_masks_unread()
-    of_example = lambda x, b: call(x.unsqueeze(0), None if key is None else streams.key(key, "example", b))
-    with stackable(x_B.device, torch.is_autocast_enabled(x_B.device.type), target):
-        # Torch's generator may only be needed until the network's draws are known:
-        losses = vmap(of_example, randomness="different")
-        return losses(x_B, torch.arange(len(x_B), device=x_B.device)).float()
-
-
-def _call_with(module: nn.Module, state: dict[str, Tensor], args: Any, named: Any) -> Any:
+def call_with(module: nn.Module, state: dict[str, Tensor], args: Any, named: Any) -> Any:
     """Call a network with these tensors in place of its own."""
     if isinstance(module, nn.DataParallel):  # which functional_call refuses
         module = module.module
@@ -719,10 +733,14 @@ def tensor_named(module: nn.Module, name: str) -> Tensor:
     return getattr(module.get_submodule(owner), own)
 
 
-def layer_outputs(module: nn.Module, call: Callable[[], object]) -> int:
-    """Return how many numbers a network's layers put out during a call."""
+def layer_outputs(
+    module: nn.Module, call: Callable[[], object], weight: Callable[[nn.Module], int] = lambda layer: 1
+) -> int:
+    """Return how many numbers a network's layers put out during a call, each times the weight of its layer."""
     sizes: list[int] = []
-    count = lambda layer, inputs, out: sizes.append(out.numel() if isinstance(out, Tensor) else 0)
+    count = lambda layer, inputs, out: sizes.append(
+        weight(layer) * out.numel() if isinstance(out, Tensor) else 0
+    )
     with contextlib.ExitStack() as hooks:
         for layer in module.modules():
             if not list(layer.children()):

@@ -1,11 +1,13 @@
-"""Which layers of a network stay in evaluation mode while clients train."""
+"""Training and evaluation mode: which layers stay in the second while clients train, and what a switch does."""
 
 from __future__ import annotations
 
 import warnings
 from collections.abc import Collection, Iterator
+from typing import Any
 
 from torch import nn
+from torch.overrides import TorchFunctionMode
 
 from raysim.network.running_statistics import Norm
 
@@ -20,6 +22,45 @@ def held_layers(module: nn.Module) -> list[nn.Module]:
         for layer in module.modules()
         if not layer.training and (module.training or isinstance(layer, Norm))
     ]
+
+
+def start_training(module: nn.Module) -> None:
+    """Call ``train()``, and put the layers of ``held_layers`` back."""
+    held = held_layers(module)
+    module.train()
+    for layer in held:
+        layer.training = False
+
+
+def has_own_switch(layer: nn.Module) -> bool:
+    """Return whether a layer's ``train()`` or ``eval()`` may do more than set ``training``."""
+    kind = type(layer)
+    overridden = kind.train is not nn.Module.train or kind.eval is not nn.Module.eval
+    return overridden or "train" in vars(layer) or "eval" in vars(layer)
+
+
+def switch_uses_tensors(module: nn.Module) -> bool:
+    """Return whether a change of mode computes with tensors. It is stopped before that, and spoils the network."""
+    try:
+        with _NoArithmetic():
+            module.train()
+            module.eval()
+            module.train()
+    except Exception:  # a user's method may raise anything, and is then not known to be harmless
+        return True
+    return False
+
+
+class _NoArithmetic(TorchFunctionMode):
+    """Lets code read the attributes of tensors and freeze them, and nothing else."""
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        name = getattr(func, "__name__", "")
+        if name == "__set__":
+            name = func.__self__.__name__
+        if name not in ("__get__", "__hash__", "requires_grad", "requires_grad_", "_set_grad_enabled"):
+            raise RuntimeError(name)
+        return func(*args, **(kwargs or {}))
 
 
 def warn_of_evaluation_mode(module: nn.Module, trained: Collection[str], shown: nn.Module) -> None:

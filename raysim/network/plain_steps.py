@@ -1,7 +1,6 @@
-"""Train the user's own network as plain PyTorch does, with ``loss.backward()`` and ``torch.optim``.
+"""Call a user's network as plain PyTorch does: what raysim's forms are held to (see ``runtime/audit``).
 
-The result is what raysim's forms are held to (see ``runtime/torch_check.py``). It comes from the network itself and not
-from a copy, since copying may be the fault. Only random numbers are raysim's, so that both drop the same units.
+Only random numbers are raysim's, so that both drop the same units.
 """
 
 from __future__ import annotations
@@ -18,8 +17,10 @@ from torch import Tensor, nn
 
 from raysim.core import streams
 from raysim.network import torch_generator
+from raysim.network.copying import computes_in_switch
 from raysim.network.errors import equal, record_layers, tensors_in
-from raysim.network.function import HALF, NetworkFunction, selected, tensor_named
+from raysim.network.function import EVALUATION, HALF, NetworkFunction, selected, tensor_named
+from raysim.network.modes import start_training
 from raysim.network.packed_inputs import arguments
 from raysim.network.random_functions import KeyedRandomness, StreamDropout
 
@@ -33,53 +34,51 @@ class Step(NamedTuple):
     Args:
         x_B: inputs, [B, ...].
         y_B: labels or targets, [B, ...].
-        key: for the network's random numbers.
+        key: for the network's random numbers; None if it draws none.
     """
 
     x_B: Tensor
     y_B: Tensor
-    key: Tensor
+    key: Tensor | None
 
 
 class PlainSteps:
-    """Trains a network in place, and puts it back as it was.
+    """Computes losses and gradients with an ordinary module.
 
     Args:
-        module: the user's network, on the CPU.
+        module: the user's network, or a plain copy.
         network: raysim's copy of it, which says how to call it.
     """
 
     def __init__(self, module: nn.Module, network: NetworkFunction) -> None:
         self.module, self.network = module, network
-        self.row = [tensor_named(module, name) for name in network.names]
-        self.trained = [t for t in self.row if t.requires_grad]
-        self.in_half = False
-        """Whether the last ``gradient`` was partly computed in 16 bits."""
 
-    def train(self, x_P: Tensor, steps: Sequence[Step], **sgd: float) -> tuple[float, Tensor]:
-        """Return the mean loss of some steps from the row ``x_P``, and the row after them, [P].
+    def loss(self, step: Step) -> Tensor:
+        """Return the mean loss of a batch, with the module's present values and mode."""
+        (x_B, y_B, key), loss = step, self.network.loss
+        if loss.of_network and (loss.of_batch or self.network.facts.plain):
+            return self._drawing(x_B, key)
+        if loss.of_network:  # which is defined on single examples
+            keys = [None if key is None else streams.key(key, "example", b) for b in range(len(x_B))]
+            return self.network.mean(torch.stack(list(map(self._drawing, x_B.split(1), keys))), x_B, y_B)
+        if loss.of_batch:
+            return loss.whole_batch(self._drawing(x_B, key), y_B.clone()).mean()
+        return self.network.mean(loss.per_example(self._drawing(x_B, key), y_B.clone()), x_B, y_B)
 
-        Args:
-            x_P: parameters and running statistics to start from.
-            steps: the batches.
-            **sgd: the arguments of ``torch.optim.SGD``.
-        """
-        losses = []
-        with self._at(x_P):
-            optimizer = torch.optim.SGD(self.trained, **sgd)  # type: ignore[arg-type]  # only its numbers are given
-            for step in steps:
-                optimizer.zero_grad()
-                loss = self._loss(step)
-                loss.backward()
-                optimizer.step()
-                losses.append(loss.item())
-            optimizer.zero_grad()
-            optimizer.state.clear()  # both make room for the row
-            return sum(losses) / len(losses), torch.cat([t.detach().reshape(-1) for t in self.row])
+    def predicted(self, x_n: Tensor) -> Tensor:
+        """Return what ``NetworkFunction.predicted`` does, with the module's present values and mode."""
+        axes = self.network.facts.evaluation_draws
+
+        def outputs(x_B: Tensor) -> Tensor:
+            key = streams.key(EVALUATION, device=x_B.device)
+            with KeyedRandomness(key, axes) if axes else contextlib.nullcontext():
+                return self._outputs(x_B)
+
+        return torch.stack(list(map(outputs, x_n.split(1)))) if self.network.loss.of_network else outputs(x_n)
 
     def gradient(self, x_P: Tensor, step: Step) -> Tensor:
         """Return the gradient of a batch's loss by the trained parameters, as one vector."""
-        return self._gradient(x_P, lambda: self._loss(step))
+        return self._gradient(x_P, lambda: self.loss(step))
 
     def own_gradient(self, x_P: Tensor, batches: Sequence[Tensor]) -> Tensor:
         """Return the gradient of the mean of the network's own losses on some batches, without randomness."""
@@ -90,40 +89,26 @@ class PlainSteps:
 
         return self._gradient(x_P, loss)
 
-    def differing_layer(self, x_P: Tensor, step: Step) -> str:
-        """Return the first layer whose outputs differ in raysim's copy; "" if none does."""
-        network = self.network
-        network.train(True)
-        network.on_cpu.active = False
-        with network.parameters.at(network.named(x_P)) as state:
-            ours = record_layers(network.module, lambda: network.returned(state, step.x_B.clone(), step.key))
-        with self._at(x_P):
-            own = record_layers(self.module, lambda: self._drawing(step.x_B, step.key))
-        pairs = zip(own, ours, strict=False)
+    def differing_layer(self, other: PlainSteps, x_P: Tensor, step: Step) -> str:
+        """Return the first layer whose outputs differ in another copy; "" if none does."""
+        calls = []
+        for each in (self, other):
+            with each._at(x_P):
+                calls.append(record_layers(each.module, functools.partial(each._drawing, step.x_B, step.key)))
+        pairs = zip(*calls, strict=False)
         return next((a[0] for a, b in pairs if a[0] != b[0] or not equal(a[2], b[2], 1e-4)), "")
 
     def _gradient(self, x_P: Tensor, loss: Callable[[], Tensor]) -> Tensor:
         with self._at(x_P):
-            total = loss()
-            self.in_half = _in_half(total)
-            total.backward()
-            return torch.cat(
-                [(torch.zeros_like(p) if p.grad is None else p.grad).reshape(-1) for p in self.trained]
-            )
+            loss().backward()
+            trained = [tensor_named(self.module, name) for name in self.network.columns]
+            gradients = [torch.zeros_like(p) if p.grad is None else p.grad.to_dense() for p in trained]
+            return torch.cat([gradient.reshape(-1) for gradient in gradients])
 
-    def _loss(self, step: Step) -> Tensor:
-        (x_B, y_B, key), loss = step, self.network.loss
-        if loss.of_network and loss.of_batch:
-            return self._drawing(x_B, key)
-        if loss.of_network:  # which is defined on single examples
-            each = [self._drawing(x[None], streams.key(key, "example", b)) for b, x in enumerate(x_B)]
-            return self.network.mean(torch.stack(each), x_B, y_B)
-        if loss.of_batch:
-            return loss.whole_batch(self._drawing(x_B, key), y_B.clone()).mean()
-        return self.network.mean(loss.per_example(self._drawing(x_B, key), y_B.clone()), x_B, y_B)
-
-    def _drawing(self, x_B: Tensor, key: Tensor) -> Tensor:
-        """Return outputs with the random numbers that raysim draws from a key."""
+    def _drawing(self, x_B: Tensor, key: Tensor | None) -> Tensor:
+        """Return outputs with the random numbers that raysim draws from a key; None if it draws none."""
+        if key is None:
+            return self._outputs(x_B)
         for name, ours in self.network.dropouts.items():
             layer = self.module.get_submodule(name)
             layer.forward = functools.partial(_dropped, layer, ours.drawing_from(key))
@@ -137,24 +122,22 @@ class PlainSteps:
 
     @contextlib.contextmanager
     def _at(self, x_P: Tensor) -> Iterator[None]:
-        """Give the network these numbers and set it to train."""
-        held = set(self.network.held)
+        """Give the network these numbers and set it to train; put it back as it was afterwards."""
+        network = self.network
         with (
             torch_generator.seeded(streams.key(0, "plain steps")),
-            _restored(self.module),
+            _restored(self.module, frozen=bool(network.facts.plain) or computes_in_switch(self.module)),
             torch.enable_grad(),
         ):
-            for t, value in zip(self.row, self.network.named(x_P).values(), strict=True):
-                t.data.copy_(value)
+            start_training(self.module)
+            for name, value in network.named(x_P).items():
+                if name not in network.averaged:
+                    tensor_named(self.module, name).data.copy_(value)
             self.module.zero_grad()
-            self.module.train()
-            for name, layer in self.network.module.named_modules():
-                if layer in held:
-                    self.module.get_submodule(name).training = False
             yield
 
 
-def _in_half(loss: Tensor) -> bool:
+def is_in_half(loss: Tensor) -> bool:
     """Return whether any result on the way from the parameters to a loss has 16 bits."""
     nodes: list[Any] = [loss.grad_fn]
     seen: set[Any] = {None}
@@ -191,15 +174,15 @@ class _Constant(KeyedRandomness):
 
 
 @contextlib.contextmanager
-def _restored(module: nn.Module) -> Iterator[None]:
-    """Restore a network's numbers, gradients, modes and attributes when the context ends."""
+def _restored(module: nn.Module, frozen: bool) -> Iterator[None]:
+    """Restore a network's numbers, gradients, modes and attributes afterwards; with ``frozen`` those parameters too."""
     layers = {id(vars(layer)) for layer in module.modules()}
     containers: dict[int, Any] = {}
     for layer in module.modules():
         _collect_containers(vars(layer), containers, DEPTH)
     contents = [(c, dict(c) if isinstance(c, dict) else list(c)) for c in containers.values()]
     parameters = [(p, p.grad, p.requires_grad) for p in module.parameters()]
-    changing = [*(p for p, _, trained in parameters if trained), *module.buffers()]
+    changing = [*(p for p, _, trained in parameters if trained or frozen), *module.buffers()]
     values = [(t, t.detach().clone()) for t in changing if t.layout == torch.strided]
     try:
         yield
@@ -212,7 +195,9 @@ def _restored(module: nn.Module) -> Iterator[None]:
         for p, gradient, trained in parameters:
             p.requires_grad_(trained).grad = gradient
         for t, value in values:
-            if not torch.equal(t, value):  # a buffer may be an expanded view, which cannot be written
+            if t.shape != value.shape:
+                t.data = value
+            elif not torch.equal(t, value):  # a buffer may be an expanded view, which cannot be written
                 t.data.copy_(value)
 
 

@@ -3,7 +3,7 @@
 ``prove_network`` copies the network and tries it on a few examples: do network, loss and data fit (``outputs.py``), is
 the network a function of parameters, inputs and random key (``purity.py``), and does the loss have a gradient? Whether
 clients can train as one stack is decided later, in ``engine/agreement.py``, on the device that computes; whether they
-train as in PyTorch, in ``runtime/torch_check.py``.
+train as in PyTorch, in ``runtime/audit``.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, name_of, require_no_weights, require_per_example, unwritten
 from raysim.core.plugin import ConfigError
 from raysim.network import torch_generator
+from raysim.network.copying import deep_copy
 from raysim.network.counted_tokens import counted_labels
 from raysim.network.errors import first_call, first_line, gradient_explained
 from raysim.network.function import FEW, NetworkFacts, NetworkFunction, Output, selected
@@ -50,8 +51,10 @@ def prove_network(
     dataset: Dataset,
     known: Mapping[str, Any] | None = None,
     output: Output = None,
-    pure: bool = True,
+    trains: bool = True,
     state: SharedState | None = None,
+    create: Callable[..., NetworkFunction] = NetworkFunction,
+    check_draws: Callable[[NetworkFunction, Tensor], None] = lambda network, x_n: None,
 ) -> NetworkFunction:
     """Return a network and its loss as a function of rows, after checking that it can train as one.
 
@@ -60,8 +63,10 @@ def prove_network(
         dataset: the data and their loss.
         known: the facts determined when the run began (``NetworkFacts.to_json``); they replace the checks.
         output: selects the scores among several outputs; None finds them.
-        pure: whether it trains as a function of rows. Otherwise only its evaluation is tried.
-        state: see ``NetworkFacts``.
+        trains: whether raysim's optimisers train it. Otherwise only its evaluation is tried.
+        state: see ``NetworkFacts``; None if it must be a function of parameters, inputs and key.
+        create: makes the function, from the arguments of ``NetworkFunction``.
+        check_draws: refuses a network for its other generators than torch's, given some inputs.
 
     Raises:
         ConfigError: network, loss and data do not fit, or the network depends on more than parameters, inputs and key.
@@ -70,7 +75,7 @@ def prove_network(
 
     def build(facts: NetworkFacts) -> NetworkFunction:
         facts = dataclasses.replace(facts, state=state) if known is None else facts
-        network = NetworkFunction(module, dataset.loss, facts=facts, inputs=few)
+        network = create(module, dataset.loss, facts=facts, inputs=few)
         _require_real(network.parameters.named, facts)
         return network
 
@@ -85,24 +90,32 @@ def prove_network(
             _find_labels(network, dataset)
         return network
     with torch.random.fork_rng(devices=[]):
-        network = _fitting(build, dataset, output, pure)
-        if not pure:  # nothing is known of it, so it is called in the safest way
+        network = _fitting(build, dataset, output, trains)
+        if state is not None or not trains:  # nothing is known of it, so it is called in the safest way
             network = build(dataclasses.replace(network.facts, writes_inputs=True, channels_last=False))
-            _find_labels(network, dataset)
-            return network
-        if network.chain is None:
-            network = _pure(network, build, x_n)
+        elif network.chain is None:
+            check_draws(network, x_n)
+            trial = Trial(network, x_n)
+            network = build(trial.find_facts())
+            trial.check(network)
         _find_labels(network, dataset)
+        if not trains:
+            return network
         _check_gradient(network, dataset)
+    _warn_of_layers(module, network)
+    return network
+
+
+def _warn_of_layers(module: nn.Module, network: NetworkFunction) -> None:
     if network.held:
-        network.module.train(True)
-        warn_of_evaluation_mode(module, set(network.columns) - set(network.facts.unused), network.module)
+        switched = deep_copy(module, share_frozen=True) if network.facts.plain else network.module
+        switched.train(True)
+        warn_of_evaluation_mode(module, set(network.columns) - set(network.facts.unused), switched)
     if network.running.synchronised:
         warnings.warn(
             "The model's SyncBatchNorm trains as BatchNorm: every client normalises by its own examples.",
-            stacklevel=3,
+            stacklevel=4,
         )
-    return network
 
 
 def _find_labels(network: NetworkFunction, dataset: Dataset) -> None:
@@ -121,22 +134,6 @@ def _shortened(dataset: Dataset) -> Dataset:
     extremes = [int(at) % length for a in (x, y) for at in (a.argmin(), a.argmax())]
     x, y = (np.ascontiguousarray(a[:, sorted({*range(min(SHORT, length)), *extremes})]) for a in (x, y))
     return dataclasses.replace(dataset, x_train=x, y_train=y, x_test=x, y_test=y)
-
-
-def _pure(
-    network: NetworkFunction, build: Callable[[NetworkFacts], NetworkFunction], x_n: Tensor
-) -> NetworkFunction:
-    """Return the network with its facts, if it is a function of parameters, inputs and key."""
-    trial = Trial(network, x_n)
-    try:
-        network = build(trial.find_facts())
-        trial.check(network)
-    except ConfigError as error:
-        raise ConfigError(
-            f"{error} Or train the network as it is, client by client: with a class of torch.optim as Local.optimizer, "
-            "or with Local.train."
-        ) from error.__cause__
-    return network
 
 
 def _fitting(
@@ -245,8 +242,8 @@ def _require_real(named: Mapping[str, Tensor], facts: NetworkFacts) -> None:
             )
         if p.dtype != torch.float32 and not any_precision:
             raise ConfigError(
-                f"The model's parameter '{name}' is {dtype}, but raysim trains in float32. Call .float() on the "
-                "network before you return it."
+                f"The model's parameter '{name}' is {dtype}, and the fast forms train in float32. Call .float() on the "
+                "network to use them."
             )
 
 

@@ -4,21 +4,19 @@ Clients train in stacks, on any actor and in any order, and some batches are pad
 call to call, draw random numbers only from a client's key, and compute each example independently of the others.
 
 ``Trial`` runs a network on a few examples (about fifteen forward passes). ``find_facts`` determines how to call it,
-``check`` refuses a network that depends on anything else and names the layer.
+``check`` raises an error for a network that depends on anything else, and names the layer. Such a network trains in
+plain copies (``runtime/network_choice.py``). What a few examples do not show is left to ``runtime/audit``.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import pickle
-import random
 import warnings
 import zlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -43,9 +41,6 @@ SAME_SIZE, OTHER_SIZE = 1e-5, 1e-2
 """Relative differences allowed between batches of the same size and of different sizes, which round differently."""
 LAYOUT = 1e-3
 """Relative difference allowed between memory formats, which sum in a different order."""
-RARE = 40
-"""Further calls of a network that draws from a generator of Python or NumPy."""
-PURE = "Clients train in any order, on any process, so a network's output may depend only on its parameters and inputs."
 
 
 class Trial:
@@ -98,8 +93,7 @@ class Trial:
             calls = record_layers(network.module, self._whole_call(network, self.first, training))
             name = first_described([name for name, _, _, state in calls if not torch.equal(state, before)])
             raise ConfigError(
-                f"The model's {name} draws from torch's global generator in a way that raysim cannot replace, so two "
-                "runs with the same seed would differ. Use dropout, torch.rand, torch.randn or torch.bernoulli."
+                f"The model's {name} draws from torch's global generator in a way that raysim cannot replace."
             )
 
     # ---- how to call it ------------------------------------------------------------------------------------------
@@ -202,17 +196,13 @@ class Trial:
             )
 
     def _check_calls(self, new: NetworkFunction, training: bool) -> None:
-        before, generators = _state_of(new), _other_generators()
+        before = _state_of(new)
         first = self.call(new, self.first, training)
-        # A draw may matter only sometimes, or never, as for layers that are dropped with probability 0.
-        for _ in range(0 if generators == _other_generators() else RARE):
-            self._require_repeated(new, self.first, first, training)
         other = self.call(new, self.other, training)
         longer = self.call(new, self.longer, training)
         self._require_unwritten(new, before)
         self._require_repeated(new, self.first, first, training)
         called = _state_of(new)
-        self._require_repeated(new, self.other, other, training)
         self._require_repeated(new, self.first, first, training)
         _require_same_attributes(called, _state_of(new))
         # The network of this trial has computed other things before:
@@ -244,11 +234,7 @@ class Trial:
         original = new.named(trial_parameters(new))
         written += [name for name, part in self.state.items() if not torch.equal(part, original[name])]
         if written:
-            owner = new.module.get_submodule(written[0].rpartition(".")[0])
-            advice = "Compute the new value as a local variable."
-            if getattr(owner, "max_norm", None) is not None:
-                advice = "Create it without max_norm."
-            raise ConfigError(f"The model changes '{written[0]}' in its forward pass. {PURE} {advice}")
+            raise ConfigError(f"The model changes '{written[0]}' in its forward pass.")
 
     def _check_gradient(self) -> None:
         """Refuse a backward pass that draws: it would recompute dropout with other units."""
@@ -260,8 +246,8 @@ class Trial:
                 gradients.append(self._gradient(drawn))
         if None in gradients or not equal(*gradients):
             raise ConfigError(
-                "The model recomputes parts of its forward pass in the backward pass, where dropout would drop other "
-                "units. Remove torch.utils.checkpoint (gradient checkpointing)."
+                "The model recomputes parts of its forward pass in the backward pass (gradient checkpointing), "
+                "with random numbers."
             )
 
     def _gradient(self, drawn: KeyedRandomness) -> list[Tensor] | None:
@@ -303,27 +289,20 @@ class Trial:
         name = self._differing_layer(new, training, self.first)
         return (
             f"The model's {name} is not deterministic: the same batch and parameters gave two different outputs"
-            f"{' in training mode' if training else ''}. {PURE} It stores something between calls, or draws from a "
-            "generator of numpy or Python: store nothing, and draw with torch's functions."
+            f"{' in training mode' if training else ''}."
         )
 
     def _mixes(self, new: NetworkFunction, training: bool, change: str, second: Tensor, skip: int = 0) -> str:
         name = self._differing_layer(new, training, second, OTHER_SIZE, skip)
-        advice = "normalise over features (nn.LayerNorm, nn.GroupNorm), not over the batch."
+        advice = ""
         if any(getattr(layer, "batch_first", True) is False for layer in new.module.modules()):
             advice = (
-                "recurrent and attention layers need batch_first=True to have examples along the first axis."
+                " Recurrent and attention layers need batch_first=True to have examples along the first axis."
             )
         return (
             f"The model's {name} mixes the examples of a batch: with {change}, the outputs of the same examples "
-            "changed. Batches are padded, and evaluation is split into pieces, so results would depend on that. "
-            f"Compute each example on its own: {advice}"
+            f"changed{'' if training else ', also outside training'}.{advice}"
         )
-
-
-def _other_generators() -> bytes:
-    """Return the states of the global generators of Python and NumPy."""
-    return pickle.dumps((random.getstate(), np.random.get_state()))  # noqa: NPY002
 
 
 def _shape_recorder(into: list[tuple[int, ...]]) -> Callable[[nn.Module, Any, Tensor], None]:
@@ -395,8 +374,7 @@ def _require_same_attributes(before: ModuleState, after: ModuleState) -> None:
         if was != now:
             raise ConfigError(
                 f"The model's attribute '{name}' changes from call to call (from {str(was)[:40]} to {str(now)[:40]}). "
-                f"{PURE} Do not change the attribute in forward; use a schedule or a rule for what depends on the "
-                "round."
+                "Each local training begins with its first value."
             )
 
 

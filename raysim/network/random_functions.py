@@ -167,7 +167,7 @@ class KeyedRandomness(ReplacedFunctions):
         if function in _REFUSED:
             raise ConfigError(
                 f"{self.caller.format(function.__name__)}, which raysim cannot draw from a "
-                "client's key. Use dropout, torch.rand, torch.randn or torch.bernoulli instead."
+                "client's key, as it does for dropout, torch.rand, torch.randn and torch.bernoulli."
             )
         keyed = super().replacement(function)
         return None if keyed is None else functools.partial(keyed, self)
@@ -401,7 +401,7 @@ def _recurrent(function: Callable[..., Any]) -> Callable[..., Any]:
         if packed:
             raise ConfigError(
                 "The model uses dropout between the recurrent layers of packed sequences, whose order depends on all "
-                "lengths in the batch. Remove pack_padded_sequence and pass the padded sequences."
+                "lengths in the batch (pack_padded_sequence)."
             )
         ends, per, rows = [], len(weights) // layers, 2 if both else 1
         for k in range(layers):

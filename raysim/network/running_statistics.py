@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -149,6 +150,24 @@ class RunningStatistics:
         self.begin(None)  # tensors of ``vmap`` and compilers must not outlive the call
         return torch.cat(updated)
 
+    def follow(self, module: nn.Module) -> None:
+        """Watch the layers of a plain copy of the network, which update their own statistics."""
+        for name in self._layers:
+            layer = module.get_submodule(name)
+            layer.forward = functools.partial(self._by_torch, name, layer)
+
+    def _by_torch(self, name: str, layer: Any, x: Tensor) -> Tensor:
+        """Compute a layer as torch does, except where ``_forward`` says that torch cannot."""
+        self.called.append(name)
+        if self._watched == name:
+            self._seen.append(self._moments(name, x, layer.running_mean))
+        if not layer.training:
+            return _by_running(layer, x, _running(layer))
+        if x.numel() == x.shape[1]:
+            self.alone[name] = True
+            return _only_bias(layer, x)
+        return type(layer).forward(layer, x)
+
     def _forward(self, name: str, x: Tensor) -> Tensor:
         """Compute a layer; one that is called twice updates its statistics twice.
 
@@ -165,10 +184,7 @@ class RunningStatistics:
             return _by_running(layer, x, kept)
         if self._real_B is None and x.numel() == x.shape[1]:
             self.alone[name] = True
-            # The weight gets a gradient of zero, as in a stack: without any, momentum would not move it.
-            out, shape = x - x, (-1, *[1] * (x.dim() - 2))
-            out = out if layer.weight is None else out * layer.weight.view(shape)
-            return out if layer.bias is None else out + layer.bias.view(shape)
+            return _only_bias(layer, x)
         compute = _instance_norm if isinstance(layer, nn.modules.instancenorm._InstanceNorm) else _batch_norm
         real_B = None if self._real_B is None else _spread(self._real_B, len(x))
         out, self._after[name] = compute(layer, x, kept, real_B, layer.momentum or 0.0)
@@ -176,27 +192,19 @@ class RunningStatistics:
 
 
 def require_statistics(module: nn.Module) -> None:
-    """Refuse normalisation that raysim's own loops cannot train."""
+    """Refuse normalisation that only trains in plain copies of the network."""
     for name, layer in module.named_modules():
         if isinstance(layer, nn.modules.batchnorm._BatchNorm) and layer.running_mean is None:
             raise ConfigError(
                 f"The model's layer '{name or type(layer).__name__}' is batch normalisation without running "
-                "statistics, so test outputs of an example would depend on the rest of its batch. Remove "
-                "track_running_stats=False."
+                "statistics, so the test outputs of an example depend on the rest of its batch."
             )
     for name, layer in _tracking(module).items():
         name = name or type(layer).__name__
         if layer.momentum is None:
-            raise ConfigError(
-                f"The model's layer '{name}' averages over all batches so far (momentum=None), but every client has "
-                "seen different batches. Set momentum to a number such as 0.1."
-            )
+            raise ConfigError(f"The model's layer '{name}' averages over all batches so far (momentum=None).")
         if type(layer).forward not in TORCHS:
-            raise ConfigError(
-                f"The model's layer '{name}' is a {type(layer).__name__} with its own forward, in which raysim cannot "
-                "exclude the examples that pad a batch. Use torch's layer and compute the rest in a layer after it; or "
-                "freeze the statistics by calling .eval() on the layer."
-            )
+            raise ConfigError(f"The model's layer '{name}' is a {type(layer).__name__} with its own forward.")
 
 
 def _running(layer: Norm) -> Moments:
@@ -204,6 +212,14 @@ def _running(layer: Norm) -> Moments:
     assert layer.running_mean is not None
     assert layer.running_var is not None
     return layer.running_mean.detach(), layer.running_var.detach()
+
+
+def _only_bias(layer: Norm, x: Tensor) -> Tensor:
+    """Normalise a single value per channel."""
+    # The weight gets a gradient of zero, as in a stack: without any, momentum would not move it.
+    out, shape = x - x, (-1, *[1] * (x.dim() - 2))
+    out = out if layer.weight is None else out * layer.weight.view(shape)
+    return out if layer.bias is None else out + layer.bias.view(shape)
 
 
 def _spread(real_B: Tensor, rows: int) -> Tensor:

@@ -49,6 +49,8 @@ class SharedState:
         unset: those averaged buffers that begin as ``UNSET``, with their shapes after training.
         irregular: buffers that were taken for such, until a client left them unset or with another shape.
         drops_unset: changes of buffers that would begin as ``UNSET`` are dropped with a warning.
+        plain: why every call of the network takes a plain copy of it (see ``engine/own/plain_network.py``); "" if
+            raysim's own copy computes the same.
     """
 
     unfrozen: tuple[str, ...] = ()
@@ -57,10 +59,11 @@ class SharedState:
     unset: tuple[tuple[str, tuple[int, ...]], ...] = ()
     irregular: tuple[str, ...] = ()
     drops_unset: bool = False
+    plain: str = ""
 
     @classmethod
     def from_json(cls, tree: Mapping[str, Any] | None) -> SharedState | None:
-        """Read the fields from a checkpoint, which has None for raysim's optimisers and for earlier releases."""
+        """Read the fields from a checkpoint, which has None for the fast forms and for earlier releases."""
         if tree is None:
             return None
         return cls(
@@ -70,6 +73,7 @@ class SharedState:
             tuple((name, tuple(shape)) for name, shape in tree.get("unset", ())),
             tuple(tree.get("irregular", ())),
             tree.get("drops_unset", True),
+            tree.get("plain", ""),
         )
 
     def joined(self, other: SharedState) -> SharedState:
@@ -85,6 +89,7 @@ class SharedState:
             tuple(sorted(unset.items())),
             tuple(sorted(irregular)),
             self.drops_unset,
+            self.plain or other.plain,
         )
 
     def keeping(self, module: nn.Module, patterns: Sequence[str]) -> SharedState:
@@ -117,6 +122,18 @@ class StateChanged(ConfigError):
             f"Local training changes the model's '{self.name}' for the first time, and this run cannot begin again to "
             "share it. Make it a trainable parameter where you create the model, and freeze it in Local.train."
         )
+
+
+class NeedsPlainCopies(StateChanged):
+    """raysim's own copy of a network does not compute what the network does. ``state.plain`` says how they differ."""
+
+    @classmethod
+    def because(cls, reason: str, state: SharedState | None) -> NeedsPlainCopies:
+        """Return the error for a run whose rows have held this state so far."""
+        return cls("", SharedState(plain=reason).joined(state or SharedState()))
+
+    def __str__(self) -> str:
+        return f"{self.state.plain} This run cannot begin again. Start it with Execution.form 'own'."
 
 
 def tensors_of(module: nn.Module) -> dict[str, Tensor]:

@@ -2,8 +2,10 @@
 
 launch.py         the user's process: run and resume, listeners, the result
 conduct.py        the run's process: opens its folder, prepares, starts the clients' hosts
-restarts.py       begins again when training changes a buffer or a frozen parameter
+restarts.py       begins again when training changes a buffer or a frozen parameter, or an audit fails
+audit/            plain PyTorch repeats a little of a run's work, and must agree
 prepare.py        loads the data, builds and checks the network, chooses form and block
+network_choice.py sends a network to plain copies if the fast forms cannot train it
 reuse.py          shares data and checked networks among the trials of a sweep
 client_kinds.py   prepares a network for each kind of client, if they have different networks
 sizes.py          counts the memory of a client, the server and the data

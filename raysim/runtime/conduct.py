@@ -15,7 +15,7 @@ from raysim.engine.allocator import give_back, reusing_memory
 from raysim.engine.fused.cache import is_filled
 from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
-from raysim.network.shared_state import SharedState, StateChanged
+from raysim.network.shared_state import NeedsPlainCopies, SharedState, StateChanged
 from raysim.report.events import Ready, Timed, Waiting, Warned
 from raysim.runtime import footprint, restarts
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet, NoHosts
@@ -36,6 +36,7 @@ LATE = (
     "Local training first changes the model's '{}' in round {}, so the run begins again and shares it from the start. "
     "To save that time, make it a trainable parameter where you create the model, and freeze it in Local.train."
 )
+AUDITED = "An audit by plain PyTorch has failed after round {}, so the run begins again."
 
 
 @torch_defaults()
@@ -114,8 +115,10 @@ def _attempt(coordinator: Coordinator, stack: ExitStack) -> Outcome | SharedStat
             coordinator.begin()
         return coordinator.run()
     except StateChanged as changed:
-        if coordinator.server.round:
-            coordinator.log.on_event(Warned(LATE.format(changed.name, coordinator.server.round + 1)))
+        if round := coordinator.server.round:
+            is_audit = isinstance(changed, NeedsPlainCopies)
+            text = AUDITED.format(round) if is_audit else LATE.format(changed.name, round + 1)
+            coordinator.log.on_event(Warned(text))
         stack.close()
         return changed.state
 

@@ -38,6 +38,7 @@ from raysim.rule import Rule
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
 from raysim.runtime.actors.local_fleet import HostLost, NoHosts, RunFleet
 from raysim.runtime.asynchronous import AsynchronousRounds
+from raysim.runtime.audit.schedule import Auditor
 from raysim.runtime.checkpoint_timer import CheckpointTimer
 from raysim.runtime.cohort_table import cohort_table, losses
 from raysim.runtime.evaluating import require_apart
@@ -106,6 +107,7 @@ class Coordinator:
         self._stepper = stepper_for(ready, fleet)
         self.evaluator = evaluator_of(ready, fleet)
         self._guarantee = Guarantee(ready)
+        self._auditor = Auditor(ready)
         self.server = Server(ready.initial())
         self._tokens_per_example = tokens_per_example(ready.setup.dataset.y_train)
         self.tally = self._new_tally()
@@ -148,8 +150,11 @@ class Coordinator:
         self._guarantee.warn_of_measurements()
         if self.record.last:
             self.restore()
+            if self.ready.network.facts.keeps_form:
+                self._auditor.check(self.server, self.fleet.find_fault, anyway=True)
         else:
             self._read_metrics()
+            self._auditor.check(self.server, self.fleet.find_fault)
             self._evaluate(None)
 
     def run(self, rounds: int | None = None) -> Outcome:
@@ -164,6 +169,8 @@ class Coordinator:
                     return diverged
             try:
                 with self.log.warnings_added():
+                    if self.ending.reason:
+                        self._auditor.check(self.server, self.fleet.find_fault, anyway=True)
                     if self.ending.reason and self.rows[-1]["round"] < self.server.round:
                         self._evaluate(None)
                     self.server.fetch_model()
@@ -330,9 +337,10 @@ class Coordinator:
         return "counted"
 
     def finish_round(self, clients: Clients | Arrivals) -> None:
-        """Evaluate the model and write a checkpoint if they are due."""
+        """Audit and evaluate the model, and write a checkpoint, if they are due."""
         sim = self.simulation
         round = self.server.round
+        self._auditor.check(self.server, self.fleet.find_fault)
         if self.is_evaluated(round):
             self._evaluate(clients)
         measured = clients.measured() | self._spent() | self._guarantee.withdrawn(self.server)

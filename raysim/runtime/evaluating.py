@@ -21,6 +21,7 @@ from raysim.core.server import PersonalState, Server
 from raysim.engine.file_array import LazyArray
 from raysim.engine.kinds import SERVER
 from raysim.engine.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VALIDATION, named_sets, tested
+from raysim.engine.own.plain_network import function_of
 from raysim.engine.personal_layers import PersonalLayers, whole_model
 from raysim.engine.round_plan import Shards
 from raysim.evaluation import own_models
@@ -118,7 +119,7 @@ class Evaluator:
         if kinds is None:
             return {}
         return {
-            g: NetworkFunction(kind.module, self.ready.network.loss, facts=kinds.checked[g].facts)
+            g: function_of(kind.module, self.ready.network.loss, facts=kinds.checked[g].facts)
             for g, kind in enumerate(kinds)
             if kinds.checked[g].statistics and len(kind.columns_K) < kinds.P
         }

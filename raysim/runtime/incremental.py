@@ -33,7 +33,7 @@ class IncrementalRun:
         self.simulation = simulation
         self._copy: tempfile.TemporaryDirectory[str] | None = None  # copy of the checkpoint to continue from
         # The experiment that made all rounds so far; "" after a checkpoint of another, whose rounds cannot be repeated.
-        self._made_by = re.sub(r" at 0x\w+", "", repr(simulation)) if simulation.local.is_own else ""
+        self._made_by = re.sub(r" at 0x\w+", "", repr(simulation))
         self._begin(restarts.NOTHING)
 
     def _begin(self, state: SharedState | None) -> None:
@@ -46,6 +46,9 @@ class IncrementalRun:
         try:
             with self.coordinator.log.warnings_added():
                 self.coordinator.begin()
+        except StateChanged as changed:
+            self.close()
+            self._begin(changed.state)
         except BaseException:
             self.close()
             raise
@@ -116,7 +119,7 @@ class IncrementalRun:
         if saved is None:
             raise manifest.CheckpointError(f"{root} holds no complete checkpoint.")
         state = SharedState.from_json(saved.manifest.get("network", {}).get("state"))
-        if self.simulation.local.is_own and state != self.coordinator.ready.network.facts.state:
+        if (self.simulation.local.is_own or state) and state != self.coordinator.ready.network.facts.state:
             self.close()
             self._begin(state)
         if saved.manifest.get("made_by") != self._made_by:

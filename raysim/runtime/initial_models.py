@@ -24,7 +24,7 @@ def initial_models(ready: Prepared, number: int) -> Tensor:
 def _another(ready: Prepared, first_P: Tensor, k: int) -> Tensor:
     sim = ready.simulation
     key = streams.key(sim.seed, "initial model", k)
-    built = seeded_network(sim.model, int(key), ready.setup.dataset, sim.local.is_own)
+    built = seeded_network(sim.model, int(key), ready.setup.dataset)
     module = copy_network(built).cpu()
     layers = [layer for layer in module.modules() if hasattr(layer, "reset_parameters")]
     # A network with given weights keeps as many of them as it can: they may be pretrained.

@@ -17,7 +17,6 @@ from raysim.clock.client_times import ClientTimes
 from raysim.clock.devices import Devices
 from raysim.core import streams, vectors
 from raysim.core.interfaces import Dataset
-from raysim.core.plugin import ConfigError
 from raysim.engine import memory
 from raysim.engine.allocator import give_back
 from raysim.engine.blocks import shares_of
@@ -45,18 +44,20 @@ from raysim.models.custom import is_users
 from raysim.network.copying import copy_network, require_plain_layers
 from raysim.network.function import NetworkFunction
 from raysim.network.hub_kernels import use_torch_kernels
+from raysim.network.shared_state import StateChanged
 from raysim.privacy import planned
 from raysim.rule import Rule
 from raysim.rules.asynchronous import pace_of
 from raysim.runtime import least_memory, restarts, reuse
+from raysim.runtime.audit.original import require_faithful_copy
 from raysim.runtime.client_groups import client_groups
 from raysim.runtime.client_kinds import built_kinds, kinds_of, require_fixed_rows
 from raysim.runtime.device import choose_device, device_of
 from raysim.runtime.example_privacy import with_example_noise
 from raysim.runtime.idle_rounds import idle_rounds
+from raysim.runtime.network_choice import or_plain_copies, state_of_rows, tell_of_plain_copies
 from raysim.runtime.sizes import Sizes, sizes_of, state_width
 from raysim.runtime.statistics_fit import fit_statistics
-from raysim.runtime.torch_check import agreeing_forms
 from raysim.runtime.uncalled import network_of
 from raysim.selection import fitting
 from raysim.simulation import Simulation, fit_shards, fit_stop_rules
@@ -219,10 +220,23 @@ def prepare(
         ConfigError: the experiment does not fit its data or this machine.
     """
     require_portable()
-    sim = simulation
-    known = known or {}
-    dataset, shards = _loaded(sim, read)
-    given, module, network = reuse.shared("network", sim, lambda: _checked(sim, dataset, shards, known))
+    dataset, shards = _loaded(simulation, read)
+    found = restarts.FOUND.get()
+    while True:  # the checks may find what a run would begin again for
+        try:
+            with restarts.sharing(found):
+                return _prepare_on(simulation, dataset, shards, known or {})
+        except StateChanged as changed:
+            if known or found is None:
+                raise
+            found = found.joined(changed.state)
+
+
+def _prepare_on(sim: Simulation, dataset: Dataset, shards: Shards, known: Mapping[str, Any]) -> Prepared:
+    check = lambda: _checked(sim, dataset, shards, known)
+    is_first_attempt = restarts.FOUND.get() == restarts.NOTHING
+    given, module, network = reuse.shared("network", sim, check) if is_first_attempt else check()
+    tell_of_plain_copies(sim, network, known)
     keep = sim.keep or kept_by_rule(sim.rule, network)
     layout = layout_of(network, keep)
     layout.local(sim.local)  # refuses settings for layers that the network does not have
@@ -313,11 +327,10 @@ def _checked(
     """Return the network as the model builds it, raysim's copy, and that as a function which has passed its checks."""
     given = _fitting_model(sim, dataset, shards)
     module = copy_network(given)
-    if not sim.local.is_own:
-        require_plain_layers(given)
-    found = restarts.FOUND.get() if sim.local.is_own else None
-    state = found and found.keeping(module, sim.keep)
-    state = state and replace(state, drops_buffers=not sim.rule.averages)
+    state = state_of_rows(sim, module, restarts.FOUND.get())
+    if state is None and not known and not sim.local.is_own:
+        with or_plain_copies(sim, state, known):
+            require_plain_layers(given)
     require_fixed_rows(sim, state)
     use_torch_kernels(module)
     network = network_of(sim, module, dataset, known.get("network"), state)
@@ -354,9 +367,11 @@ def _execution(
         forms = stacking(
             forms_to_time(network, device, sim.execution.precision), network, dataset, shards, device
         )
-    if is_users(sim.model) and not sim.local.is_own and (not known or known.get("format", 1) < 4):
-        forms = _held_to_torch(given, network, dataset, sim, forms, device, resumed=bool(known))
+    if is_users(sim.model) and not sim.local.is_own and not known:
+        network.checked_once(("copy",), lambda: require_faithful_copy(given, network, dataset))
         _warn_of_decay(sim, network.facts.unused)
+    if network.hooked and form not in ("own", "private"):  # an earlier release may have chosen another
+        forms = ["loop"]
     if forms == ["loop"] and form != "loop":
         form, block = choose_execution(
             sim.execution, network, dataset, shards, sim.local, cohort, device, "loop"
@@ -381,29 +396,6 @@ def _fitting_model(sim: Simulation, dataset: Dataset, shards: Shards) -> nn.Modu
     if too_large and (device_of(sim.placement) == "cpu" or not torch.cuda.is_available()):
         least_memory.require_step(needed, dataset, batch)
     return given
-
-
-def _held_to_torch(
-    given: nn.Module,
-    network: NetworkFunction,
-    dataset: Dataset,
-    sim: Simulation,
-    forms: list[str],
-    device: str,
-    resumed: bool,
-) -> list[str]:
-    """Return the forms that train a user's network as PyTorch does. A run that has begun is not refused."""
-    forms = ["loop"] if network.hooked else forms  # an earlier release may have chosen another
-    tried = forms if device == "cpu" else ["loop"]  # a GPU holds its own stacks to the loop
-    try:
-        check = lambda: agreeing_forms(given, network, dataset, sim.local, tried)
-        agreeing = network.checked_once(("torch", sim.local.batch_size, *tried), check)
-    except ConfigError as error:
-        if not resumed:
-            raise
-        warnings.warn(str(error), stacklevel=3)
-        return forms
-    return forms if agreeing == tried else agreeing
 
 
 def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:

@@ -13,10 +13,12 @@ from raysim.core.kinds import ModelWithKinds
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
 from raysim.core.unread import why_unread
+from raysim.engine.own.plain_network import function_of
 from raysim.models.custom import is_users
 from raysim.network.function import NetworkFacts, NetworkFunction
 from raysim.network.proof import prove_network
 from raysim.network.shared_state import SharedState
+from raysim.runtime.network_choice import or_plain_copies, require_keyed_draws
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -39,7 +41,11 @@ def network_of(
     state = state and replace(state, drops_unset=drops_unset)
 
     def proved(facts: Mapping[str, Any] | None) -> NetworkFunction:
-        return prove_network(module, dataset, facts, sim.model.output, not sim.local.is_own, state)
+        trains = not sim.local.is_own
+        with or_plain_copies(sim, state, facts):
+            return prove_network(
+                module, dataset, facts, sim.model.output, trains, state, function_of, require_keyed_draws
+            )
 
     reason = why_unread(dataset)
     if known is not None or not (reason or (sim.local.train and is_users(sim.model))):

@@ -282,24 +282,24 @@ class Doubled(nn.BatchNorm1d):
     ("layer", "says"),
     [
         (nn.BatchNorm1d(8, momentum=None), r"layer '1'.*momentum=None"),
-        (nn.BatchNorm1d(8, track_running_stats=False), "layer '1'.*track_running_stats"),
-        (Doubled(8), r"layer '1' is a Doubled.*\.eval\(\)"),
+        (nn.BatchNorm1d(8, track_running_stats=False), "layer '1'.*without running statistics"),
+        (Doubled(8), "layer '1' is a Doubled"),
     ],
 )
-def test_unsupported_layers_are_refused_by_name(layer, says):
+def test_other_normalisation_takes_plain_copies(layer, says):
     def build():
         net = features()
         net[1] = layer
         return net
 
-    with pytest.raises(rs.ConfigError, match=says):
-        sim(build).run(None)
+    with pytest.warns(UserWarning, match=says):
+        assert prepare(sim(build)).form == "own"
 
 
-def test_other_layers_must_not_mix_examples():
+def test_other_layers_that_mix_examples_take_plain_copies():
     mixing = lambda: Calling(lambda l, x: l[0](x) - l[0](x).mean(0), features())
-    with pytest.raises(rs.ConfigError, match="mixes the examples"):
-        sim(mixing).run(None)
+    with pytest.warns(UserWarning, match="mixes the examples"):
+        assert prepare(sim(mixing)).form == "own"
 
 
 # ---- wherever it runs --------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ import raysim as rs
 from raysim.core.losses import CrossEntropy
 from raysim.network.function import NetworkFunction
 from tests.experiments import arrays, digits, same
-from tests.plain import Calling, X, assert_as_in_torch, assert_refused, data, made, sim
+from tests.plain import Calling, X, assert_as_in_torch, assert_refused, by_hand, made, sim
 
 IMAGES = torch.randn(60, 1, 8, 8, generator=torch.Generator().manual_seed(2))
 
@@ -169,24 +169,16 @@ keeping = changed(lambda net: setattr(net, "last", net.layers[0](X[:2])), called
 @pytest.mark.parametrize(
     ("build", "says"),
     [
-        (lambda: linear().double(), r"'0.weight' is float64.*\.float\(\)"),
-        (lambda: linear().half(), "parameter '0.weight' is float16"),
-        (lambda: linear().bfloat16(), "parameter '0.weight' is bfloat16"),
-        (one_double, "parameter '2.bias' is float64"),
+        (one_double, r"'2.bias' is float64.*\.float\(\)"),
         (complex_weight, "parameter 'w' is complex64.*torch.complex"),
-        (lambda: nn.Sequential(nn.LazyLinear(3)), r"layer '0' \(LazyLinear\)"),
         (lambda: torch.jit.script(linear()), "compiled by torch.jit"),
         (lambda: torch.jit.trace(linear(), X[:2]), "compiled by torch.jit"),
         (
             lambda: nn.Sequential(nn.Linear(6, 4), torch.jit.script(nn.ReLU()), nn.Linear(4, 3)),
             r"layer '1' \(RecursiveScriptModule\), compiled by torch.jit",
         ),
-        (lambda: nn.DataParallel(linear()), r"a DataParallel.*model\.module"),
-        (lambda: nn.Sequential(nn.Linear(6, 3), nn.DataParallel(nn.Identity())), r"layer '1'.*1\.module"),
         (lambda: nn.Sequential(nn.Linear(6, 3, device="meta")), "'0.weight' is on the meta device"),
         (transposed, "'0.weight' and '2.weight'.*same memory"),
-        (pruned, r"layer '0' \(Linear\) is pruned.*prune\.remove"),
-        (keeping, r"'last'.*\.detach\(\)"),
     ],
 )
 @pytest.mark.filterwarnings("ignore:.*torch.jit:DeprecationWarning", "ignore:Lazy modules")
@@ -196,11 +188,40 @@ def test_unsupported_networks_are_refused(build, says):
         assert_refused(says, build)
 
 
-def test_sparse_gradients_are_refused_unless_frozen():
+@pytest.mark.parametrize(
+    ("build", "says"),
+    [
+        (lambda: nn.DataParallel(linear()), r"a DataParallel.*model\.module"),
+        (lambda: nn.Sequential(nn.Linear(6, 3), nn.DataParallel(nn.Identity())), r"layer '1'.*1\.module"),
+        (pruned, r"layer '0' \(Linear\) is pruned"),
+        (keeping, r"'last'.*\.detach\(\)"),
+    ],
+)
+def test_networks_that_train_in_plain_copies(build, says):
+    with pytest.warns(UserWarning, match=says):
+        assert_as_in_torch(build)
+
+
+@pytest.mark.parametrize(
+    ("dtype", "rtol"), [(torch.float64, 1e-5), (torch.bfloat16, 2e-2), (torch.half, 2e-3)]
+)
+def test_other_precisions_train_in_plain_copies(dtype, rtol):
+    """The tolerances are a few times the rounding of each type."""
+    with pytest.warns(UserWarning, match=rf"'0.weight' is {str(dtype).removeprefix('torch.')}.*\.float\(\)"):
+        result = sim(lambda: linear().to(dtype)).run(None)
+    assert result.metrics["loss"].tolist() == pytest.approx(by_hand(linear), rel=rtol)
+
+
+def test_lazy_layers_get_their_shapes_from_the_data():
+    assert sim(lambda: nn.Sequential(nn.LazyLinear(3))).run(None).weights()["0.weight"].shape == (3, 6)
+
+
+def test_sparse_gradients_take_plain_copies_unless_frozen():
     tokens = torch.arange(60 * 4).view(60, 4) % 7
     build = lambda **k: nn.Sequential(nn.Embedding(7, 2, **k), nn.Flatten(), nn.Linear(8, 3))
     sparse = lambda: build(sparse=True)
-    assert_refused(r"layer '0' \(Embedding\) with sparse=True", sparse, data(tokens))
+    with pytest.warns(UserWarning, match=r"layer '0' \(Embedding\) with sparse=True"):
+        assert_as_in_torch(sparse, tokens)
     assert_as_in_torch(build, tokens)
     assert_as_in_torch(changed(lambda net: net[0].weight.requires_grad_(False), sparse), tokens)
 

@@ -7,6 +7,7 @@ clients is stacked. Results are those of separate runs, up to rounding.
 
 from __future__ import annotations
 
+import functools
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -31,10 +32,13 @@ from raysim.engine.measured_sets import TEST, VALIDATION, named_sets
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
+from raysim.network.shared_state import NeedsPlainCopies
 from raysim.result import Result
 from raysim.rule import Rule
 from raysim.rule_fit import warn_of_unread
 from raysim.runtime.actors.local_fleet import pooled
+from raysim.runtime.audit.on_host import find_fault
+from raysim.runtime.audit.schedule import Auditor
 from raysim.runtime.evaluating import means
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.sizes import state_width
@@ -350,6 +354,8 @@ class Population:
         ]
         for simulation in simulations:
             warn_of_unread(simulation)
+        audit = functools.partial(_audit, Auditor(ready, len(trials)), host)
+        audit(trials)
         self._evaluate(host, trials)
         own = global_generators.has_own_code(simulations)
         undrawn = global_generators.state()
@@ -367,7 +373,9 @@ class Population:
                             "a part draws from a global random generator, which each run seeds"
                         )
                     seconds = (time.perf_counter() - begin) / len(live)
-                    self._evaluate(host, [t for t in live if t.end_round(seconds)])
+                    due = [t for t in live if t.end_round(seconds)]
+                    audit(live)
+                    self._evaluate(host, due)
                     tell((round + 1) / simulations[0].rounds)
             finally:
                 for trial in trials:
@@ -389,6 +397,19 @@ class Population:
                 row |= named.columns(name, means(*pooled(sums)))
         for trial, row in zip(trials, rows, strict=True):
             trial.evaluated(row)
+
+
+def _audit(auditor: Auditor, host: StackedHost, trials: list[Trial]) -> None:
+    """Audit the model of one of the trials that have come furthest, if that is due.
+
+    Raises:
+        NotStackable: the audit has found a fault.
+    """
+    server = max((trial.server for trial in trials), key=lambda server: server.round)
+    try:
+        auditor.check(server, functools.partial(find_fault, host.host), all(trial.over for trial in trials))
+    except NeedsPlainCopies as error:
+        raise NotStackable(f"an audit has failed ({error.state.plain.rstrip('.')})") from None
 
 
 def _run_round(host: StackedHost, live: list[Trial], pool: Executor) -> None:

@@ -23,6 +23,7 @@ from raysim.engine.measured_sets import TEST, Scores
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan, lr_of_round
 from raysim.result import Result
+from raysim.runtime.audit.on_host import Audit
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.events import EventLog
 from raysim.runtime.outcome import Outcome
@@ -102,6 +103,10 @@ class TrialFleet:
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:
         """Refuse, as ``evaluate`` does."""
         raise NotStackable("the rule evaluates models")
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """Return nothing, since the stack is audited as a whole."""
+        return ""
 
     def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
         """Refuse: the stack holds the rows of all trials."""

@@ -9,6 +9,7 @@ fused.py     small networks, client by client, in the Numba loops of ``engine/fu
 compiled.py  all clients at once, compiled by ``torch.compile``
 private.py   DP-SGD: noise, and clipped gradients of single examples (``engine/private``)
 own.py       one client after another, by the user's torch optimiser or training function (``engine/own``)
+plain.py     the same form for raysim's optimisers, if a network needs plain copies
 
 ``engine/execution.py`` chooses the form.
 """
@@ -19,6 +20,7 @@ from raysim.engine.forms.fused import Fused
 from raysim.engine.forms.inplace import InPlace
 from raysim.engine.forms.loop import Loop
 from raysim.engine.forms.own import Own
+from raysim.engine.forms.plain import Plain
 from raysim.engine.forms.private import Private
 from raysim.engine.forms.stacked import Stacked
 
@@ -30,6 +32,6 @@ FORMS: dict[str, type[Form]] = {
     "compiled": Compiled,
     "private": Private,
 }
-"""The forms by their names in ``Execution.form``. ``Local`` alone decides on ``Private`` and ``Own``."""
+"""The forms by their names in ``Execution.form``. ``Local`` decides on ``Private``. "own" is ``Own`` or ``Plain``."""
 
-__all__ = ["FORMS", "Compiled", "Form", "Fused", "InPlace", "Loop", "Own", "Private", "Stacked"]
+__all__ = ["FORMS", "Compiled", "Form", "Fused", "InPlace", "Loop", "Own", "Plain", "Private", "Stacked"]

@@ -90,7 +90,7 @@ class Gradients:
         return torch.stack([self.network.predicted(x_P, x_B) for x_P, x_B in zip(x_CP, x_CB, strict=True)])
 
     def each_once(self, batch: Batch) -> Tensor:
-        """Weights [C, B] for the sum of a client's losses. Padding affects other losses only through statistics."""
-        if batch.weight_CB is not None and self.network.statistics:
+        """Weights [C, B] for the sum of a client's losses. Padding matters only where examples are mixed."""
+        if batch.weight_CB is not None and (self.network.statistics or self.network.facts.plain):
             return (batch.weight_CB > 0).to(batch.weight_CB)
         return torch.ones(batch.y_CB.shape[:2], device=batch.x_CB.device)

@@ -79,7 +79,8 @@ class Own(Loop):
         self._caller = Caller(local, loaders) if local.train else None
         self._trains_copies = False
         self._stepper = Stepper(local, network) if isinstance(local.optimizer, OwnOptimizer) else None
-        self._is_tried = self._has_moved = False
+        self._has_moved = False
+        self._tries = 2  # the first call may leave traces of imports
         self._keeps = local.remembers
 
     @torch.no_grad()
@@ -104,7 +105,7 @@ class Own(Loop):
         found: list[dict[str, float]] = []
         with global_generators.restored():
             for c, (end_P, begin_P) in enumerate(zip(x_CP, training.begin.expand_as(x_CP), strict=True)):
-                tries = self._caller is not None and not clients.round and not self._is_tried
+                tries = self._caller is not None and not clients.round and self._tries > 0
                 train = functools.partial(self._train, training, c, begin_P, key_C[c], steps)
                 model, kept, numbers = train(watched=tries)
                 found.append(numbers)
@@ -138,13 +139,19 @@ class Own(Loop):
         additions = Additions(self._modules, tensors, step.term, step.pull)
         global_generators.seed(key)
         if self._caller is None:
-            with torch.enable_grad():
+            with torch.enable_grad(), self._modules.seeded(model, key):
                 numbers = self._with_optimizer(model, client, steps, step, additions, kept)
             self._modules.check_rest(model)
         else:
             hooks = additions.in_steps(self._trains_copies)
             initial = functools.partial(self.network.named, begin_P)
-            with torch.enable_grad(), hooks.hooked(), self._optimizing(model, client, step, kept) as made:
+            seeded = self._modules.seeded(model, key)
+            with (
+                torch.enable_grad(),
+                seeded,
+                hooks.hooked(),
+                self._optimizing(model, client, step, kept) as made,
+            ):
                 numbers = self._caller.call(training, c, client, model, initial, made, watched)
             self._modules.check_rest(model)
             # Only the end of a call shows whether it trains a copy in the model's place. The last call is the guess.
@@ -244,9 +251,10 @@ class Own(Loop):
     ) -> None:
         """Call a training function again, and compare. Not one that counts or keeps something: that would change it."""
         assert self._caller is not None
-        self._is_tried = True
         if self._caller.has_left_traces:
+            self._tries -= 1
             return
+        self._tries = 0
         first_P = self._row(model)
         again_P = self._row(train()[0])
         share = _ON_CPUS if first_P.is_cpu else _ON_GPUS

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from raysim.core.plugin import ConfigError
+from raysim.engine.own import generators
 from raysim.engine.own.quick_copy import copier
-from raysim.network.copying import deep_copy, move
+from raysim.network.copying import copy_sharing, move, shareable
 from raysim.network.function import NetworkFunction, tensor_named
-from raysim.network.modes import held_layers
+from raysim.network.modes import start_training
 from raysim.network.running_statistics import Norm
 from raysim.network.shared_state import (
     EXACT,
@@ -32,35 +34,54 @@ class Modules:
     Args:
         module: the network as the user made it.
         network: says which of its tensors are in a row.
+
+    Attributes:
+        original: what is copied, in training mode.
     """
 
     def __init__(self, module: nn.Module, network: NetworkFunction) -> None:
         self.network = network
-        self._original = move(deep_copy(module, share_frozen=True), network.device)
-        held = held_layers(self._original)
-        self._original.train()
-        for layer in held:
-            layer.training = False
-        for name in network.names:  # their values come from rows, so one memory serves both
-            own, same = tensor_named(self._original, name), network.parameters.named[name]
-            own.data = same.data
-        outside = lambda name: name not in network.names and not _is_idle_counter(self._original, name)
-        self._buffers = {name: b for name, b in self._original.named_buffers() if outside(name)}
-        self._frozen = {name: p for name, p in self._original.named_parameters() if outside(name)}
-        self._copy = copier(self._original)
+        shared = set(shareable(module))
+        names = [name for name, p in module.named_parameters() if p in shared]
+        self.original = copy_sharing(module, shared)
+        for name in (*names, *network.names):  # frozen, or with values from rows: one memory serves both
+            tensor_named(self.original, name).data = tensor_named(network.module, name).data
+        move(self.original, network.device)
+        start_training(self.original)
+        outside = lambda name: name not in network.names and not _is_idle_counter(self.original, name)
+        self._buffers = {name: b for name, b in self.original.named_buffers() if outside(name)}
+        self._frozen = {name: p for name, p in self.original.named_parameters() if outside(name)}
+        self._frozen_in_row = [
+            name
+            for name, p in self.original.named_parameters()
+            if name in network.names and not p.requires_grad
+        ]
+        self._holds_generators = bool(generators.found_in(self.original))
+        self._copy = copier(self.original)
         self._checksums = _checksums(self._frozen)
-        self._known = {name for name, _ in self._original.named_buffers(remove_duplicate=False)}
+        self._known = {name for name, _ in self.original.named_buffers(remove_duplicate=False)}
         self._state = network.facts.state or SharedState()
 
     def new(self, x_P: Tensor) -> tuple[nn.Module, list[Tensor]]:
         """Return a module in training mode with the values of a row, and its tensors in the order of the row."""
-        module = self._copy()
+        module = self.blank()
         tensors = self.tensors(module)
-        for tensor in tensors:
-            if not tensor.requires_grad and isinstance(tensor, nn.Parameter):  # all copies share its memory
-                tensor.data = torch.empty_like(tensor)
         self.write(x_P, tensors)
         return module, tensors
+
+    def blank(self) -> nn.Module:
+        """Return a module in training mode, whose tensors are ready for the values of a row."""
+        module = self._copy()
+        for name in self._frozen_in_row:  # all copies share its memory
+            tensor = tensor_named(module, name)
+            tensor.data = torch.empty_like(tensor)
+        return module
+
+    def seeded(self, module: nn.Module, key: Tensor) -> AbstractContextManager[None]:
+        """Return a context in which a module's own generators are seeded. All copies begin with the same states."""
+        return generators.seeded(
+            generators.found_in(module) if self._holds_generators else {}, key, "network"
+        )
 
     def tensors(self, module: nn.Module) -> list[Tensor]:
         """Return the tensors of a module that make a row. Training may have replaced them.
@@ -79,10 +100,14 @@ class Modules:
             tensors.append(tensor)
         return tensors
 
-    @torch.no_grad()
     def write(self, x_P: Tensor, tensors: list[Tensor]) -> None:
         """Copy a row into a module's tensors."""
-        named = self.network.parameters.typed(self.network.named(x_P))
+        self.write_named(self.network.named(x_P), tensors)
+
+    @torch.no_grad()
+    def write_named(self, parts: Mapping[str, Tensor], tensors: list[Tensor]) -> None:
+        """Copy the parts of a row into a module's tensors."""
+        named = self.network.parameters.typed(parts)
         for name in self.network.unset:  # its shape may change
             tensors[self.network.names.index(name)].data = named[name]
         torch._foreach_copy_(tensors, list(named.values()))
@@ -116,6 +141,12 @@ class Modules:
                     "client.state if it must be exact.",
                     stacklevel=2,
                 )
+
+    def check_gradients(self, module: nn.Module) -> None:
+        """Raise StateChanged if a parameter outside the row has got a gradient: the network has unfrozen it."""
+        unfrozen = [name for name in self._frozen if getattr(_find(module, name), "grad", None) is not None]
+        if unfrozen:
+            raise StateChanged(unfrozen[0], self._state.joined(SharedState(unfrozen=tuple(unfrozen))))
 
     def _require_set(self, module: nn.Module) -> None:
         """Take buffers out of the rows if this client has no values for them, since they then have no mean."""

@@ -11,7 +11,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from raysim.network.copying import deep_copy
+from raysim.network.copying import copy_sharing, shareable
 from raysim.network.gradient_hooks import hooks_of
 
 _CONSTANTS = (type(None), bool, int, float, str, torch.dtype, torch.device, type, types.BuiltinFunctionType)
@@ -25,12 +25,14 @@ def copier(module: nn.Module) -> Callable[[], nn.Module]:
     tensors = [*module.parameters(), *module.buffers()]
     values = [value for layer in layers for value in vars(layer).values() if not _is_constant(value)]
     plain = all(map(_is_plain_layer, layers)) and all(map(_is_plain_tensor, tensors))
+    shared = shareable(module)
     if (
         not plain
+        or len(shared) < sum(not p.requires_grad for p in module.parameters())
         or _repeats([id(value) for value in values])
         or _repeats([b.untyped_storage().data_ptr() for b in module.buffers()])
     ):
-        return functools.partial(deep_copy, module, share_frozen=True)
+        return functools.partial(copy_sharing, module, shared)
     containers = [
         [name for name, value in vars(layer).items() if not _is_constant(value)] for layer in layers
     ]

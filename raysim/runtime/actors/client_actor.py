@@ -31,6 +31,7 @@ from raysim.engine.threads import put_back, use
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.runtime import telemetry
 from raysim.runtime.actors import transport
+from raysim.runtime.audit.on_host import Audit, find_fault
 from raysim.runtime.cluster import local_ray
 from raysim.stored import checkpoint
 
@@ -176,6 +177,11 @@ class ClientActor:
         return operator.attrgetter(method)(self.host)(*arguments)
 
     call_and_tell = with_warnings(call)
+
+    @one_at_a_time
+    def find_fault(self, audit: Audit, x: np.ndarray) -> str:
+        """Run an audit on this host."""
+        return find_fault(self.host, audit, x)
 
     @one_at_a_time
     def save_rows(self, file: Path) -> int:

@@ -18,6 +18,7 @@ from raysim.engine.kernels import kernels
 from raysim.engine.measured_sets import TEST, Scores, chunks
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
+from raysim.runtime.audit.on_host import Audit, find_fault
 from raysim.stored import checkpoint
 
 
@@ -42,6 +43,10 @@ class RunFleet(Fleet, Protocol):
 
     def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
         """Copy rows from clients to others, and return their widths. See ``RowStore.peek`` for ``owners``."""
+        ...
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """Run an audit on one host; see ``audit/on_host.py``."""
         ...
 
     def save_rows(self, folder: Path) -> int:
@@ -111,6 +116,10 @@ class LocalFleet:
         return Scores.joined(
             self.host.scores(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, outputs, kind)
         )
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """See ``RunFleet``."""
+        return find_fault(self.host, audit, x_P)
 
     def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
         """Switch to the form that trains the plan's first block fastest; return the seconds of each."""

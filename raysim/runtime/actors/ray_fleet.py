@@ -9,7 +9,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 import ray
@@ -26,8 +26,11 @@ from raysim.engine.round_plan import RoundPlan, blocks_by_actor
 from raysim.runtime.actors.actor_pool import LOST, ActorPool, warn_of
 from raysim.runtime.actors.local_fleet import HostLost, pooled
 from raysim.runtime.actors.transport import sent
+from raysim.runtime.audit.on_host import Audit
 from raysim.runtime.cluster import placement_groups
 from raysim.stored.manifest import CheckpointError
+
+T = TypeVar("T")
 
 
 class RayFleet:
@@ -196,16 +199,28 @@ class RayFleet:
         """Call a method of the actors on the chunks of a set. Return the results in the order of the chunks."""
         every = np.array(chunks(self.setup.dataset, self.setup.shards, part))
         x = self.pool.evaluated = sent(x_P, self.pool.evaluated)
-        for attempt in range(3):
+
+        def call() -> list[Any]:
             present = self.pool.present
             shares = zip(present, np.array_split(every, len(present)), strict=True)
             busy = [(self.actors[i], s.tolist()) for i, s in shares if len(s)]
+            return self.pool.get([a.call_and_tell.remote(method, x, s, part, *more) for a, s in busy])
+
+        per_actor = self._despite_losses(call)
+        warn_of(text for _, texts in per_actor for text in texts)
+        return [chunk for of_actor, _ in per_actor for chunk in of_actor]
+
+    def find_fault(self, audit: Audit, x_P: Tensor) -> str:
+        """See ``RunFleet``."""
+        x = self.pool.evaluated = sent(x_P, self.pool.evaluated)
+        call = lambda: self.pool.get(self.actors[self.pool.present[0]].find_fault.remote(audit, x))
+        return self._despite_losses(call)
+
+    def _despite_losses(self, call: Callable[[], T]) -> T:
+        """Return the result of a call that changes nothing on the actors; repeat it if some die without rows."""
+        for attempt in range(3):
             try:
-                per_actor = self.pool.get(
-                    [a.call_and_tell.remote(method, x, s, part, *more) for a, s in busy]
-                )
-                warn_of(text for _, texts in per_actor for text in texts)
-                return [chunk for of_actor, _ in per_actor for chunk in of_actor]
+                return call()
             except LOST as error:
                 lost = self._lost(error)
                 if attempt == 2 or self.keeps_rows:

@@ -240,7 +240,7 @@ def test_a_form_that_ignores_something_is_replaced(monkeypatch):
     monkeypatch.setattr(chain, "is_plain", isinstance)
     monkeypatch.setattr(forms.InPlace, "stacks", False)
     build = changed(lambda net: net[1].register_full_backward_hook(lambda _, g, __: (1.01 * g[0],)))
-    with pytest.warns(UserWarning, match=r"'inplace' this network does not train as in PyTorch \('0\."):
+    with pytest.warns(UserWarning, match=r"'inplace' the model does not train as in PyTorch: '0\."):
         assert_weights(experiment(build).run(None), by_torch(build))
 
 
@@ -263,10 +263,6 @@ GLOBAL[1].register_forward_hook(lambda layer, x, out: out * GLOBAL[0].bias)
     [
         (Aliased, "its layer 'last' has other outputs"),
         (lambda: GLOBAL, "its layer '1' has other outputs"),
-        (
-            around(lambda a, b, x, drop: b([h := a(x), drop(h)][0]), lambda: nn.Dropout(0.5, inplace=True)),
-            "its layer 'layers.1' has other outputs",
-        ),
     ],
 )
 def test_networks_whose_copy_trains_otherwise_are_refused(build, says):
@@ -274,11 +270,12 @@ def test_networks_whose_copy_trains_otherwise_are_refused(build, says):
         experiment(build).run(None)
 
 
-def test_a_rare_draw_from_another_generator_is_refused():
+def test_a_rare_draw_from_another_generator_is_noticed():
     for draw in (random.random, np.random.random):
         random.seed(0), np.random.seed(0)  # noqa: NPY002
-        with pytest.raises(rs.ConfigError, match="numpy or Python"):
-            prepare(experiment(around(lambda a, b, x, draw=draw: b(a(x) * (draw() > 0.03)))))
+        with pytest.warns(UserWarning, match="NumPy or Python"):
+            ready = prepare(experiment(around(lambda a, b, x, draw=draw: b(a(x) * (draw() > 1e-6)))))
+        assert ready.form == "own"
 
 
 class Features:
@@ -407,11 +404,13 @@ def test_mixing_at_random_is_noticed_and_seeded():
 @pytest.mark.parametrize(
     ("draw", "says"),
     [
-        (lambda: np.random.beta(2, 2), "numpy or Python"),  # noqa: NPY002
-        (torch.distributions.Beta(2.0, 2.0).sample, "torch.rand|on_batches"),
+        (lambda: np.random.beta(2, 2), "NumPy or Python"),  # noqa: NPY002
+        (torch.distributions.Beta(2.0, 2.0).sample, "cannot replace|vmap"),
     ],
 )
-def test_draws_that_cannot_be_seeded_are_refused_in_words(draw, says, on_batches):
+def test_draws_that_keys_cannot_replace_are_seeded_in_plain_copies(draw, says, on_batches):
     build = lambda: Own(lambda net, x, y: F.cross_entropy(net(x * draw()), y))
-    with pytest.raises(rs.ConfigError, match=says):
-        prepare(experiment(build, loss=ModelLoss(on_batches=on_batches)))
+    sim = experiment(build, loss=ModelLoss(on_batches=on_batches))
+    with pytest.warns(UserWarning, match=says):
+        first, second = sim.run(None), sim.run(None)
+    assert torch.equal(first.x_P, second.x_P)

@@ -1,0 +1,273 @@
+"""Train one client for a few steps in the run's form and in plain PyTorch, and compare the results.
+
+The steps have the client's real batches. The optimiser is of the run's kind, with a step size at which a wrong gradient
+stands out from rounding. Rounding is measured where it matters: in deep networks with batch normalisation it changes
+gradients by half.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+from torch.optim.adam import adam
+from torch.optim.sgd import sgd
+
+from raysim.core.optimizer import Velocity
+from raysim.engine import global_generators
+from raysim.engine.batches import Batches
+from raysim.engine.forms import Form
+from raysim.engine.forms.accumulation import batches_of
+from raysim.engine.forms.client_batches import client_by_client
+from raysim.engine.host import Host
+from raysim.engine.local_training import LocalStep, LocalTraining
+from raysim.engine.round_plan import ALIKE
+from raysim.engine.stacks import out_of_memory
+from raysim.network.errors import first_line
+from raysim.network.function import DRAWN
+from raysim.network.plain_steps import PlainSteps, Step, is_in_half
+from raysim.optimizers import SGD, AdamW
+
+STEPS = 2
+MOVE, DECAY = 3e-3, 1e-4
+"""Shares of the parameters' length by which the first gradient and the weight decay move them."""
+SAME, SAME_IN_HALF = 5e-4, 5e-2
+"""Relative difference between two updates of a parameter, or two losses, that is always rounding; in 16 bits."""
+NUDGE = 1e-5
+"""Relative change of the parameters, about a hundred times their rounding, whose effect counts as rounding too."""
+ELSEWHERE = 1e-3
+"""Relative change of the parameters after which a fault must show again. Rounding would not."""
+
+
+def nudged(x_P: Tensor, share: float) -> Tensor:
+    """Return a row whose numbers are changed by up to this share of their size."""
+    factors = 1 + share * torch.arange(DRAWN, device=x_P.device).cos()
+    return factors.repeat(-(-len(x_P) // DRAWN))[: len(x_P)].mul_(x_P)
+
+
+class _TorchOptimizer:
+    """SGD or AdamW by the functions of ``torch.optim``. Its classes would import the compiler, which takes a second.
+
+    Args:
+        like: the run's step if it is one of SGD; None for AdamW. The forms have other code for each kind of step.
+    """
+
+    def __init__(self, like: Velocity | None) -> None:
+        self._like = like
+        self.same: Any = None
+        """raysim's optimiser with the same settings, which the first gradient decides."""
+        self._state: dict[Tensor, list[Any]] = {}
+
+    def begin(self) -> None:
+        """Forget the state, and keep the settings."""
+        self._state.clear()
+
+    @torch.no_grad()
+    def step(self, parameters: list[Tensor]) -> None:
+        """Update those parameters that have a gradient."""
+        parameters = [p for p in parameters if p.grad is not None]
+        gradients = [p.grad for p in parameters if p.grad is not None]
+        same = self.same = self.same or self._settings(parameters, gradients)
+        shared = {"lr": same.lr, "weight_decay": same.weight_decay, "maximize": False, "foreach": False}
+        if self._like is None:
+            new = lambda p: [torch.zeros_like(p), torch.zeros_like(p), torch.zeros(())]
+            means, squares, counts = map(
+                list, zip(*(self._state.setdefault(p, new(p)) for p in parameters), strict=True)
+            )
+            adaptive = {"beta1": same.beta1, "beta2": same.beta2, "eps": same.eps, "amsgrad": False}
+            adam(
+                parameters,
+                gradients,
+                means,
+                squares,
+                [],
+                counts,
+                decoupled_weight_decay=True,
+                **adaptive,
+                **shared,
+            )
+            return
+        velocities: list[Any] = [self._state.get(p) for p in parameters]
+        sgd(
+            parameters,
+            gradients,
+            velocities,
+            momentum=same.momentum,
+            nesterov=same.nesterov,
+            dampening=0,
+            **shared,
+        )
+        self._state.update(zip(parameters, velocities, strict=True))
+
+    def _settings(self, parameters: list[Tensor], gradients: list[Tensor]) -> Any:
+        length, slope = (
+            float(torch.stack(torch._foreach_norm(each)).norm()) for each in (parameters, gradients)
+        )
+        # The gradient of a loss near zero is mostly rounding, which a larger step would magnify.
+        lr = min(MOVE * length / slope, 1.0) if length and slope else 1.0
+        if self._like is None:
+            # With this eps, a step is a smooth function of the gradient: as steep as that of SGD at most.
+            eps = max(slope, MOVE * length, 1e-3) / math.sqrt(sum(p.numel() for p in parameters))
+            return AdamW(lr * eps, beta1=0.5, beta2=0.9, eps=eps, weight_decay=DECAY / (lr * eps))
+        momentum, ahead, _, decay = self._like
+        return SGD(lr, 0.5 if momentum else 0.0, bool(momentum and ahead), DECAY / lr if decay else 0.0)
+
+
+class _End(NamedTuple):
+    """The client's mean loss, and the change of its row, [P]."""
+
+    loss: Tensor
+    change_P: Tensor
+
+
+class TrainingAudit:
+    """Some steps of one client.
+
+    Args:
+        host: where it trains.
+        ids_C: the client, after another with at least as many steps, which shares its stack.
+        round: whose batches it takes.
+        like: the run's step if it is one of SGD.
+    """
+
+    def __init__(self, host: Host, ids_C: np.ndarray, round: int, like: Velocity | None) -> None:
+        self._host = host
+        network = self._network = host.network
+        form = host.form.uncompiled()
+        self._form: Form = type(form)(network) if form.objective else form
+        ids_C = ids_C if form.stacks else ids_C[-1:]
+        self._batches = _real_batches(host, ids_C, round)
+        own = self._batches.part(len(ids_C) - 1, len(ids_C))
+        self._steps = [Step(x_B.clone(), y_B.clone(), key) for x_B, y_B, key in client_by_client(own)]
+        self._optimizer = _TorchOptimizer(like)
+        self._in_half = False
+
+    def find_fault(self, x_P: Tensor) -> str:
+        """Return how the form differs from PyTorch at a row; "" if it does not.
+
+        Raises:
+            StateChanged: the network changes a tensor that rows do not hold.
+        """
+        # Batch normalisation would see copies of one example, and put out nothing but rounding.
+        if self._network.statistics and any(
+            len(x) > 1 and bool((x == x[0]).all()) for x, _, _ in self._steps
+        ):
+            return ""
+        return self._fault_at(x_P) and self._fault_at(nudged(x_P, ELSEWHERE))
+
+    def _fault_at(self, x_P: Tensor) -> str:
+        expected = self._by_torch(x_P)
+        if expected is None:
+            return ""
+        try:
+            off_L = self._distances(expected, self._by_form(x_P))
+        except Exception as error:  # PyTorch trained the network, so the form is the cause
+            if out_of_memory(error):
+                raise
+            return first_line(error)
+        limit_L = least_L = self._least_limits(x_P, expected)
+        for nudge in (NUDGE, -NUDGE):  # a ReLU at its kink switches in one of two directions
+            if (off_L <= limit_L).all():
+                return ""
+            other = self._by_torch(nudged(x_P, nudge))
+            if other is None:
+                return ""
+            limit_L = torch.maximum(limit_L, least_L + 3 * self._distances(expected, other))
+        excess_L = (off_L / limit_L).nan_to_num(torch.inf)
+        # A wrong gradient spoils those of the layers before it, and after a step all others a little.
+        worst = int(excess_L[1:].argmax())
+        if excess_L[1 + worst] > 1:
+            return f"'{self._network.names[worst]}' has other values after local steps"
+        return "the loss differs" if excess_L[0] > 1 else ""
+
+    def _least_limits(self, x_P: Tensor, expected: _End) -> Tensor:
+        """Return the distances that are rounding in any network."""
+        network = self._network
+        moved = expected.change_P[: network.P - network.statistics].norm()
+        # A parameter whose gradient is zero in theory has only the rounding of the others.
+        share_L = torch.tensor([0, *network.sizes], device=x_P.device).div(network.P).sqrt()
+        size_L = self._lengths(expected) + 0.1 * share_L * moved
+        start_L = self._lengths(
+            _End(x_P.new_tensor(10.0), x_P)
+        )  # a small loss is a difference of large logits
+        return (SAME_IN_HALF if self._in_half else SAME) * size_L + 1e-6 * start_L + 1e-7
+
+    def _lengths(self, end: _End) -> Tensor:
+        """Return the size of the loss, then the length of each tensor of a row, [1 + tensors]."""
+        return torch.stack([end.loss.abs(), *torch._foreach_norm(end.change_P.split(self._network.sizes))])
+
+    def _distances(self, one: _End, other: _End) -> Tensor:
+        return self._lengths(_End(one.loss - other.loss, one.change_P - other.change_P))
+
+    def _by_torch(self, x_P: Tensor) -> _End | None:
+        """Train a plain copy; None if PyTorch cannot, or if the result is not finite."""
+        modules = self._host.modules
+        module, tensors = modules.new(x_P)
+        self._network.running.follow(module)
+        plain = PlainSteps(module, self._network)
+        self._optimizer.begin()
+        try:
+            with torch.enable_grad(), global_generators.seeded("audit"):
+                losses = [self._take_step(plain, step, tensors) for step in self._steps]
+        except Exception as error:  # a user's network may raise anything
+            if out_of_memory(error):
+                raise
+            return None
+        finally:
+            self._optimizer.begin()
+        modules.check_gradients(module)
+        module.zero_grad()
+        modules.check_rest(module)
+        change_P = torch.empty_like(x_P)
+        modules.read(modules.tensors(module), change_P)
+        end = _End(torch.stack(losses).mean(), change_P.sub_(x_P))
+        return end if bool((end.loss + end.change_P.sum()).isfinite()) else None
+
+    def _take_step(self, plain: PlainSteps, step: Step, tensors: list[Tensor]) -> Tensor:
+        plain.module.zero_grad()
+        total = tensors[0].new_zeros(())
+        for x_B, y_B, key, share in batches_of(self._network, *step, self._batches.at_once or len(step.y_B)):
+            loss = share * plain.loss(Step(x_B, y_B, key))
+            self._in_half = self._in_half or is_in_half(loss)
+            self._network.strictly(loss.backward)
+            total += loss.detach()
+        self._optimizer.step(tensors)
+        return total
+
+    def _by_form(self, x_P: Tensor) -> _End:
+        """Train as ``Averaging`` does: with a sum of the changes, where rows allow that."""
+        clients = len(self._batches.steps_C)
+        weight_C = None
+        if self._host.layout.plain:
+            weight_C = x_P.new_zeros(clients)
+            weight_C[-1] = 0.5
+        same = self._optimizer.same
+        training = LocalTraining(
+            x_CP=self._host.buffer(clients),
+            start=x_P,
+            batches=self._batches,
+            step=LocalStep(same, same.lr, device=x_P.device),
+            change=True,
+            weight_C=weight_C,
+        )
+        with global_generators.seeded("audit"):
+            reports, total_P = self._form.train(training)
+        change_P = training.x_CP[-1] if total_P is None else total_P.mul_(2)
+        return _End(reports["train_loss"][-1], change_P)
+
+
+def _real_batches(host: Host, ids_C: np.ndarray, round: int) -> Batches:
+    """Return a few consecutive batches of a round, which end with the last client's short one if it has one."""
+    network = host.network
+    key_C = host.keys(round, ids_C, ALIKE)
+    width = host.largest_batch() if host.form.stacks else None  # as beside larger clients
+    batches = Batches(host.local, host.examples, ids_C, key_C, width, network.keyed, network.draws)
+    batches.augment = None  # a user's transform would draw other numbers the second time
+    steps = int(batches.steps_C[-1])
+    size = int(batches.size_C[-1])
+    in_epoch = -(-size // (host.local.examples_per_step or size))
+    first = max(0, min(in_epoch, steps) - STEPS)
+    return batches.during(range(first, min(first + STEPS, steps)))
