@@ -24,6 +24,7 @@ from raysim.network.function import HALF, trial_parameters
 from raysim.network.modes import has_own_switch
 from raysim.network.plain_steps import PlainSteps
 from raysim.network.shared_state import StateChanged
+from raysim.network.tensors import as_tensor
 from raysim.runtime.audit.training import NUDGE, SAME, SAME_IN_HALF, TrainingAudit, nudged
 
 TESTED = 8
@@ -97,10 +98,9 @@ def _in_training(host: Host, audit: Audit, x_P: Tensor) -> str:
 @torch.no_grad()
 def _in_evaluation(host: Host, x_P: Tensor) -> str:
     number = min(TESTED, host.largest_batch())
-    if len(host.measured.of(TEST)[1]):
-        x_n = host.measured.chunk(TEST, 0)[0][:number]
-    else:
-        x_n = host.examples.at(torch.arange(number))[0]
+    tested, _ = host.measured.of(TEST)
+    x_n = tested[:number] if len(tested) else host.examples.at(torch.arange(number))[0]
+    x_n = x_n.to(host.device) if isinstance(x_n, Tensor) else as_tensor(x_n, host.device)
     expected = _by_torch(host, x_P, x_n)
     if expected is None:
         return ""
