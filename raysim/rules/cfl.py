@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.norms import directions, norms
+from raysim.core.norms import norms
 from raysim.core.plugin import CountOrZero, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
@@ -20,7 +20,7 @@ from raysim.experiment import Experiment
 from raysim.rules.averaging import Weighting, local_update
 from raysim.rules.clustered import Clustered
 
-GAP = 0.3
+MARGIN = 0.3
 
 
 @dataclass(frozen=True)
@@ -32,8 +32,12 @@ class CFL(Clustered):
     split this is FedAvg.
 
     The thresholds depend on the network and the step size. To choose them, run with ``eps1=0``, and read the columns
-    ``mean_update_norm`` and ``max_update_norm``. Without ε₁, a test that is not the paper's takes its place: the mean
-    cosine within the halves must exceed that across them by 0.3.
+    ``mean_update_norm`` and ``max_update_norm``.
+
+    Without ε₁, a test that is not the paper's takes its place. Cosines are then those of each client's updates of all
+    rounds so far, joined into one vector: in a single round of a converged cluster, noise looks like groups. In both
+    halves, a client's cosine with its nearest there must exceed that with its nearest outside by 0.3, on average.
+    Updates that are mostly noise, as after one step on a small batch, do not pass this test.
 
     The server's model is that of the largest cluster.
 
@@ -67,6 +71,8 @@ class CFL(Clustered):
         delta_CP = clients.rows(local_update, Table(models_KP, cluster_N.numpy()))
         ids_C = torch.tensor(clients.ids)
         trained_CP = delta_CP[:, : len(server.x_P) - server.statistics]
+        if self.eps1 is None:
+            server = with_products(server, clients.total, ids_C, trained_CP)
         lengths = []
         for k in range(len(models_KP)):
             member_C = cluster_N[ids_C] == k
@@ -76,14 +82,23 @@ class CFL(Clustered):
             has_converged = mean < (math.inf if self.eps1 is None else self.eps1)
             if server.round < self.warmup or member_C.sum() < 3 or not has_converged or longest <= self.eps2:
                 continue
-            leaves_M, gap = smaller_half(trained_CP[member_C])
-            if self.eps1 is not None or gap > GAP:
-                cluster_N[ids_C[member_C][leaves_M]] = len(models_KP)
+            ids_M = ids_C[member_C]
+            leaves_M = self.leaving(server, ids_M, trained_CP[member_C])
+            if leaves_M.any():
+                cluster_N[ids_M[leaves_M]] = len(models_KP)
                 models_KP = torch.cat([models_KP, models_KP[k : k + 1]])
         clients.note("max_update_norm", max(lengths)[0])
         clients.note("mean_update_norm", max(lengths)[1])
         server = server.at(server.x_P, cluster=cluster_N)
         return self.averaged(clients, server, models_KP, delta_CP, cluster_N[ids_C])
+
+    def leaving(self, server: Server, ids_M: Tensor, delta_MP: Tensor) -> Tensor:
+        """Return which members of a cluster form a new one, [M]."""
+        if self.eps1 is not None:
+            return smaller_half(cosines_of(_products(delta_MP)))
+        cosine_MM = cosines_of(server.state["products"][ids_M][:, ids_M])
+        half_M = smaller_half(cosine_MM)
+        return half_M & (min(margin(cosine_MM, half_M), margin(cosine_MM, ~half_M)) > MARGIN)
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
         """The model of each client's cluster."""
@@ -93,19 +108,40 @@ class CFL(Clustered):
         return server.state["models"][cluster_C].to(cohort.device)
 
 
-def smaller_half(delta_MP: Tensor) -> tuple[Tensor, float]:
-    """Split M updates in two by complete linkage.
+def with_products(server: Server, clients: int, ids_C: Tensor, delta_CP: Tensor) -> Server:
+    """Return the server with these updates added to the inner products of all clients' updates, [N, N]."""
+    products_NN = server.state.get("products", torch.zeros(clients, clients, dtype=torch.float64)).clone()
+    products_NN[ids_C[:, None], ids_C] += _products(delta_CP)
+    return server.at(server.x_P, products=products_NN)
 
-    Returns:
-        Which are in the smaller half, or else the tighter one, [M]; and the mean cosine within halves less that across.
-    """
+
+def _products(delta_MP: Tensor) -> Tensor:
+    delta_MP = delta_MP.double()  # squares may not fit into float32
+    return delta_MP @ delta_MP.T
+
+
+def cosines_of(products_MM: Tensor) -> Tensor:
+    """Return the cosines of M vectors from their inner products; 0 for a vector of zeros."""
+    length_M = products_MM.diagonal().sqrt()
+    return (products_MM / length_M / length_M[:, None]).nan_to_num(0.0)
+
+
+def smaller_half(cosine_MM: Tensor) -> Tensor:
+    """Split M clients in two by complete linkage; return which are in the smaller half, or else the tighter one."""
     from scipy.cluster import hierarchy  # imported late, because it takes long
 
-    unit_MP = directions(delta_MP.double())
-    first, second = torch.triu_indices(len(unit_MP), len(unit_MP), 1)
-    distances = (1 - unit_MP @ unit_MP.T)[first, second].clamp(min=0)
+    first, second = torch.triu_indices(len(cosine_MM), len(cosine_MM), 1)
+    distances = (1 - cosine_MM)[first, second].clamp(min=0)
     root: Any = hierarchy.to_tree(hierarchy.linkage(distances.numpy(), "complete"))
     half = min(root.left, root.right, key=lambda node: (node.count, node.dist))
-    inside_M = torch.isin(torch.arange(len(unit_MP)), torch.tensor(half.pre_order()))
-    across = inside_M[first] != inside_M[second]
-    return inside_M, float(distances[across].mean() - distances[~across].mean())
+    return torch.isin(torch.arange(len(cosine_MM)), torch.tensor(half.pre_order()))
+
+
+def margin(cosine_MM: Tensor, half_M: Tensor) -> float:
+    """Return by how much, on average, the clients of a half are closer to their nearest in it than to any outside.
+
+    A client alone has a cosine of 0 in place of its nearest's: it must oppose the others, and not only be noisy.
+    """
+    across_H = cosine_MM[half_M][:, ~half_M].amax(1)
+    inside_HH = cosine_MM[half_M][:, half_M].fill_diagonal_(-1 if half_M.sum() > 1 else 0)
+    return float((inside_HH.amax(1) - across_H).mean())

@@ -218,6 +218,21 @@ def test_cfl_finds_the_groups_without_thresholds(groups):
     assert sim.replaced(rounds=15).run(None).metrics["clusters"].iloc[-1] == groups
 
 
+@pytest.mark.parametrize(("sizes", "groups"), [([50] * 10, 2), ([300, 200, 30, 10], 1)])
+def test_cfl_keeps_true_groups_and_small_clients_together_over_a_long_run(sizes, groups):
+    shares = rs.partitions.Explicit([some.tolist() for some in torch.arange(sum(sizes)).split(sizes)])
+    sim = rs.Simulation(
+        data=rs.data.Digits(),
+        partition=rs.partitions.PermutedLabels(shares, groups),
+        model=rs.models.Linear(),
+        local=rs.Local(rs.optimizers.SGD(0.5), steps=3),
+        rule=R.CFL(),
+        rounds=200,
+        evaluate_every=50,
+    )
+    assert sim.run(None).metrics["clusters"].tolist()[1:] == [groups] * 4
+
+
 def test_fedamp_without_a_pull_trains_alone():
     alone = measured(experiment(R.LocalOnly()).run(None), "own_loss")
     assert measured(experiment(R.FedAMP(0.0)).run(None), "own_loss") == pytest.approx(alone, abs=1e-5)
