@@ -12,6 +12,7 @@ from torch import Tensor
 
 from raysim.channel.clients import Clients
 from raysim.core.interfaces import RuleTraits
+from raysim.core.kinds import Kind
 from raysim.core.server import Server
 from raysim.core.traits import trait
 from raysim.engine.cohort import Cohort
@@ -61,6 +62,13 @@ class Rule(RuleTraits):
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
         """Return the model that each client uses between rounds, [C, P], or [P] if it is the server's."""
         return cohort.state.rows("model", server.x_P) if self.own_models else server.x_P
+
+    def weight_factors(self, kind: Kind) -> Tensor | None:
+        """Return the factors, [K], by which clients of a kind multiply their row in training; None if there are none.
+
+        Their network is then measured and returned with the products as its weights.
+        """
+        return None
 
     def predict(self, z_BD: Tensor, out_BK: Tensor, server: Server, kept: Kept) -> Tensor:
         """Return one client's scores, [B, K], for the evaluation of its own model and for ``Result.model``.

@@ -14,6 +14,7 @@ from raysim.engine.own.modules import Modules
 from raysim.engine.work import FORWARD
 from raysim.network import torch_generator
 from raysim.network.modes import held_layers
+from raysim.network.scores import Scores
 from raysim.network.view import NO_HEAD, find_head
 
 
@@ -46,10 +47,15 @@ class ServerModel(nn.Module):
     @property
     def head(self) -> nn.Linear:
         """The last ``nn.Linear`` that the network calls."""
-        name = find_head(self._copies.network)
+        name = find_head(self._copies.network).name
         if name is None:
             raise ConfigError(NO_HEAD)
         return cast("nn.Linear", self.module.get_submodule(name))
+
+    @property
+    def scores(self) -> Scores:
+        """What the outputs are, as for ``Net.scores``."""
+        return find_head(self._copies.network).scores
 
     @property
     def classifies(self) -> bool:

@@ -25,6 +25,7 @@ _PLAIN = {
     "two levels": "groups",
     "client kinds": "kinds",
     "ring of workers": "ring",
+    "before evaluation": "replaced",
 }
 """The fields of ``ServerState`` that are named tensors, by the prefix under which they are stored."""
 
@@ -130,8 +131,9 @@ class ServerState(MutableMapping[str, Any]):
         selection: the clients' history, and what the selection keeps (see ``selection/history.py``).
         privacy: what each client has spent under ``Local.privacy`` (see ``runtime/example_privacy.py``).
         groups: bits and compressors' memory of the links between the servers of groups and the top.
-        kinds: the kind of each client, and each kind's running statistics (see ``evaluation/kind_models.py``).
+        kinds: the kind of each client, and each kind's statistics and factors (see ``evaluation/kind_models.py``).
         ring: which workers are up to date, if they fail or leave (see ``runtime/ring_rounds.py``).
+        replaced: what an evaluation has replaced in the model until the next round (see ``runtime/evaluating.py``).
     """
 
     rule: dict[str, Tensor] = field(default_factory=dict)
@@ -146,6 +148,7 @@ class ServerState(MutableMapping[str, Any]):
     groups: Mapping[str, Tensor] = field(default_factory=dict)
     kinds: Mapping[str, Tensor] = field(default_factory=dict)
     ring: Mapping[str, Tensor] = field(default_factory=dict)
+    replaced: Mapping[str, Tensor] = field(default_factory=dict)
 
     @property
     def now(self) -> int:

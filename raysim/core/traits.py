@@ -25,6 +25,7 @@ Trait = Literal[
     "takes_plain_mean",
     "trains_alone",
     "trains_at_server",
+    "weight_factors",
     # attacks
     "active_rounds",
     "joins_cohort",

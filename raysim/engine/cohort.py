@@ -58,7 +58,8 @@ from raysim.engine.work import FORWARD, Extra, Work
 from raysim.network import shared_state
 from raysim.network.batch import Batch
 from raysim.network.copying import copy_network, move
-from raysim.network.view import head_names
+from raysim.network.scores import Scores
+from raysim.network.view import find_head, head_names
 
 ONE_STEP_SIZE = (
     "{} needs one step size for all layers, but Local.layers gives some their own. Set only weight_decay by layer, or "
@@ -189,6 +190,11 @@ class Cohort:
     def head_names(self) -> list[str]:
         """Names of the parameters of the head, which is the last ``nn.Linear`` that the network calls."""
         return head_names(self.host.network)
+
+    @property
+    def scores(self) -> Scores:
+        """What the network's outputs are, as for ``Net.scores``."""
+        return find_head(self.host.network).scores
 
     @property
     def kept_names(self) -> list[str]:
@@ -691,7 +697,10 @@ class Cohort:
         return sums
 
     def label_counts(self) -> Tensor:
-        """Each client's number of training examples with each label, float32 [C, K]. This takes no time."""
+        """Each client's number of training examples with each label, float32 [C, K]; K is 2 for a single output.
+
+        This takes no time.
+        """
         self._require_unprotected("a client's labels")
         return label_counts(self.host, self.ids_C, self.classes)
 

@@ -13,10 +13,15 @@ from raysim.core.plugin import ConfigError
 from raysim.engine import global_generators
 from raysim.engine.host import Host
 from raysim.engine.rule_loss import Values
+from raysim.network.scores import labels_of
 from raysim.network.view import Net
 
 AT_ONCE = {"cpu": 1 << 8, "cuda": 1 << 12}
 """Examples in one forward pass."""
+NO_LABELS = (
+    "This rule counts labels. It needs one class for each example, and a score for each class or one for the labels 0 "
+    "and 1. For other targets, use another rule, such as FedProx."
+)
 
 
 def outputs_on(host: Host, x_CP: Tensor, x_N: Tensor) -> Tensor:
@@ -71,14 +76,14 @@ def _summed(rows: Any, examples: int) -> Tensor:
 
 
 def label_counts(host: Host, ids_C: np.ndarray, classes: int) -> Tensor:
-    """Return each client's number of training examples with each label, float32 [C, K]."""
+    """Return each client's number of training examples with each label, float32 [C, K]; K is 2 for one output."""
     host.network.require_calls("Counting labels")
     y_n = host.examples.y
     start_N = host.examples.shards.start_N
-    if y_n.dim() != 1 or y_n.is_floating_point() or classes < 2:
-        raise ConfigError(
-            "This rule counts labels. It needs one class for each example, and a score for each class."
-        )
+    binary = classes == 1 and y_n.shape[1:] in ((), (1,))
+    if not binary and (y_n.dim() != 1 or y_n.is_floating_point()):
+        raise ConfigError(NO_LABELS)
+    classes = max(classes, 2)
     counts_CK = torch.zeros(len(ids_C), classes, device=host.device)
     for counts_K, i in zip(counts_CK, ids_C.tolist(), strict=True):
         if y_n.is_meta:  # labels are read with their inputs
@@ -86,5 +91,7 @@ def label_counts(host: Host, ids_C: np.ndarray, classes: int) -> Tensor:
             y_B = torch.cat([host.examples.at(index)[1] for index in pieces])
         else:
             y_B = y_n[start_N[i] : start_N[i + 1]]
-        counts_K.copy_(torch.bincount(y_B, minlength=classes))
+        if binary and not ((y_B == 0) | (y_B == 1)).all():
+            raise ConfigError(NO_LABELS)
+        counts_K.copy_(torch.bincount(labels_of(y_B), minlength=classes))
     return counts_CK

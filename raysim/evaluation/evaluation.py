@@ -41,7 +41,7 @@ class Evaluation(Plugin):
             spent.
         statistics: batch normalisation in the server's model uses the clients' running statistics ("averaged"), or
             those of all training examples at that model ("reestimated"), which costs one more pass over them for each
-            such layer.
+            such layer. Training always goes on with the averaged ones.
         metrics: extra metrics for every model, each computed over all examples at once.
         test_sets: further test sets, on which the server's model is measured at every evaluation.
         function: your own ``test(model, loader)``, which then measures every model on every set. It returns a loss,

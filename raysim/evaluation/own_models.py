@@ -9,12 +9,12 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from raysim.core.server import Server
+from raysim.core.server import Server, ServerState
 from raysim.core.traits import trait
 from raysim.engine.batches import whole
 from raysim.engine.cohort import Cohort
 from raysim.engine.personal_layers import whole_model
-from raysim.evaluation.kind_models import with_own_statistics
+from raysim.evaluation.kind_models import model_of_kind
 from raysim.evaluation.metric import Metric
 from raysim.evaluation.prediction import Prediction, predictions
 from raysim.network.batch import Batch
@@ -61,7 +61,7 @@ def whole_models(cohort: Cohort, model: str, rule: Rule, server: Server) -> Tens
     if model == "server":
         return whole_model(server)
     if cohort.kinds:
-        server = server.at(with_own_statistics(server.x_P, server, cohort.kind))
+        server = server.at(model_of_kind(server.x_P, server, cohort.kind))
     x = rule.personal_models(cohort, server) if model == "own" else cohort.train(server.x_P)
     if model == "own" and cohort.statistics and _lack_statistics(cohort, x, rule, server):
         warnings.warn(NO_STATISTICS.format(type(rule).__name__), stacklevel=2)
@@ -81,8 +81,9 @@ def _lack_statistics(cohort: Cohort, x: Tensor, rule: Rule, server: Server) -> b
     )
 
 
-def training_loss(cohort: Cohort, x_P: Tensor) -> None:
-    """Report the "loss" of a model on each client's training examples. This is a client function."""
+def training_loss(cohort: Cohort, x_P: Tensor, of_kinds: dict[str, Tensor]) -> None:
+    """Report the "loss" of the server's model on each client's training examples. This is a client function."""
+    x_P = model_of_kind(x_P, Server(x_P, state=ServerState(kinds=of_kinds)), cohort.kind)
     cohort.report("loss", scores(cohort, cohort.layout.whole(x_P, cohort.state), None, ())["loss"])
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import functools
 import weakref
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 import torch
 from torch import Tensor, nn
@@ -18,37 +19,59 @@ from torch.overrides import _get_current_function_mode, _pop_mode_temporarily
 from raysim.core import streams
 from raysim.core.losses import require_per_example, unwritten
 from raysim.core.plugin import ConfigError
-from raysim.network.function import NetworkFunction, tensor_named
+from raysim.network.function import HALF, NetworkFunction, tensor_named
 from raysim.network.random_functions import KeyedRandomness
+from raysim.network.scores import Scores, find_scores
+from raysim.network.undropped import Undropped
 
 NO_HEAD = (
     "This rule needs the model's head, which is the last nn.Linear that it calls, or the features that enter it. "
     "Use a model that returns scores from such a layer."
 )
-_heads: weakref.WeakKeyDictionary[NetworkFunction, str | None] = weakref.WeakKeyDictionary()
+T = TypeVar("T")
 
 
-def find_head(network: NetworkFunction) -> str | None:
-    """Return the name of the last ``nn.Linear`` that a network calls; None if it has none.
+class Head(NamedTuple):
+    """The end of a network.
 
-    The first call runs the network, so make it outside ``vmap`` and ``parameters.at``.
+    Attributes:
+        name: of the last ``nn.Linear`` that it calls; None if it has none.
+        scores: what it returns.
     """
+
+    name: str | None = None
+    scores: Scores = Scores.LOGITS
+
+
+_heads: weakref.WeakKeyDictionary[NetworkFunction, Head] = weakref.WeakKeyDictionary()
+
+
+def find_head(network: NetworkFunction) -> Head:
+    """Return how a network ends. The first call runs it, so make that outside ``vmap`` and ``parameters.at``."""
     if network not in _heads:
-        called: list[str] = []
-        if network.few is not None and not network.facts.uncalled and not network.loss.of_network:
-            with contextlib.ExitStack() as hooks:
-                for name, layer in network.module.named_modules():
-                    if isinstance(layer, nn.Linear):
-                        note = lambda *_, name=name: called.append(name)
-                        hooks.enter_context(layer.register_forward_hook(note))
-                network.predicted(network.initial(), network.few.to(network.device, copy=True))
-        _heads[network] = called[-1] if called else None
+        _heads[network] = _head_by_running(network)
     return _heads[network]
+
+
+def _head_by_running(network: NetworkFunction) -> Head:
+    if network.few is None or network.facts.uncalled or network.loss.of_network:
+        return Head()
+    last: list[Any] = [None, None]
+
+    def note(name: str, layer: nn.Module, args: Any, out: Tensor) -> None:
+        last[:] = name, out.clone()  # what follows may be in place
+
+    with contextlib.ExitStack() as hooks:
+        for name, layer in network.module.named_modules():
+            if isinstance(layer, nn.Linear):
+                hooks.enter_context(layer.register_forward_hook(functools.partial(note, name)))
+        out_B = network.predicted(network.initial(), network.few.to(network.device, copy=True))
+    return Head(last[0], find_scores(out_B, last[1], 2e-2 if network.dtype in HALF else 1e-4))
 
 
 def head_names(network: NetworkFunction) -> list[str]:
     """Return the names of the head's trainable parameters, as in a row."""
-    head = find_head(network)
+    head = find_head(network).name
     if head is None:
         raise ConfigError(NO_HEAD)
     own = set(network.module.get_submodule(head).parameters())
@@ -78,12 +101,12 @@ class Net:
     Args:
         network: computes, in the mode that it is in.
         state: the client's tensors by name.
-        head: the name of the head; None if there is none.
+        head: see ``find_head``.
         key: for the network's random numbers; None outside training.
     """
 
     def __init__(
-        self, network: NetworkFunction, state: dict[str, Tensor], head: str | None, key: Tensor | None = None
+        self, network: NetworkFunction, state: dict[str, Tensor], head: Head, key: Tensor | None = None
     ) -> None:
         self._network = network
         self._module = network.module
@@ -103,24 +126,39 @@ class Net:
             self.calls.forward += len(x_B)
         return out_B
 
-    def features_and_outputs(self, x_B: Tensor) -> tuple[Tensor, Tensor]:
-        """Return the features [B, D] and the outputs [B, K] from one pass."""
-        seen: list[Tensor] = []
-        note = lambda layer, args, named: seen.append(args[0] if args else named["input"])
-        with self._head_layer().register_forward_pre_hook(note, with_kwargs=True):
+    @property
+    def scores(self) -> Scores:
+        """What the outputs are. ``net.scores.logits(out_B)`` undoes a softmax or a sigmoid at the network's end."""
+        return self._head.scores
+
+    def features_and_outputs(self, x_B: Tensor, before_dropout: bool = False) -> tuple[Tensor, Tensor]:
+        """Return the features [B, D] and the outputs [B, K] from one pass.
+
+        Args:
+            x_B: inputs.
+            before_dropout: leave the dropout after the last hidden layer out of the features. The outputs
+                still have it. A loss that compares features needs this, or it also penalises the dropout's noise.
+        """
+        undropped = Undropped()
+        seen: list[Callable[[], Tensor]] = []
+        note = lambda layer, args, named: seen.append(undropped.source(args[0] if args else named["input"]))
+        with contextlib.ExitStack() as hooks:
+            hooks.enter_context(self._head_layer().register_forward_pre_hook(note, with_kwargs=True))
+            if before_dropout and self._may_drop():
+                hooks.enter_context(undropped.following(self._module))
             out_BK = self(x_B)
         if not seen:
             raise ConfigError(NO_HEAD)
-        return seen[-1].float(), out_BK
+        return seen[-1]().float(), out_BK
 
-    def features(self, x_B: Tensor) -> Tensor:
-        """Return the features, [B, D]."""
-        return self.features_and_outputs(x_B)[0]
+    def features(self, x_B: Tensor, before_dropout: bool = False) -> Tensor:
+        """Return the features, [B, D]; see ``features_and_outputs``."""
+        return self.features_and_outputs(x_B, before_dropout)[0]
 
     def head(self, z_BD: Tensor) -> Tensor:
         """Return the head's outputs for features, [B, K], without what follows it, such as a softmax."""
         layer = self._head_layer()
-        prefix = f"{self._head}." if self._head else ""
+        prefix = f"{self._head.name}." if self._head.name else ""
         own = {name.removeprefix(prefix): t for name, t in self._tensors().items() if name.startswith(prefix)}
         with self._precision():
             return functional_call(layer, own, (z_BD.to(self._network.dtype),)).float()
@@ -157,6 +195,13 @@ class Net:
         own = self.parameters.items()
         return self.with_parameters({name: p * factor_P[columns[name]].view(p.shape) for name, p in own})
 
+    def checked_once(self, what: str, check: Callable[[], T]) -> T:
+        """Return the result of a check of the network or its loss, which is the same for all clients and steps."""
+        return self._network.checked_once((what,), check)
+
+    def _may_drop(self) -> bool:
+        return self._module.training and self._network.draws
+
     def _outputs(self, x_B: Tensor) -> Tensor:
         key = self._key
         if key is not None and self.calls.number:
@@ -171,9 +216,9 @@ class Net:
         return tensors | {alias: tensors[name] for alias, name in self._network.tied.items()}
 
     def _head_layer(self) -> nn.Module:
-        if self._head is None:
+        if self._head.name is None:
             raise ConfigError(NO_HEAD)
-        return self._module.get_submodule(self._head)
+        return self._module.get_submodule(self._head.name)
 
     def _precision(self) -> AbstractContextManager[Any]:
         if not self._network.autocast:
@@ -188,6 +233,9 @@ class ModuleNet(Net):
         self._own = {name: tensor_named(module, name) for name in network.names}
         super().__init__(network, self._own, find_head(network))
         self.module = self._module = module
+
+    def _may_drop(self) -> bool:
+        return self._module.training
 
     def _outputs(self, x_B: Tensor) -> Tensor:
         if self._state is self._own:

@@ -11,9 +11,11 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim.channel.clients import Clients
+from raysim.channel.server_model import ServerModel
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim.core.server import Server
+from raysim.network.scores import is_single
 from raysim.rule import Rule
 from raysim.rules.averaging import Weighting, local_update
 
@@ -30,6 +32,10 @@ class FedDF(Rule):
     As in the authors' code, the step size follows a cosine to 0 and gradients are clipped to the length 5. If the
     targets are not one class for each example or token, the loss is the squared error of the outputs. The server's
     passes take simulated time, at ``Devices.server_speed``. All clients need the same network.
+
+    The authors' code takes up to 10,000 steps in a round. It validates every 100, and stops after 1,000 without a gain.
+    The default here is 100 steps without validation, so that a round stays short; set ``steps=10_000`` and
+    ``validation`` to come near theirs. Early stopping is then still less patient; see ``validation``.
 
     Paper: Lin, Kong, Stich, Jaggi, Ensemble Distillation for Robust Model Fusion in Federated Learning, 2020,
     https://arxiv.org/abs/2006.07242.
@@ -74,7 +80,8 @@ class FedDF(Rule):
         )
         used_M, batch_SB = batch_SB.unique(return_inverse=True)  # teachers see each example once
         x_M = x_N[used_M]
-        target_M = torch.as_tensor(sum(clients.server_model(y_P).outputs(x_M) for y_P in teachers_CP))
+        teachers = map(clients.server_model, teachers_CP)
+        target_M = torch.as_tensor(sum(compared(teacher, teacher.outputs(x_M)) for teacher in teachers))
         target_M /= len(teachers_CP)
         student = clients.server_model(start_P)
         optimizer = torch.optim.Adam(student.parameters(), eps=self.eps)
@@ -83,11 +90,13 @@ class FedDF(Rule):
         for step, batch_B in enumerate(batch_SB):
             optimizer.param_groups[0]["lr"] = self.lr * (1 + math.cos(math.pi * step / self.steps)) / 2
             optimizer.zero_grad()
-            divergence(student.train()(x_M[batch_B]), target_M[batch_B], student.classifies).backward()
+            out_B = compared(student, student.train()(x_M[batch_B]))
+            divergence(out_B, target_M[batch_B], student.classifies).backward()
             torch.nn.utils.clip_grad_norm_(student.parameters(), CLIP)
             optimizer.step()
             if self.validation and 10 * (step + 1) // self.steps > 10 * step // self.steps:
-                hits = int((student.eval().outputs(held_x).argmax(1) == held_y).sum())
+                predicted_N = student.scores.logits(student.eval().outputs(held_x)).argmax(1)
+                hits = int((predicted_N == held_y).sum())
                 if hits < best:
                     return best_P
                 best = hits
@@ -114,6 +123,11 @@ def mean_of_rows(clients: Clients, rows_CP: Tensor, weighting: Weighting) -> Ten
         return rows_CP.mean(0)
     weight_C = torch.tensor(clients.weights / clients.weights.sum(), dtype=torch.float32)
     return (weight_C[:, None] * rows_CP).sum(0)
+
+
+def compared(net: ServerModel, out_B: Tensor) -> Tensor:
+    """Return a network's outputs as they are averaged and compared: as logits, if it has a score for each class."""
+    return net.scores.logits(out_B) if net.classifies and not is_single(out_B) else out_B
 
 
 def divergence(out_BK: Tensor, target_BK: Tensor, classes: bool) -> Tensor:

@@ -19,6 +19,7 @@ from raysim.engine.cohort import Cohort
 from raysim.engine.rule_loss import loss
 from raysim.engine.work import FORWARD
 from raysim.network import torch_generator
+from raysim.network.scores import Scores, labels_of
 from raysim.network.view import Net
 from raysim.rule import Rule
 from raysim.rules.averaging import Weighting
@@ -106,7 +107,7 @@ class FedGen(Rule):
     ) -> dict[str, Any]:
         """Return the server's state with the generator and Adam's moments after this round's steps."""
         K = count_CK.shape[1]
-        if heads[0].out_features != K or K < 2:
+        if max(heads[0].out_features, 2) != K:
             raise ConfigError(
                 "FedGen needs a model whose last nn.Linear has a score for each class. Use another."
             )
@@ -123,7 +124,7 @@ class FedGen(Rule):
         for y_B, noise_B in zip(y_SB, noise_SB, strict=True):
             z_BD = generated(weights, y_B, noise_B, training=True)
             error_CB = torch.stack(
-                [F.cross_entropy(head.float()(z_BD), y_B, reduction="none") for head in heads]
+                [F.cross_entropy(_by_class(head.float()(z_BD)), y_B, reduction="none") for head in heads]
             )
             share_CB = count_CK[:, y_B] / count_CK[:, y_B].sum(0)
             apart_BB = (noise_B[:, None] - noise_B).square().mean(2) * (z_BD[:, None] - z_BD).abs().mean(2)
@@ -160,17 +161,23 @@ def guided_loss(
     net: Net, x_B: Tensor, y_B: Tensor, weights: dict[str, Tensor], alpha: float, beta: float
 ) -> Tensor:
     """Return each example's loss with both terms of the generator, [B]."""
-    out_BK = net(x_B)
-    B, K = out_BK.shape
+    out_B = net(x_B)
+    logit_BK = net.scores.logits(out_B)
+    B, K = logit_BK.shape
     length = weights["first"].shape[1] - K
     noise_B, other_noise_B, draw_B1 = torch.rand(B, 2 * length + 1, device=x_B.device).split(length, 1)
     other_B = (draw_B1[:, 0] * K).long()
     other_loss_B = F.cross_entropy(
-        net.head(generated(weights, other_B, other_noise_B)), other_B, reduction="none"
+        _by_class(net.head(generated(weights, other_B, other_noise_B))), other_B, reduction="none"
     )
-    target_BK = net.head(generated(weights, y_B, noise_B)).detach().log_softmax(1)
-    divergence_B = (target_BK.exp() * (target_BK - out_BK.log_softmax(1))).sum(1)
-    return net.loss(out_BK, y_B) + alpha * other_loss_B + beta * divergence_B
+    target_BK = _by_class(net.head(generated(weights, labels_of(y_B), noise_B))).detach().log_softmax(1)
+    divergence_B = (target_BK.exp() * (target_BK - logit_BK.log_softmax(1))).sum(1)
+    return net.loss(out_B, y_B) + alpha * other_loss_B + beta * divergence_B
+
+
+def _by_class(head_B: Tensor) -> Tensor:
+    """Return the head's outputs as a logit for each class, [B, K], also if it has one output for two."""
+    return Scores.LOGITS.logits(head_B)
 
 
 def _cost(clients: Clients, weights: dict[str, Tensor], more: float) -> float:

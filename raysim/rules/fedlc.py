@@ -14,8 +14,8 @@ from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.rule_loss import Each, RuleLoss, loss
-from raysim.network.view import Net
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.label_shifts import shifted_loss
 
 MISSING = 1e-8
 """Stands for the count of a class that a client lacks, whose margin would be infinite."""
@@ -30,6 +30,10 @@ class FedLC(Weighted):
 
     The softmax is over all classes. As in FL-bench, a class that a client lacks counts as 1e-8 examples, so its score
     is lowered by 100 τ. Evaluation uses the plain scores.
+
+    The scores are the logits, also if the network ends with a softmax, or has one output for two classes. The paper
+    has no label smoothing: with it, a client smooths over its own labels alone. A loss that pulls each score to a
+    target, such as a squared error, is refused.
 
     Paper: Zhang, Li, Li, Xu, Wu, Ding, Wu, Federated Learning with Label Distribution Skew via Logits Calibration,
     2022, https://arxiv.org/abs/2209.00189
@@ -70,16 +74,10 @@ def calibrated_update(cohort: Cohort, x_P: Tensor, tau: float) -> Tensor:
     return cohort.update(x_P, loss=_loss_of(cohort, tau))
 
 
-def _loss_of(cohort: Cohort, tau: float) -> RuleLoss:
-    margin_CK = tau * cohort.label_counts().clamp(min=MISSING) ** -0.25
-    return loss(calibrated, Each(margin_CK))
-
-
-def calibrated(net: Net, x_B: Tensor, y_B: Tensor, margin_K: Tensor) -> Tensor:
-    """Return the loss of each example, [B]."""
-    out_BK = net(x_B)
-    if out_BK.shape[1:] != margin_K.shape:
-        raise ConfigError(
-            f"FedLC needs a model that returns a score for each of the {len(margin_K)} classes."
-        )
-    return net.loss(out_BK - margin_K, y_B)
+def _loss_of(cohort: Cohort, tau: float) -> RuleLoss | None:
+    count_CK = cohort.label_counts()
+    if not tau:
+        return None
+    margin_CK = tau * count_CK.clamp(min=MISSING) ** -0.25
+    has_CK = count_CK.clamp(max=1)
+    return loss(shifted_loss, Each(-margin_CK), Each(has_CK / has_CK.sum(1, keepdim=True)), "FedLC")

@@ -16,6 +16,7 @@ from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.rule_loss import loss
+from raysim.network.scores import Scores, labels_of
 from raysim.network.view import Net
 from raysim.rule import Kept, Rule
 from raysim.rules.local_only import begun
@@ -30,10 +31,10 @@ MARGIN = 10.0  # by which classes that a client lacks score below all others; a 
 class FedProto(Rule):
     """FedProto: clients keep their models, and share only the mean features of each class, its prototype.
 
-    x_i ← local training of x_i on loss + λ mean((z - p_y)²), with z the features that enter the head;
+    x_i ← local training of x_i on loss + λ mean((z - p_y)²), with z the head's inputs before dropout;
     p_k ← the plain mean, over the clients that have class k, of their mean z in that class.
 
-    A client predicts the nearest prototype among its own classes, with the scores -||z - p_k||² / 2. The mean and the
+    A client predicts the nearest prototype among its own classes, with the logits -||z - p_k||² / 2. The mean and the
     choice of classes are those of the authors' code, yuetan031/FedProto. That code collects features during the last
     epoch; here they come from a pass after training. A class that the cohort lacks keeps its prototype. A message has
     a row and a mark for every class, also for those that its sender lacks.
@@ -91,7 +92,10 @@ class FedProto(Rule):
         own_K = kept("classes", torch.zeros_like(server.state["known"])) > 0
         score_BK = (z_BD[:, None] - server.state["prototypes"]).square().sum(2) / -2
         score_BK = torch.where(own_K, score_BK, score_BK.amin(1, keepdim=True) - MARGIN)
-        return torch.where(own_K.any(), score_BK, out_BK)
+        # The loss expects what the network returns. Indexing keeps this a program that can be exported.
+        ways = torch.stack([scores.outputs(score_BK, out_BK) for scores in Scores])
+        way = kept("scores", torch.zeros_like(own_K[:1], dtype=torch.float32)).long()
+        return torch.where(own_K.any(), ways.index_select(0, way)[0], out_BK)
 
 
 def broadcast(server: Server) -> list[Tensor]:
@@ -110,14 +114,15 @@ def require_features(z_BD: Tensor, prototypes_KD: Tensor) -> None:
 
 def near_prototypes(net: Net, x_B: Tensor, y_B: Tensor, prototypes_KD: Tensor, lam_K: Tensor) -> Tensor:
     """The loss of each example; ``lam_K`` is zero for classes without a prototype."""
-    z_BD, out_BK = net.features_and_outputs(x_B)
+    z_BD, out_BK = net.features_and_outputs(x_B, before_dropout=True)
     require_features(z_BD, prototypes_KD)
-    return net.loss(out_BK, y_B) + lam_K[y_B] * (z_BD - prototypes_KD[y_B]).square().mean(1)
+    label_B = labels_of(y_B)
+    return net.loss(out_BK, y_B) + lam_K[label_B] * (z_BD - prototypes_KD[label_B]).square().mean(1)
 
 
 def by_class(net: Net, x_B: Tensor, y_B: Tensor, classes: int) -> Tensor:
     """Each example's features in the place of its class, [B, K, D]."""
-    return F.one_hot(y_B, classes)[:, :, None] * net.features(x_B)[:, None]
+    return F.one_hot(labels_of(y_B), classes)[:, :, None] * net.features(x_B)[:, None]
 
 
 def trained(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> Tensor:
@@ -129,9 +134,11 @@ def trained(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> T
 def local_prototypes(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> tuple[Tensor, Tensor]:
     """Train, and return each client's prototypes, [C, K, D], and ones for the classes that it has, [C, K]."""
     count_CK = cohort.label_counts()
-    sum_CKD = cohort.sum(by_class, trained(cohort, start_P, lam, *received), cohort.classes)
+    sum_CKD = cohort.sum(by_class, trained(cohort, start_P, lam, *received), count_CK.shape[1])
     has_CK = count_CK.clamp(max=1)
     cohort.state.rows("classes", torch.zeros_like(has_CK[0])).copy_(has_CK)
+    if cohort.scores is not Scores.LOGITS:
+        cohort.state.rows("scores", has_CK.new_zeros(1)).fill_(cohort.scores)
     return sum_CKD / count_CK.clamp(min=1)[:, :, None], has_CK
 
 

@@ -14,10 +14,11 @@ from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import Each, loss
+from raysim.engine.rule_loss import Each, RuleLoss, loss
 from raysim.engine.single_steps import single_steps
 from raysim.network.view import Net
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.label_shifts import shifted_loss
 from raysim.rules.local_checks import require_gradients, require_one_memory
 
 ABSENT = 1e-30  # the count of a label that a client lacks, since some losses need finite scores
@@ -33,6 +34,10 @@ class FedRoD(Weighted):
 
     These are the steps of PFLlib's implementation, but h_i starts at zero, so that a new client uses the shared model.
     With γ = 0, or equally many examples of each label, the shared model is that of ``Averaging``.
+
+    The scores g are the logits, also if the network ends with a softmax, or has one output for two classes. The paper
+    has no label smoothing: in the shared model's loss, it gives each other label a share in proportion to n_k^γ. A loss
+    that pulls each score to a target, such as a squared error, is refused.
 
     Paper: Chen, Chao, On Bridging Generic and Personalized Federated Learning for Image Classification, 2022,
     https://arxiv.org/abs/2107.00778
@@ -76,14 +81,10 @@ def personal_heads(cohort: Cohort, x_P: Tensor) -> Tensor:
     return cohort.state.rows("head", torch.zeros_like(x_P))
 
 
-def balanced(net: Net, x_B: Tensor, y_B: Tensor, prior_K: Tensor) -> Tensor:
+def balanced(cohort: Cohort, gamma: float) -> RuleLoss | None:
     """The loss of the shared model."""
-    out_BK = net(x_B)
-    if out_BK.shape[1:] != prior_K.shape:
-        raise ConfigError(
-            f"FedRoD needs a model with exactly one score for each of the {len(prior_K)} classes."
-        )
-    return net.loss(out_BK + prior_K, y_B)
+    prior_CK = gamma * cohort.label_counts().clamp(min=ABSENT).log()
+    return loss(shifted_loss, Each(prior_CK), Each(prior_CK.softmax(1)), "FedRoD") if gamma else None
 
 
 def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
@@ -94,7 +95,7 @@ def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
 
 def two_heads_update(cohort: Cohort, x_P: Tensor, gamma: float) -> Tensor:
     """Train the shared model and the personal heads; returns the change of the shared model, [C, P]."""
-    shared = loss(balanced, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()))
+    shared = balanced(cohort, gamma)
     personal = loss(of_head, cohort.head_names)
     h_CP = personal_heads(cohort, x_P)
     w_CP = x_P.expand(len(cohort), -1).clone()

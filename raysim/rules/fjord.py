@@ -84,10 +84,8 @@ def ordered_dropout(net: Net, x_B: Tensor, y_B: Tensor, chances: dict[str, Tenso
     if not distil:
         return net.loss(part(x_B), y_B)
     out_BK = net(x_B)
-    if y_B.is_floating_point() or y_B.dim() != 1 or out_BK[0].numel() < 2:
-        raise ConfigError(
-            "FjORD.distil needs one label for each example, and a score for each class. Set it to False."
-        )
-    teacher_BK = out_BK.detach().log_softmax(1)
-    divergence_B = (teacher_BK.exp() * (teacher_BK - part(x_B).log_softmax(1))).sum(1)
+    if y_B.is_floating_point() or y_B.dim() != 1:
+        raise ConfigError("FjORD.distil needs one class for each example, as an integer. Set it to False.")
+    teacher_BK = net.scores.logits(out_BK.detach()).log_softmax(1)
+    divergence_B = (teacher_BK.exp() * (teacher_BK - net.scores.logits(part(x_B)).log_softmax(1))).sum(1)
     return net.loss(out_BK, y_B) + divergence_B

@@ -10,10 +10,13 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.kinds import ModelWithKinds, Width, widths_of
+from raysim.core.kinds import Kind, ModelWithKinds, Width, widths_of
+from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.rule_loss import Each, RuleLoss, loss
+from raysim.network.running_statistics import row_of
+from raysim.network.scores import Scores
 from raysim.network.view import Net
 from raysim.rules.averaging import Weighted, Weighting
 
@@ -23,8 +26,14 @@ class HeteroFL(Weighted):
     """HeteroFL: under the model ``Widths``, each weight becomes the mean over the clients who hold it.
 
     In training, a client at rate r divides the outputs of its narrow layers by r, so that they suit the whole network.
+    It is measured and returned as it trains: with the weights and biases of these layers divided by r.
     For the paper's static batch normalisation, set ``Evaluation.statistics`` to "reestimated". With one width and
     without ``by_label``, this is ``Averaging``.
+
+    Three things differ from the authors' code. Their group normalisation has four groups at every width; here groups
+    keep their size where they can, so a narrow layer has fewer. Their mask of absent labels is in the network, so it
+    serves clients' tests too; here it is ``by_label``, off by default and for training alone. And they clip each
+    step's gradient to the length 1; for that, set ``Local.clip_norm`` to 1.
 
     Paper: Diao, Ding, Tarokh, HeteroFL: Computation and Communication Efficient Federated Learning for Heterogeneous
     Clients, 2021, https://arxiv.org/abs/2010.01264
@@ -72,6 +81,16 @@ class HeteroFL(Weighted):
         """The clients' trained models."""
         return cohort.train(server.x_P, loss=self._loss(cohort))
 
+    def weight_factors(self, kind: Kind) -> Tensor | None:
+        """1 / r for the weights and biases of the narrow layers, and 1 for all else."""
+        if not self.scaler or not isinstance(kind, Width) or kind.rate == 1:
+            return None
+        parts = [
+            torch.full((t.numel(),), 1 / kind.rate if _is_narrow(name, kind) else 1.0)
+            for name, t in row_of(kind.module).items()
+        ]
+        return torch.cat(parts)
+
     def narrow_update(self, cohort: Cohort, x_P: Tensor) -> Tensor:
         """Return each client's update, [C, P]."""
         return cohort.update(x_P, loss=self._loss(cohort))
@@ -90,14 +109,28 @@ class HeteroFL(Weighted):
     def _loss(self, cohort: Cohort) -> RuleLoss | None:
         widths = widths_of(cohort.kinds)
         width = widths[cohort.kind] if widths and self.scaler and widths[cohort.kind].rate < 1 else None
-        lacks = Each(cohort.label_counts() == 0) if self.by_label else None
-        return loss(scaled_loss, width, lacks) if width or lacks else None
+        has_CK = cohort.label_counts() > 0 if self.by_label else None
+        if has_CK is None:
+            return loss(scaled_loss, width, None, []) if width else None
+        if cohort.classes < 2:
+            raise ConfigError("HeteroFL.by_label needs a row of the head for each class. Leave it out.")
+        return loss(scaled_loss, width, Each(has_CK), cohort.head_names)
 
 
-def scaled_loss(net: Net, x_B: Tensor, y_B: Tensor, width: Width | None, lacks_K: Tensor | None) -> Tensor:
-    """Return each example's loss, [B]. Dividing a layer's weight and bias divides its outputs."""
+def scaled_loss(
+    net: Net, x_B: Tensor, y_B: Tensor, width: Width | None, has_K: Tensor | None, head: list[str]
+) -> Tensor:
+    """Return each example's loss, [B]. Dividing or masking a layer's weight and bias does the same to its outputs."""
+    parameters = net.parameters
     if width is not None:
-        narrow = {name: p for name, p in net.parameters.items() if name.rpartition(".")[0] in width.hidden}
-        net = net.with_parameters({name: p / width.rate for name, p in narrow.items()})
-    out_BK = net(x_B)
-    return net.loss(out_BK if lacks_K is None else out_BK.masked_fill(lacks_K, 0), y_B)
+        net = net.with_parameters({n: p / width.rate for n, p in parameters.items() if _is_narrow(n, width)})
+    if has_K is None:
+        return net.loss(net(x_B), y_B)
+    if net.scores is Scores.LOGITS:
+        return net.loss(net(x_B).masked_fill(~has_K, 0), y_B)
+    masked = {name: (parameters[name].movedim(0, -1) * has_K).movedim(-1, 0) for name in head}
+    return net.loss(net.with_parameters(masked)(x_B), y_B)
+
+
+def _is_narrow(parameter: str, width: Width) -> bool:
+    return parameter.rpartition(".")[0] in width.hidden

@@ -25,9 +25,9 @@ class MOON(Weighted):
     y_i = local training from x on f_i - μ log softmax([cos(z, z_shared), cos(z, z_previous)] / τ)_0;
     Δ = Σ_i w_i (y_i - x);  x ← x + Δ, or a step of the server optimiser along it.
 
-    z are the inputs of the network's last linear layer, so the paper's projection head is part of your model. The two
-    other models are frozen, in evaluation mode, and a step takes 5/3 of the time. When a client first takes part, its
-    previous model is x, and the term is the constant μ log 2.
+    z are the inputs of the network's last linear layer, before any dropout in front of it. So the paper's projection
+    head is part of your model. The two other models are frozen, in evaluation mode, and a step takes 5/3 of the time.
+    When a client first takes part, its previous model is x, and the term is the constant μ log 2.
 
     Paper: Li, He, Song, Model-Contrastive Federated Learning, 2021, https://arxiv.org/abs/2103.16257
 
@@ -67,7 +67,7 @@ def contrastive(
     net: Net, x_B: Tensor, y_B: Tensor, shared: Net, previous: Net, mu: float, temperature: float
 ) -> Tensor:
     """Return the loss of each example, [B]."""
-    z_BD, out_BK = net.features_and_outputs(x_B)
+    z_BD, out_BK = net.features_and_outputs(x_B, before_dropout=True)
     # For two models, -log softmax is the softplus of the difference of the cosines.
     away_BD = _direction(previous.features(x_B)) - _direction(shared.features(x_B))
     difference_B = (_direction(z_BD) * away_BD).sum(1)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+from collections.abc import Callable
 from dataclasses import replace
 
 import numpy as np
@@ -12,8 +14,10 @@ from raysim.channel.clients import Clients
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Fleet
 from raysim.clock.round_clock import RoundClock, Span
+from raysim.core.kinds import Kind
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.traits import trait
 from raysim.engine.cohort import Cohort
 from raysim.engine.work import Work
 from raysim.runtime.prepare import Prepared
@@ -64,7 +68,12 @@ class Candidates:
         )
         # A rule with its own downlink keeps all clients up to date, and counts the bits for that itself.
         model = Message(server.x_P, bits=0) if ready.simulation.rule.own_downlink else server.x_P
-        loss_C = asked.rows(candidate_loss, model, width=1)[:, 0].double().numpy()
+        factors = trait(ready.simulation.rule, "weight_factors") if ready.kinds else None
+        loss_C = (
+            asked.rows(functools.partial(candidate_loss, factors=factors), model, width=1)[:, 0]
+            .double()
+            .numpy()
+        )
         self.server = replace(
             server, state=replace(server.state, downlink=asked.skipped(server).state.downlink)
         )
@@ -131,6 +140,7 @@ class Candidates:
         self.server = replace(self.server, state=replace(self.server.state, clock=clock.state))
 
 
-def candidate_loss(cohort: Cohort, x_P: Tensor) -> Tensor:
-    """Return each client's loss on all of its examples, [C, 1]."""
-    return cohort.loss(x_P).unsqueeze(1)
+def candidate_loss(cohort: Cohort, x_P: Tensor, factors: Callable[[Kind], Tensor | None] | None) -> Tensor:
+    """Return each client's loss on all of its examples, [C, 1], with its kind's ``Rule.weight_factors``."""
+    factor_P = factors(cohort.kinds[cohort.kind]) if factors and cohort.kinds else None
+    return cohort.loss(x_P if factor_P is None else x_P * factor_P.to(x_P.device)).unsqueeze(1)

@@ -30,7 +30,8 @@ def losses(
     plan = ready.planned(ids, server.round)
     if ended:
         plan = plan.after(server.round)
-    reports = ask(fleet, Exchange(training_loss, (server.x_P,), plan, "none", measure=True)).reports
+    shared = server.x_P, dict(server.state.kinds)
+    reports = ask(fleet, Exchange(training_loss, shared, plan, "none", measure=True)).reports
     return reports["loss"][np.argsort(plan.ids_C)][place_C]
 
 

@@ -18,6 +18,7 @@ from raysim.channel.exchange import Exchange, Partial, ask
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
 from raysim.core.server import PersonalState, Server
+from raysim.core.traits import trait
 from raysim.engine.file_array import LazyArray
 from raysim.engine.kinds import SERVER
 from raysim.engine.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VALIDATION, named_sets, tested
@@ -28,7 +29,13 @@ from raysim.evaluation.batch_statistics import layers_in_order, moments, set_sta
 from raysim.evaluation.client_names import client_names
 from raysim.evaluation.client_numbers import ClientNumbers, by_client, diverged, of_model, tell_undefined
 from raysim.evaluation.evaluation import Evaluation
-from raysim.evaluation.kind_models import OF_CLIENTS, statistics_name, with_own_statistics
+from raysim.evaluation.kind_models import (
+    OF_CLIENTS,
+    factors_name,
+    model_of_kind,
+    statistics_name,
+    without_statistics,
+)
 from raysim.evaluation.label_skew import label_skew
 from raysim.evaluation.metric import needs_outputs
 from raysim.network.function import FEW, NetworkFunction
@@ -47,6 +54,7 @@ if TYPE_CHECKING:
 RETRIES = 3
 MODELS = ("server", "own", "tuned")  # from least to most personal
 CLIENT = "client"  # the most personal model that is measured
+AVERAGED = "statistics"  # the entry of ServerState.replaced
 MIXED_STATISTICS = (
     "The running statistics of batch normalisation are averaged over different widths, and may suit none of "
     "them. Set evaluation.statistics to 'reestimated', which measures those of each width."
@@ -92,22 +100,38 @@ class Evaluator:
     def with_layers(self, server: Server) -> Server:
         """The server with the mean of the clients' personal layers or with their kinds, which complete its model."""
         if self.ready.kinds:
-            return _with_kinds(server, {OF_CLIENTS: torch.from_numpy(self.ready.kinds.kind_N)})
+            return _with_kinds(server, self._of_kinds)
         layers = self.ready.layout
         if not isinstance(layers, PersonalLayers):
             return server
         personal = PersonalState(self._mean(own_layers, uniform=True), layers.own_K.cpu())
         return dataclasses.replace(server, state=dataclasses.replace(server.state, personal=personal))
 
+    @functools.cached_property
+    def _of_kinds(self) -> dict[str, Tensor]:
+        """The entries of ``ServerState.kinds`` that hold for the whole run."""
+        kinds = self.ready.kinds
+        assert kinds is not None
+        factors = map(trait(self.ready.simulation.rule, "weight_factors"), kinds)
+        entries = {factors_name(g): factor_K for g, factor_K in enumerate(factors) if factor_K is not None}
+        return entries | {OF_CLIENTS: torch.from_numpy(kinds.kind_N)}
+
     def with_statistics(self, server: Server) -> Server:
-        """The server with running statistics of all training examples, if ``Evaluation.statistics`` asks for them."""
+        """The server with running statistics of all training examples, if ``Evaluation.statistics`` asks for them.
+
+        They are for results and checkpoints. The next round begins with ``before_evaluation(server)``.
+        """
         ready = self.ready
         if self.settings.statistics == "averaged" or not ready.statistics:
             return server
+        server = before_evaluation(server)
+        replaced = {AVERAGED: server.x_P[-ready.statistics :].clone()}
+        server = dataclasses.replace(server, state=dataclasses.replace(server.state, replaced=replaced))
         x_P = self._reestimated(ready.network, whole_model(server).clone(), server.round, SERVER)
         for kind, network in self._normalising_kinds.items():
             assert ready.kinds is not None
-            x_K = self._reestimated(network, ready.kinds.cut(x_P, kind), server.round, kind)
+            x_K = model_of_kind(ready.kinds.cut(x_P, kind), server, kind)
+            x_K = self._reestimated(network, x_K, server.round, kind)
             server = _with_kinds(server, {statistics_name(kind): x_K[-network.statistics :].clone()})
         return server.at(ready.layout.shared(x_P))
 
@@ -206,7 +230,7 @@ class Evaluator:
         """The columns of each kind's part of the server's model on the test set."""
         row = {}
         for g, kind in enumerate(self.ready.kinds or ()):
-            x_K = with_own_statistics(server.x_P[kind.columns_K], server, g)
+            x_K = model_of_kind(server.x_P[kind.columns_K], server, g)
             found = self._of_kind(server.at(server.x_P.index_copy(0, kind.columns_K, x_K)), g)
             row |= {f"kind{g}_{name}": value for name, value in found.items() if name not in self._left_out}
         return row
@@ -369,6 +393,16 @@ class Evaluator:
         if skew_N is not None:
             facts["label_skew"] = skew_N[ids_C]
         return pd.DataFrame(facts | {column.column: column.value_C for column in numbers})
+
+
+def before_evaluation(server: Server) -> Server:
+    """Return the server as the last round left it, without the statistics that an evaluation has estimated since."""
+    averaged_S = server.state.replaced.get(AVERAGED)
+    if averaged_S is None:
+        return server
+    state = dataclasses.replace(server.state, replaced={}, kinds=without_statistics(server.state.kinds))
+    x_P = torch.cat([server.x_P[: -len(averaged_S)], averaged_S])
+    return dataclasses.replace(server, x_P=x_P, state=state)
 
 
 def _with_kinds(server: Server, entries: Mapping[str, Tensor]) -> Server:

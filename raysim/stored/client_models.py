@@ -20,7 +20,7 @@ from raysim.engine.cohort import Cohort
 from raysim.engine.kind_rows import stored_name
 from raysim.engine.kinds import Kinds
 from raysim.engine.personal_layers import ROWS, whole_model
-from raysim.evaluation.kind_models import with_own_statistics
+from raysim.evaluation.kind_models import model_of_kind
 from raysim.rule import Rule, predicts
 from raysim.stored import checkpoint, storage
 
@@ -91,7 +91,7 @@ def read_states(
 def seen_by(server: Server, kinds: Kinds, kind: int) -> Server:
     """Return the server with only a kind's columns of its models."""
     own = Server.of(*cut(server.parts(), kinds, kind))
-    return own.at(with_own_statistics(own.x_P, server, kind))
+    return own.at(model_of_kind(own.x_P, server, kind))
 
 
 def read_client_model(
