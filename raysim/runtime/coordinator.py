@@ -40,7 +40,7 @@ from raysim.runtime.actors.local_fleet import HostLost, NoHosts, RunFleet
 from raysim.runtime.asynchronous import AsynchronousRounds
 from raysim.runtime.checkpoint_timer import CheckpointTimer
 from raysim.runtime.cohort_table import cohort_table, losses
-from raysim.runtime.evaluating import require_apart
+from raysim.runtime.evaluating import before_evaluation, require_apart
 from raysim.runtime.events import EventLog
 from raysim.runtime.examples_seen import examples_seen
 from raysim.runtime.folder.run_folder import RunRecord
@@ -244,7 +244,7 @@ class Coordinator:
         """Choose the next round's clients and run the rule, with the measurements that need the server before it."""
         begin = time.perf_counter()
         vectors.release()
-        server = self.server
+        server = before_evaluation(self.server)
         with self._seeded(server.round, "cohort"):
             clients = self.clients()
         if not self.is_evaluated(server.round + 1):
@@ -271,12 +271,12 @@ class Coordinator:
             server: the server before the round; None for the coordinator's own.
             plan: the cohort and its blocks, if they are known; such a round takes no simulated time.
         """
-        server = server or self.server
+        server = before_evaluation(server or self.server)
         return self.rounds.next(server) if plan is None else self.rounds.clients(plan, server)
 
     def step(self, server: Server | None = None, clients: Clients | Arrivals | None = None) -> Server:
         """Return the server after one more round, without counting, evaluating or writing anything."""
-        server = server or self.server
+        server = before_evaluation(server or self.server)
         clients = clients or self.clients(server)
         if isinstance(clients, Clients) and not clients.number:  # a skipped round
             after = self.rounds.skipped(clients, server, self._run_rule)
@@ -302,10 +302,11 @@ class Coordinator:
         probes = [p for p in self.simulation.probes if p.after == after]
         if not probes:
             return {}
+        server = before_evaluation(self.server)
         if isinstance(clients, Arrivals):  # the few that arrived are the fast ones, and cannot be asked again
-            clients = self.rounds.clients(self.ready.plan(clients.round), self.server, recording=False)
+            clients = self.rounds.clients(self.ready.plan(clients.round), server, recording=False)
         with self._seeded(clients.round, f"probes {after}"):
-            return measure(probes, clients, self.simulation.rule, self.server)
+            return measure(probes, clients, self.simulation.rule, server)
 
     def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> Verdict:
         """Decide whether a round counts, and if so continue from the server after it."""
