@@ -1,8 +1,10 @@
-"""Laws that every rule must keep, as functions over a rule; ``tests/rules/test_laws.py`` runs them over the folder."""
+"""Laws that every rule must keep, as functions over a rule; the tests in ``tests/rules`` run them over the folder."""
 
+import contextlib
 import itertools
 
 import numpy as np
+import pytest
 import ray
 import torch
 
@@ -11,6 +13,7 @@ from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.server import Server
 from raysim.engine.host import Host
+from raysim.engine.measured_sets import CLIENTS_TEST
 from raysim.runtime.actors.actor_pool import ActorPool
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.actors.ray_fleet import RayFleet
@@ -169,3 +172,75 @@ def relabelled(rule, local, order):
         rule=rule,
         rounds=4,
     )
+
+
+# ---- measuring ---------------------------------------------------------------------------------------------------
+
+
+def parameters_of(result, clients):
+    """The trained parameters of the server's network and of these clients', without running statistics."""
+    nets = []
+    for client in ("server", *clients):
+        try:
+            nets.append(result.model(client=client))
+        except rs.ConfigError as error:
+            assert "no model of its own" in str(error)  # noqa: PT017
+    return [torch.nn.utils.parameters_to_vector(net.parameters()).detach() for net in nets]
+
+
+def accepted_probes(sim):
+    """The built-in probes that an experiment can run with."""
+    for probe in (spec.examples(cls)[0] for cls in spec.classes(rs.probes.Probe).values()):
+        with contextlib.suppress(rs.ConfigError):
+            sim.replaced(probes=[probe], rounds=1).run(None)
+            yield probe
+
+
+def assert_measuring_changes_no_weight(sim, folder):
+    """A run that measures next to nothing, and one that measures all in every round and is stopped and resumed."""
+    clients = range(sim.partition.clients)
+    seldom = sim.replaced({"evaluation.models": ["server"]}, evaluate_every=sim.rounds)
+    expected = seldom.run(folder / "seldom")
+    often = sim.replaced(evaluate_every=1, record="clients", probes=list(accepted_probes(sim)))
+    often.replaced(rounds=2).run(folder / "often")
+    results = [rs.resume(folder / "often", often)]
+    assert torch.equal(results[0].x_P, expected.x_P)  # with the running statistics
+    if sim.evaluation.statistics == "reestimated":
+        results.append(seldom.replaced({"evaluation.statistics": "averaged"}).run(folder / "averaged"))
+    wanted = parameters_of(expected, clients)
+    assert expected.status == "finished"
+    for result in results:
+        torch.testing.assert_close(parameters_of(result, clients), wanted, rtol=0, atol=0)
+
+
+def examples_of(sim, part=None):
+    """Each client's inputs and targets, for training or of a held-out part."""
+    data, shards = sim.load()
+    ends = itertools.pairwise((shards.held[part] if part else shards).start_N)
+    return [(torch.tensor(data.x_train[a:b]), torch.tensor(data.y_train[a:b])) for a, b in ends]
+
+
+@torch.no_grad()
+def assert_measured_networks_are_returned(sim, folder, loss=torch.nn.functional.cross_entropy):
+    """Plain PyTorch on the networks of the stored result gives the losses that the run reported last."""
+    with torch.enable_grad():
+        sim.run(folder)
+    result = rs.Result.read(folder, sim)
+    data = sim.load()[0]
+    test = torch.tensor(data.x_test), torch.tensor(data.y_test)
+    last = result.metrics.iloc[-1]
+    table = result.clients.query(f"round == {sim.rounds}")
+
+    def check(reported, net, x, y):
+        assert reported == pytest.approx(loss(net(x), y).item(), rel=1e-4, abs=1e-5)
+
+    server = result.model(client="server")
+    check(last["loss"], server, *test)
+    for client, share in enumerate(examples_of(sim, CLIENTS_TEST)):
+        row = table.iloc[client]
+        check(row["server_loss"], server, *share)
+        check(row["tuned_loss"], result.model(client=client, tuned=True), *share)
+        if "own_loss" in row:
+            check(row["own_loss"], result.model(client=client), *share)
+        if result.kinds and not sim.rule.personal and not sim.rule.own_models:
+            check(last[f"kind{result.kinds[client]}_loss"], result.model(client=client), *test)

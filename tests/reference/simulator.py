@@ -438,6 +438,7 @@ class Simulator:
         self.measure()
         while self.round < self.sim.rounds:
             self.poison(self.round)
+            self.x = self.trained_x
             if self.rule.waits:
                 notes = self.one_round()
                 self.round += 1
@@ -506,6 +507,7 @@ class Simulator:
 
     def measure(self, **notes):
         """Add a row of metrics and a table of clients."""
+        self.trained_x = self.x  # the next round begins here, whatever is measured
         if self.sim.evaluation.statistics == "reestimated":
             everything = torch.cat([c.share.x for c in self.clients])
             self.x = self.network.with_statistics(self.model(), everything)[~self.own]
