@@ -246,7 +246,7 @@ class Coordinator:
         vectors.release()
         server = before_evaluation(self.server)
         with self._seeded(server.round, "cohort"):
-            clients = self.clients()
+            clients = self.clients(server)
         if not self.is_evaluated(server.round + 1):
             self.rounds.defer_model(clients)
         loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
