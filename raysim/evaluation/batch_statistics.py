@@ -14,6 +14,9 @@ from raysim.engine.measured_sets import CHUNK
 from raysim.network.function import FEW, NetworkFunction
 from raysim.network.running_statistics import PARTS
 
+FAR = 30
+"""Standard deviations between the old mean and the new one, from which the variance loses too many digits."""
+
 
 def layers_in_order(network: NetworkFunction, x_P: Tensor, x_n: Tensor) -> list[str]:
     """Return the names of the layers with running statistics, in the order of their calls.
@@ -58,8 +61,8 @@ def moments(cohort: Cohort, x_P: Tensor, layer: str) -> Tensor:
     return torch.stack([part.mean(0) for part in seen_n2F.split(sizes)]).float()
 
 
-def set_statistics(network: NetworkFunction, x_P: Tensor, layer: str, moment_2F: Tensor) -> None:
-    """Write a layer's new statistics into a model.
+def set_statistics(network: NetworkFunction, x_P: Tensor, layer: str, moment_2F: Tensor) -> bool:
+    """Write a layer's new statistics into a model, and return whether the old mean was near enough for float32.
 
     Args:
         network: the network as a function.
@@ -73,3 +76,4 @@ def set_statistics(network: NetworkFunction, x_P: Tensor, layer: str, moment_2F:
     within = network.running.normalises_examples(layer)
     var_F.copy_(square_F if within else (square_F - off_F.square()).clamp_(min=0))
     mean_F.add_(off_F)
+    return within or not (off_F.square() > FAR**2 * (var_F + 1e-5)).any()  # torch adds this ε

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -14,6 +15,7 @@ from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.rule_loss import Each, RuleLoss, loss
+from raysim.network.view import Net
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.label_shifts import shifted_loss
 
@@ -74,10 +76,14 @@ def calibrated_update(cohort: Cohort, x_P: Tensor, tau: float) -> Tensor:
     return cohort.update(x_P, loss=_loss_of(cohort, tau))
 
 
-def _loss_of(cohort: Cohort, tau: float) -> RuleLoss | None:
-    count_CK = cohort.label_counts()
+def _loss_of(cohort: Cohort, tau: float) -> RuleLoss:
+    margin_CK = tau * cohort.label_counts().clamp(min=MISSING) ** -0.25
+    return loss(functools.partial(calibrated, tau), Each(margin_CK))
+
+
+def calibrated(tau: float, net: Net, x_B: Tensor, y_B: Tensor, margin_K: Tensor) -> Tensor:
+    """Return the loss of each example, [B]."""
     if not tau:
-        return None
-    margin_CK = tau * count_CK.clamp(min=MISSING) ** -0.25
-    has_CK = count_CK.clamp(max=1)
-    return loss(shifted_loss, Each(-margin_CK), Each(has_CK / has_CK.sum(1, keepdim=True)), "FedLC")
+        return net.loss(net(x_B), y_B)
+    has_K = margin_K < 2 * tau  # that of a single example is τ
+    return shifted_loss(net, x_B, y_B, -margin_K, has_K / has_K.sum(), "FedLC")

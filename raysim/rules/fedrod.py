@@ -14,7 +14,7 @@ from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.rule_loss import Each, RuleLoss, loss
+from raysim.engine.rule_loss import Each, loss
 from raysim.engine.single_steps import single_steps
 from raysim.network.view import Net
 from raysim.rules.averaging import Weighted, Weighting
@@ -81,10 +81,11 @@ def personal_heads(cohort: Cohort, x_P: Tensor) -> Tensor:
     return cohort.state.rows("head", torch.zeros_like(x_P))
 
 
-def balanced(cohort: Cohort, gamma: float) -> RuleLoss | None:
+def balanced(net: Net, x_B: Tensor, y_B: Tensor, prior_K: Tensor, gamma: float) -> Tensor:
     """The loss of the shared model."""
-    prior_CK = gamma * cohort.label_counts().clamp(min=ABSENT).log()
-    return loss(shifted_loss, Each(prior_CK), Each(prior_CK.softmax(1)), "FedRoD") if gamma else None
+    if not gamma:
+        return net.loss(net(x_B), y_B)
+    return shifted_loss(net, x_B, y_B, prior_K, prior_K.softmax(0), "FedRoD")
 
 
 def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
@@ -95,7 +96,7 @@ def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
 
 def two_heads_update(cohort: Cohort, x_P: Tensor, gamma: float) -> Tensor:
     """Train the shared model and the personal heads; returns the change of the shared model, [C, P]."""
-    shared = balanced(cohort, gamma)
+    shared = loss(balanced, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()), gamma)
     personal = loss(of_head, cohort.head_names)
     h_CP = personal_heads(cohort, x_P)
     w_CP = x_P.expand(len(cohort), -1).clone()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, ClassVar
@@ -109,26 +110,26 @@ class HeteroFL(Weighted):
     def _loss(self, cohort: Cohort) -> RuleLoss | None:
         widths = widths_of(cohort.kinds)
         width = widths[cohort.kind] if widths and self.scaler and widths[cohort.kind].rate < 1 else None
-        has_CK = cohort.label_counts() > 0 if self.by_label else None
-        if has_CK is None:
-            return loss(scaled_loss, width, None, []) if width else None
+        if not self.by_label:
+            return loss(functools.partial(scaled_loss, []), width, None) if width else None
+        lacks_CK = cohort.label_counts() == 0
         if cohort.classes < 2:
             raise ConfigError("HeteroFL.by_label needs a row of the head for each class. Leave it out.")
-        return loss(scaled_loss, width, Each(has_CK), cohort.head_names)
+        return loss(functools.partial(scaled_loss, cohort.head_names), width, Each(lacks_CK))
 
 
 def scaled_loss(
-    net: Net, x_B: Tensor, y_B: Tensor, width: Width | None, has_K: Tensor | None, head: list[str]
+    head: list[str], net: Net, x_B: Tensor, y_B: Tensor, width: Width | None, lacks_K: Tensor | None
 ) -> Tensor:
     """Return each example's loss, [B]. Dividing or masking a layer's weight and bias does the same to its outputs."""
     parameters = net.parameters
     if width is not None:
         net = net.with_parameters({n: p / width.rate for n, p in parameters.items() if _is_narrow(n, width)})
-    if has_K is None:
+    if lacks_K is None:
         return net.loss(net(x_B), y_B)
     if net.scores is Scores.LOGITS:
-        return net.loss(net(x_B).masked_fill(~has_K, 0), y_B)
-    masked = {name: (parameters[name].movedim(0, -1) * has_K).movedim(-1, 0) for name in head}
+        return net.loss(net(x_B).masked_fill(lacks_K, 0), y_B)
+    masked = {name: (parameters[name].movedim(0, -1) * ~lacks_K).movedim(-1, 0) for name in head}
     return net.loss(net.with_parameters(masked)(x_B), y_B)
 
 

@@ -47,9 +47,9 @@ def shifted_loss(net: Net, x_B: Tensor, y_B: Tensor, shift_K: Tensor, share_K: T
     sure_BK = torch.where(is_label_BK, SURE, -SURE)
     target_BK = -torch.func.grad(lambda logit_BK: loss_of(logit_BK, y_B).sum())(sure_BK)
     surplus_BK = torch.where(is_label_BK, 0, target_BK * (1 - K * share_K))
-    # For a label without a share, the two terms cancel up to rounding, which Adam would amplify.
-    constant_BK = logit_BK.detach().amax(1, keepdim=True) - 2 * SURE
-    logit_BK = torch.where(share_K > 1e-12, logit_BK, constant_BK)
+    # For a label without a share or a probability, the two terms cancel up to rounding, which Adam would amplify.
+    least_B1 = logit_BK.detach().amax(1, keepdim=True) - 2 * SURE
+    logit_BK = torch.where(share_K > 1e-12, logit_BK, logit_BK.maximum(least_B1))
     return loss_of(logit_BK, y_B) + (surplus_BK * logit_BK.log_softmax(1)).sum(1)
 
 

@@ -152,7 +152,10 @@ class Evaluator:
         few = as_tensor(self.ready.setup.dataset.x_train[:FEW])
         for layer in layers_in_order(network, x_P, few):
             if kind != SERVER or f"{layer}.{VARIANCE}".lstrip(".") in self.ready.layout.names:
-                set_statistics(network, x_P, layer, self._mean(moments, x_P, layer, done=done, kind=kind))
+                for _ in range(2):  # a second pass begins at the right mean
+                    moment_2F = self._mean(moments, x_P, layer, done=done, kind=kind)
+                    if set_statistics(network, x_P, layer, moment_2F):
+                        break
         return x_P
 
     def _mean(

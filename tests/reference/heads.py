@@ -6,6 +6,8 @@ from types import SimpleNamespace
 
 import torch
 
+from tests.reference.losses import shifted
+
 
 def _phase(w, c, x, moved, batches, name):
     """A whole model after steps that move only some of its numbers, with an optimiser of their own."""
@@ -62,7 +64,7 @@ def FedRoD(w, rule):
 
     def work(c):
         prior = rule.gamma * c.share.y.bincount(minlength=3).double().clamp(min=1e-30).log()
-        balanced = _with_loss(w, lambda out, y: w.network.loss(out + prior, y))
+        balanced = _with_loss(w, shifted(w.sim.loss, w.network.loss, prior, prior.softmax(0)))
         shared = x
         own = c.kept.get("head", torch.zeros_like(x))
         steps = [w.new_steps(), w.new_steps()]

@@ -19,6 +19,15 @@ def loss_of(sim, labels):
     return _of_classes(sim.loss, labels)
 
 
+def shifted(loss, plain, shift, share):
+    """The loss ``plain`` of shifted scores. Smoothing gives each other label its ``share``, in place of 1 / K."""
+    if not isinstance(loss, L.LabelSmoothing):
+        return lambda out, y: plain(out + shift, y)
+    s, K = loss.smoothing, len(share)
+    target = lambda y: torch.where(torch.eye(K, dtype=torch.bool)[y], 1 - s + s / K, s * share)
+    return lambda out, y: -(target(y) * (out + shift).log_softmax(1)).sum(1)
+
+
 def _of_numbers(loss):
     if isinstance(loss, L.Huber):
         far = lambda e: loss.delta * (e - loss.delta / 2)

@@ -5,6 +5,7 @@ from fractions import Fraction
 
 import torch
 
+from tests.reference.losses import shifted
 from tests.reference.network import Network
 
 
@@ -55,7 +56,9 @@ def FedLC(w, rule):
 
     def work(c):
         counts = torch.tensor([int((c.share.y == k).sum()) or 1e-8 for k in range(3)], dtype=torch.float64)
-        return [trained_on(w, c, x, lambda _, z, out, y: plain(out - rule.tau / counts**0.25, y)) - x]
+        has = (counts >= 1).double()
+        calibrated = shifted(w.sim.loss, plain, -rule.tau / counts**0.25, has / has.sum())
+        return [trained_on(w, c, x, lambda _, z, out, y: calibrated(out, y)) - x]
 
     w.server_step(rule.server, w.mean(w.exchange(work), rule.weighting))
 
