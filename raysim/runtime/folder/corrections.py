@@ -54,6 +54,7 @@ from raysim.runtime.folder.name_corrections import wrong_matches_in_fifth
 from raysim.runtime.folder.own_corrections import wrong_own_code_in_fifth
 from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
 from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_fourth
+from raysim.runtime.folder.rule_corrections import wrong_rules_in_fifth
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import Origin
 
@@ -110,6 +111,7 @@ def wrong_in_fifth(ready: Prepared) -> Iterator[str]:
     """Yield what the fifth release and those before it got wrong in an experiment. Audits find wrong networks."""
     yield from wrong_own_code_in_fifth(ready)
     yield from wrong_matches_in_fifth(ready)
+    yield from wrong_rules_in_fifth(ready)
 
 
 def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:
