@@ -13,7 +13,7 @@ import pytest
 
 import raysim as rs
 from tests.reference.covering import Covering
-from tests.reference.features import FEATURES, IMPOSSIBLE, KNOWN, experiment
+from tests.reference.features import FEATURES, IMPOSSIBLE, KNOWN, OWN_CODE, experiment
 from tests.reference.simulator import Simulator
 
 ROOT = Path(__file__).parents[2]
@@ -55,6 +55,19 @@ def described(choice):
 def test_as_the_plain_simulator(choice):
     sim, plain = experiment(choice), experiment({**choice, "form": "looped"})
     found = list(itertools.islice(differences(sim.run(None), Simulator(plain).run()), 5))
+    assert not found, f"{choice}\n" + "\n".join(found)
+
+
+IN_PLAIN_COPIES = [c for c in CHOICES if c["form"] not in OWN_CODE and c["clipping"] != "private"]
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("choice", IN_PLAIN_COPIES, ids=described)
+def test_in_plain_copies(choice):
+    looped = experiment({**choice, "form": "looped"})
+    result = looped.replaced({"execution.form": "own"}).run(None)
+    found = list(itertools.islice(differences(result, Simulator(looped).run()), 5))
     assert not found, f"{choice}\n" + "\n".join(found)
 
 
