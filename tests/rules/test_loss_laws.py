@@ -154,10 +154,10 @@ def test_a_rules_loss_has_an_effect_or_is_refused(name, task, before_head):
     assert distance(weights(sim), weights(sim.replaced(rule=without))) > 1e-4
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", OTHERS)
 def test_other_rules_differ_from_fedavg_wherever_they_do_under_cross_entropy(name, request):
-    """These never see the outputs, so in the sample each gets two tasks; --all-cases has all."""
+    """These never see the outputs, so in the sample each gets three tasks; --all-cases has all."""
     rule = OTHERS[name]
     local = laws.local_for(rule)
 

@@ -80,7 +80,7 @@ def without_figures(monkeypatch):
     monkeypatch.setattr(rs.Result, "save_figures", lambda self: [])
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("rule", RULES)
 def test_measuring_changes_no_weight(rule, tmp_path):
     laws.assert_measuring_changes_no_weight(experiment(rule), tmp_path)
@@ -99,7 +99,7 @@ def test_frozen_networks_do_not_use_the_statistics_of_an_evaluation(rule):
     assert torch.equal(sim.run(None).x_P, sim.replaced(evaluate_every=3).run(None).x_P)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("rule", RULES)
 def test_measured_networks_are_returned(rule, tmp_path):
     for statistics in ("averaged", "reestimated"):
