@@ -50,6 +50,7 @@ NAMES = {
     "lost_clients mime noloco refusals scaffnew scaffold slowmo special_cases tracking",
     "runtime": "device examples_seen launch log_lines",
     "runtime/actors": "late_actors",
+    "runtime/audit": "plain_copies",
     "runtime/cluster": "survey",
     "runtime/folder": "interruptions resuming",
     "selection": "costs draws own",

@@ -20,6 +20,8 @@ Checks before a run:
 Calling the network:
     function.py              NetworkFunction: the network as a pure function, which the engine calls
     view.py                  Net: one client's network for a rule's functions, with its features and its head
+    scores.py                whether outputs are logits or probabilities
+    undropped.py             features without the dropout before the head
     example_gradients.py     each example's gradient, from one backward pass for a batch
     batch.py                 one batch for each client of a stack
     packed_inputs.py         packs several inputs into one row per example

@@ -153,7 +153,7 @@ def test_large_gradients_are_neither_copied_nor_kept(monkeypatch):
         rounds=1,
         execution=rs.Execution(form="loop"),
     ).run(None)
-    assert used == [True] * 6
+    assert used == [True] * 8  # two steps are the audit's
 
 
 @pytest.mark.filterwarnings("ignore:.*batch of one example")

@@ -42,6 +42,8 @@ NO_PLACES = {
     "Table.sheet", "Table.text", "Layers.names", "TorchDataset.x", "TorchDataset.y", "Muon.matrices",
     "MuLoCoMuon.matrices", "ByLayer.names",
     "Backdoor.target", "TestSet.name", "TestSet.labels", "Hierarchical.groups", "Widths.layers",
+    "Backdoor.hostile", "Chosen.clients", "InnerProduct.hostile", "LabelFlip.hostile", "LittleIsEnough.hostile",
+    "Loaders.sizes", "Mimic.hostile", "Noise.hostile", "Scale.hostile", "SignFlip.hostile",
 }  # fmt: skip
 """Texts that name columns, layers and the like. A new field belongs here, or untrusted.py has to know it."""
 REFUSED_BY_NAME = {

@@ -1,6 +1,7 @@
 """What the user's own PyTorch code receives in the form "own" (``engine/forms/own.py``).
 
 modules.py    an ordinary module for each client, and its way back into a row
+plain_network.py  a network that is computed in such modules, for raysim's optimisers and for evaluation
 quick_copy.py copies plain networks without ``deepcopy``
 separate.py   a module for an evaluation function or a probe
 loader.py     a ``DataLoader`` over a client's examples

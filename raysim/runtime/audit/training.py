@@ -7,16 +7,14 @@ gradients by half.
 
 from __future__ import annotations
 
-import math
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 import torch
 from torch import Tensor
-from torch.optim.adam import adam
-from torch.optim.sgd import sgd
 
 from raysim.core.optimizer import Velocity
+from raysim.core.plugin import ConfigError
 from raysim.engine import global_generators
 from raysim.engine.batches import Batches
 from raysim.engine.forms import Form
@@ -29,11 +27,9 @@ from raysim.engine.stacks import out_of_memory
 from raysim.network.errors import first_line
 from raysim.network.function import DRAWN
 from raysim.network.plain_steps import PlainSteps, Step, is_in_half
-from raysim.optimizers import SGD, AdamW
+from raysim.runtime.audit.torch_optimizer import TorchOptimizer
 
 STEPS = 2
-MOVE, DECAY = 3e-3, 1e-4
-"""Shares of the parameters' length by which the first gradient and the weight decay move them."""
 SAME, SAME_IN_HALF = 5e-4, 5e-2
 """Relative difference between two updates of a parameter, or two losses, that is always rounding; in 16 bits."""
 NUDGE = 1e-5
@@ -46,74 +42,6 @@ def nudged(x_P: Tensor, share: float) -> Tensor:
     """Return a row whose numbers are changed by up to this share of their size."""
     factors = 1 + share * torch.arange(DRAWN, device=x_P.device).cos()
     return factors.repeat(-(-len(x_P) // DRAWN))[: len(x_P)].mul_(x_P)
-
-
-class _TorchOptimizer:
-    """SGD or AdamW by the functions of ``torch.optim``. Its classes would import the compiler, which takes a second.
-
-    Args:
-        like: the run's step if it is one of SGD; None for AdamW. The forms have other code for each kind of step.
-    """
-
-    def __init__(self, like: Velocity | None) -> None:
-        self._like = like
-        self.same: Any = None
-        """raysim's optimiser with the same settings, which the first gradient decides."""
-        self._state: dict[Tensor, list[Any]] = {}
-
-    def begin(self) -> None:
-        """Forget the state, and keep the settings."""
-        self._state.clear()
-
-    @torch.no_grad()
-    def step(self, parameters: list[Tensor]) -> None:
-        """Update those parameters that have a gradient."""
-        parameters = [p for p in parameters if p.grad is not None]
-        gradients = [p.grad for p in parameters if p.grad is not None]
-        same = self.same = self.same or self._settings(parameters, gradients)
-        shared = {"lr": same.lr, "weight_decay": same.weight_decay, "maximize": False, "foreach": False}
-        if self._like is None:
-            new = lambda p: [torch.zeros_like(p), torch.zeros_like(p), torch.zeros(())]
-            means, squares, counts = map(
-                list, zip(*(self._state.setdefault(p, new(p)) for p in parameters), strict=True)
-            )
-            adaptive = {"beta1": same.beta1, "beta2": same.beta2, "eps": same.eps, "amsgrad": False}
-            adam(
-                parameters,
-                gradients,
-                means,
-                squares,
-                [],
-                counts,
-                decoupled_weight_decay=True,
-                **adaptive,
-                **shared,
-            )
-            return
-        velocities: list[Any] = [self._state.get(p) for p in parameters]
-        sgd(
-            parameters,
-            gradients,
-            velocities,
-            momentum=same.momentum,
-            nesterov=same.nesterov,
-            dampening=0,
-            **shared,
-        )
-        self._state.update(zip(parameters, velocities, strict=True))
-
-    def _settings(self, parameters: list[Tensor], gradients: list[Tensor]) -> Any:
-        length, slope = (
-            float(torch.stack(torch._foreach_norm(each)).norm()) for each in (parameters, gradients)
-        )
-        # The gradient of a loss near zero is mostly rounding, which a larger step would magnify.
-        lr = min(MOVE * length / slope, 1.0) if length and slope else 1.0
-        if self._like is None:
-            # With this eps, a step is a smooth function of the gradient: as steep as that of SGD at most.
-            eps = max(slope, MOVE * length, 1e-3) / math.sqrt(sum(p.numel() for p in parameters))
-            return AdamW(lr * eps, beta1=0.5, beta2=0.9, eps=eps, weight_decay=DECAY / (lr * eps))
-        momentum, ahead, _, decay = self._like
-        return SGD(lr, 0.5 if momentum else 0.0, bool(momentum and ahead), DECAY / lr if decay else 0.0)
 
 
 class _End(NamedTuple):
@@ -142,7 +70,7 @@ class TrainingAudit:
         self._batches = _real_batches(host, ids_C, round)
         own = self._batches.part(len(ids_C) - 1, len(ids_C))
         self._steps = [Step(x_B.clone(), y_B.clone(), key) for x_B, y_B, key in client_by_client(own)]
-        self._optimizer = _TorchOptimizer(like)
+        self._optimizer = TorchOptimizer(like)
         self._in_half = False
 
     def find_fault(self, x_P: Tensor) -> str:
@@ -151,10 +79,8 @@ class TrainingAudit:
         Raises:
             StateChanged: the network changes a tensor that rows do not hold.
         """
-        # Batch normalisation would see copies of one example, and put out nothing but rounding.
-        if self._network.statistics and any(
-            len(x) > 1 and bool((x == x[0]).all()) for x, _, _ in self._steps
-        ):
+        are_copies = (len(x_B) > 1 and bool((x_B == x_B[0]).all()) for x_B, _, _ in self._steps)
+        if self._network.statistics and any(are_copies):  # normalised, they would be nothing but rounding
             return ""
         return self._fault_at(x_P) and self._fault_at(nudged(x_P, ELSEWHERE))
 
@@ -164,6 +90,8 @@ class TrainingAudit:
             return ""
         try:
             off_L = self._distances(expected, self._by_form(x_P))
+        except ConfigError:  # a refusal, which the run itself gives if it meets such a batch
+            return ""
         except Exception as error:  # PyTorch trained the network, so the form is the cause
             if out_of_memory(error):
                 raise
@@ -190,9 +118,8 @@ class TrainingAudit:
         # A parameter whose gradient is zero in theory has only the rounding of the others.
         share_L = torch.tensor([0, *network.sizes], device=x_P.device).div(network.P).sqrt()
         size_L = self._lengths(expected) + 0.1 * share_L * moved
-        start_L = self._lengths(
-            _End(x_P.new_tensor(10.0), x_P)
-        )  # a small loss is a difference of large logits
+        # A small loss is a difference of large logits.
+        start_L = self._lengths(_End(x_P.new_tensor(10.0), x_P))
         return (SAME_IN_HALF if self._in_half else SAME) * size_L + 1e-6 * start_L + 1e-7
 
     def _lengths(self, end: _End) -> Tensor:
@@ -208,16 +135,13 @@ class TrainingAudit:
         module, tensors = modules.new(x_P)
         self._network.running.follow(module)
         plain = PlainSteps(module, self._network)
-        self._optimizer.begin()
-        try:
-            with torch.enable_grad(), global_generators.seeded("audit"):
-                losses = [self._take_step(plain, step, tensors) for step in self._steps]
-        except Exception as error:  # a user's network may raise anything
-            if out_of_memory(error):
-                raise
-            return None
-        finally:
-            self._optimizer.begin()
+        losses = []
+        with torch.enable_grad(), global_generators.seeded("audit"), self._optimizer.new_state():
+            for step in self._steps:
+                loss = self._gradient(plain, step)
+                if loss is None or not self._optimizer.step(tensors):
+                    return None
+                losses.append(loss)
         modules.check_gradients(module)
         module.zero_grad()
         modules.check_rest(module)
@@ -226,16 +150,23 @@ class TrainingAudit:
         end = _End(torch.stack(losses).mean(), change_P.sub_(x_P))
         return end if bool((end.loss + end.change_P.sum()).isfinite()) else None
 
-    def _take_step(self, plain: PlainSteps, step: Step, tensors: list[Tensor]) -> Tensor:
+    def _gradient(self, plain: PlainSteps, step: Step) -> Tensor | None:
+        """Give the module's parameters the gradient of a step, and return its loss; None if that fails."""
         plain.module.zero_grad()
-        total = tensors[0].new_zeros(())
-        for x_B, y_B, key, share in batches_of(self._network, *step, self._batches.at_once or len(step.y_B)):
-            loss = share * plain.loss(Step(x_B, y_B, key))
-            self._in_half = self._in_half or is_in_half(loss)
-            self._network.strictly(loss.backward)
-            total += loss.detach()
-        self._optimizer.step(tensors)
-        return total
+        losses = []
+        try:
+            for x_B, y_B, key, share in batches_of(
+                self._network, *step, self._batches.at_once or len(step.y_B)
+            ):
+                loss = share * plain.loss(Step(x_B, y_B, key))
+                self._in_half = self._in_half or is_in_half(loss)
+                loss.backward()
+                losses.append(loss.detach())
+        except Exception as error:  # a user's network may raise anything
+            if out_of_memory(error):
+                raise
+            return None
+        return torch.stack(losses).sum()
 
     def _by_form(self, x_P: Tensor) -> _End:
         """Train as ``Averaging`` does: with a sum of the changes, where rows allow that."""

@@ -101,6 +101,17 @@ def test_a_planted_fault_is_found(plant, form, build, monkeypatch):
     assert_as_by_hand(result, by_hand(build, functools.partial(torch.optim.SGD, **SGD)))
 
 
+class LargeBatches(Net):
+    def forward(self, x):
+        return super().forward(x) * (2 if self.training and len(x) == 8 else 1)
+
+
+def test_a_branch_that_the_compiled_loops_have_not_recorded():
+    with pytest.warns(UserWarning, match=f"'fused'.*{PLAIN}"):
+        result = experiment(LargeBatches, "fused").run(None)
+    assert_as_by_hand(result, by_hand(LargeBatches, functools.partial(torch.optim.SGD, **SGD)))
+
+
 def test_adams_loops_are_audited(monkeypatch):
     altered(monkeypatch, rs.optimizers.AdamW, "formula", lambda formula, *_: formula._replace(beta1=0.1))
     with pytest.warns(UserWarning, match=PLAIN):

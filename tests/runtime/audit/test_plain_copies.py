@@ -41,11 +41,6 @@ class Ghost(nn.BatchNorm1d):
         return torch.cat([super(Ghost, self).forward(part) for part in parts])
 
 
-class LargeBatches(Net):
-    def forward(self, x):
-        return super().forward(x) * (2 if self.training and len(x) == 8 else 1)
-
-
 class Freezing(Net):
     def train(self, mode=True):
         self.body.requires_grad_(False)
@@ -135,7 +130,6 @@ def wrapped(wrap):
 
 
 NETWORKS = {
-    "a branch for large batches": LargeBatches,
     "ghost batches": lambda: Net(Ghost(8)),
     "a mean over all batches": lambda: Net(nn.BatchNorm1d(8, momentum=None)),
     "no running statistics": lambda: Net(nn.BatchNorm1d(8, track_running_stats=False)),
@@ -191,9 +185,8 @@ def assert_as_by_hand(result, net):
 @pytest.mark.parametrize("name", NETWORKS)
 @pytest.mark.filterwarnings("ignore:.*clients train in a loop")
 def test_they_equal_a_loop_by_hand(name):
-    form = "fused" if name == "a branch for large batches" else "auto"  # which records a call on two examples
     with pytest.warns(UserWarning, match=PLAIN):
-        result = experiment(NETWORKS[name], form).run(None)
+        result = experiment(NETWORKS[name], "loop").run(None)
     assert_as_by_hand(result, by_hand(NETWORKS[name], functools.partial(torch.optim.SGD, **SGD)))
 
 
