@@ -153,6 +153,7 @@ class Own(Loop):
                 self._optimizing(model, client, step, kept) as made,
             ):
                 numbers = self._caller.call(training, c, client, model, initial, made, watched)
+            self._modules.unmerge(model)
             self._modules.check_rest(model)
             # Only the end of a call shows whether it trains a copy in the model's place. The last call is the guess.
             if hooks.misplaced and not repeated:

@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from raysim.core.plugin import ConfigError
 from raysim.engine.own import generators
 from raysim.engine.own.quick_copy import copier
-from raysim.network.copying import copy_sharing, move, shareable
+from raysim.network.copying import computes_in_switch, copy_sharing, move, shareable
 from raysim.network.function import NetworkFunction, tensor_named
 from raysim.network.modes import start_training
 from raysim.network.running_statistics import Norm
@@ -57,6 +57,7 @@ class Modules:
             if name in network.names and not p.requires_grad
         ]
         self._holds_generators = bool(generators.found_in(self.original))
+        self._computes_in_switch = computes_in_switch(self.original)
         self._copy = copier(self.original)
         self._checksums = _checksums(self._frozen)
         self._known = {name for name, _ in self.original.named_buffers(remove_duplicate=False)}
@@ -76,6 +77,11 @@ class Modules:
             tensor = tensor_named(module, name)
             tensor.data = torch.empty_like(tensor)
         return module
+
+    def unmerge(self, module: nn.Module) -> None:
+        """Undo what a last ``eval()`` has done to a module's tensors, since rows are loaded in training mode."""
+        if self._computes_in_switch:
+            module.train()
 
     def seeded(self, module: nn.Module, key: Tensor) -> AbstractContextManager[None]:
         """Return a context in which a module's own generators are seeded. All copies begin with the same states."""

@@ -108,25 +108,38 @@ class Auditor:
         return audit, self._trials * ready.simulation.rounds * ready.cohort * client
 
     def _audits(self, round: int) -> list[Audit]:
-        """Choose a client of each kind: at first one with large batches and a short one, later any."""
+        """Choose clients of each kind: at first those with the most unusual batches, later one of a round."""
         ready = self._ready
         local = ready.simulation.local
-        ids_C = ready.plan(max(0, round - 1)).ids_C  # those with the most steps come first
+        is_first = not round or (ready.network.facts.keeps_form and self._done < 0)
+        ids_C = np.arange(ready.shards.number) if is_first else ready.plan(round - 1).ids_C
         kind_C = ready.kinds.kind_N[ids_C] if ready.kinds else np.zeros(len(ids_C))
         like = as_sgd(local.optimizer) if declares(local.optimizer, "formula") else None
         audits = []
         for kind in np.unique(kind_C):
             ids_K = ids_C[kind_C == kind]
             size_K = ready.shards.sizes_N[ids_K]
-            batch = local.examples_per_step or int(size_K.max())
-            chosen = int(np.argmax(np.minimum(size_K, batch) + 0.5 * (size_K % batch > 0)))
-            if round:
-                chosen = int(
-                    streams.integers(streams.key(ready.simulation.seed, round, "audit"), len(ids_K), 1)
-                )
-            trains = ready.form != "own" and local.steps != 0 and size_K[chosen] > 0
-            audits.append(Audit(round, ids_K[[chosen] if ready.large else [0, chosen]], bool(trains), like))
+            if not is_first:
+                places = streams.integers(
+                    streams.key(ready.simulation.seed, round, "audit"), len(ids_K), 1
+                ).tolist()
+            else:
+                places = _with_extreme_batches(size_K, local.examples_per_step)[: len(self._rounds)]
+            for k in places:
+                trains = ready.form != "own" and local.steps != 0 and bool(size_K[k])
+                pair = [k] if ready.large else [int(size_K.argmax()), k]
+                audits.append(Audit(round, ids_K[pair], trains, like))
         return audits
+
+
+def _with_extreme_batches(size_K: np.ndarray, batch: int | None) -> list[int]:
+    """Return the place of a client with the largest batch, and of another if it has the smallest."""
+    batch = batch or int(size_K.max())
+    largest_K = np.minimum(size_K, batch)
+    smallest_K = (size_K - 1) % batch + 1
+    first = int(np.argmax(largest_K * (batch + 1) - smallest_K))
+    second = int(smallest_K.argmin())
+    return [first, second] if smallest_K[second] < smallest_K[first] else [first]
 
 
 def _inputs_of_unit(layer: nn.Module) -> int:

@@ -3,6 +3,7 @@
 import functools
 import json
 
+import numpy as np
 import pytest
 import torch
 from raysim.tuning.population.population import run_all
@@ -110,6 +111,19 @@ def test_a_branch_that_the_compiled_loops_have_not_recorded():
     with pytest.warns(UserWarning, match=f"'fused'.*{PLAIN}"):
         result = experiment(LargeBatches, "fused").run(None)
     assert_as_by_hand(result, by_hand(LargeBatches, functools.partial(torch.optim.SGD, **SGD)))
+
+
+@pytest.mark.parametrize("size", [5, 28])
+def test_the_first_audit_finds_the_one_client_with_an_unusual_batch(size):
+    class Branching(Net):
+        def forward(self, x):
+            return super().forward(x) * (2 if self.training and len(x) == size else 1)
+
+    shares = np.split(np.arange(60), [9, 14, 23, 51])
+    fields = {"partition": rs.partitions.Explicit(shares), "local": rs.Local(rs.optimizers.SGD(0.1), steps=2)}
+    with pytest.warns(UserWarning, match=f"'fused'.*{PLAIN}") as told:
+        experiment(Branching, "fused", cohort=1, **fields).run(None)
+    assert len(told) == 1
 
 
 def test_adams_loops_are_audited(monkeypatch):

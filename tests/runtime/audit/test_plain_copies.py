@@ -198,6 +198,20 @@ def test_with_a_torch_optimiser_the_measured_network_is_the_trained_one(name):
 
 
 @quietly
+def test_a_training_function_may_end_in_evaluation_mode():
+    def train(model, loader):
+        optimizer = torch.optim.SGD(model.parameters(), **SGD)
+        for x, y in loader:
+            optimizer.zero_grad()
+            F.cross_entropy(model(x), y).backward()
+            optimizer.step()
+        model.eval()
+
+    result = experiment(Merging, local=rs.Local(train=train, batch_size=8, shuffle=False)).run(None)
+    assert_as_by_hand(result, by_hand(Merging, functools.partial(torch.optim.SGD, **SGD)))
+
+
+@quietly
 def test_with_adam_and_a_term():
     build = NETWORKS["spectral norm"]
     result = experiment(build, optimizer=rs.optimizers.Adam(0.02), rule=rs.rules.FedProx(mu=0.5)).run(None)
