@@ -12,7 +12,20 @@ from raysim.core.traits import trait
 from raysim.network.scores import Scores
 from raysim.network.tensors import as_tensor
 from raysim.network.view import Net, find_head
-from raysim.rules import CFL, MOON, FedDF, FedGen, FedLC, FedProto, FedRoD, FjORD, HeteroFL
+from raysim.rules import (
+    CFL,
+    IFCA,
+    MOON,
+    AgnosticFL,
+    FedDF,
+    FedGen,
+    FedLC,
+    FedProto,
+    FedRoD,
+    FjORD,
+    HeteroFL,
+    QFedAvg,
+)
 from raysim.rules.label_shifts import smooths_labels
 from raysim.selection import PowerOfChoice
 
@@ -47,7 +60,7 @@ def _read_estimated_statistics(ready: Prepared) -> bool:
     rule = simulation.rule
     parts = rule, simulation.selection
     is_users = any(not type(part).__module__.startswith("raysim.") for part in parts)
-    reads = any(isinstance(part, (MOON, FedDF, PowerOfChoice)) for part in parts)
+    reads = any(isinstance(part, (MOON, FedDF, AgnosticFL, QFedAvg, IFCA, PowerOfChoice)) for part in parts)
     return is_users or reads or rule.personal or rule.own_models
 
 
