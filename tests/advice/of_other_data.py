@@ -166,6 +166,14 @@ def _():
     assert [list(held.sizes_N) for held in shards.held.values()] == [[4, 6]]
 
 
+@follows("Give the numbers as Loaders.sizes, or sizes=1")
+def _():
+    unclear = [{"a": torch.ones(size, 2), "b": torch.ones(size + 1)} for size in (4, 6)]
+    said(with_function(Loaders(unclear)))
+    for sizes, right in (([4, 6], [4, 6]), (1, [1, 1])):
+        assert list(with_function(Loaders(unclear, sizes=sizes)).load()[1].sizes_N) == right
+
+
 @follows("Set Loaders.labels")
 def _():
     unlabelled = TensorDataset(torch.tensor(X))

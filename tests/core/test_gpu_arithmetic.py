@@ -11,6 +11,7 @@ import raysim as rs
 from raysim.core import gpu_arithmetic
 from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.runtime.actors.client_actor import ClientActor
+from raysim.runtime.audit.schedule import Auditor
 from raysim.runtime.incremental import IncrementalRun
 from raysim.runtime.prepare import prepare
 from tests.plain import with_batches
@@ -95,6 +96,7 @@ def by_stack(sim):
 @pytest.mark.parametrize("runs", [alone, by_actor, by_trial, by_stack])
 def test_clients_and_evaluation_compute_as_asked(runs, monkeypatch):
     monkeypatch.setattr("raysim.engine.agreement.disagreement", lambda *_: None)  # always compares in float32
+    monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)  # likewise
     backends.cudnn.benchmark = True
     before = settings()
     for execution, found in (

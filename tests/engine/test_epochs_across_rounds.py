@@ -12,6 +12,7 @@ import raysim as rs
 from raysim.engine.batches import Batches, Examples
 from raysim.engine.round_plan import Shards
 from raysim.engine.stored_order import order_keys
+from raysim.runtime.audit.schedule import Auditor
 from raysim.runtime.first_message import FirstMessage
 from tests.experiments import digits
 from tests.rules.test_laws import RULES
@@ -56,6 +57,7 @@ def taken(monkeypatch):
 
     monkeypatch.setattr(Examples, "take", watched)
     monkeypatch.setattr(FirstMessage, "of", unwatched)
+    monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)  # it takes batches too
     return seen
 
 

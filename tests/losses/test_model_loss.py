@@ -167,13 +167,20 @@ class Branches(Judge):
     [
         (lambda: nn.Linear(6, 3), r"forward\(self, x, labels\)"),
         (lambda: Silent(), "logits"),
-        (Branches, "vmap"),
         (lambda: Normalised(), "'norm'"),
     ],
 )
 def test_unsupported_networks(build, message):
     with pytest.raises(rs.ConfigError, match=message):
         sim(build, loss=ModelLoss()).run(None)
+
+
+def test_a_network_that_vmap_cannot_call_trains_in_plain_copies():
+    with pytest.warns(UserWarning, match="vmap.*plain copies"):
+        result = sim(Branches, loss=ModelLoss()).run(None)
+    net = result.model()
+    each = [net(x, y)["loss"].item() for x, y in zip(X.split(1), Y.split(1), strict=True)]
+    assert result.metrics["loss"].iloc[-1] == pytest.approx(np.mean(each), rel=1e-5)
 
 
 class Normalised(Judge):

@@ -225,8 +225,8 @@ def test_a_base_in_half_precision():
     assert run.model().transformer.wte.weight.dtype == torch.bfloat16
     assert run.metrics["loss"].iloc[-1] < run.metrics["loss"].iloc[0]
     assert same(federated(half()).run(None), run)
-    with pytest.raises(rs.ConfigError, match="bfloat16"):
-        federated(rs.models.Custom(lambda: quiet().bfloat16())).run(None)
+    with pytest.warns(UserWarning, match="bfloat16.*plain copies"):
+        federated(rs.models.Custom(lambda: quiet().bfloat16())).replaced(rounds=1).run(None)
 
 
 def test_memory_of_a_thousand_clients():

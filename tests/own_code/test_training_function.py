@@ -92,9 +92,7 @@ class Impure(nn.Module):
         return self.inner(x)
 
 
-def test_an_impure_network_is_pointed_this_way_and_runs():
-    with pytest.raises(rs.ConfigError, match=r"torch\.optim as Local\.optimizer, or with Local\.train"):
-        experiment(rs.Local(rs.optimizers.SGD(0.1), steps=1), model=Impure).run(None)
+def test_an_impure_network_runs():
     optimizer = functools.partial(torch.optim.SGD, lr=0.1)
     result = own(sgd, model=Impure).run(None)
     assert result.metrics["accuracy"].iloc[-1] > 0.4

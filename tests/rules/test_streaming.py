@@ -11,6 +11,7 @@ from torch import nn
 import raysim as rs
 from raysim.core.optimizer import Optimizer
 from raysim.rules.streaming import dealt
+from raysim.runtime.audit.schedule import Auditor
 from tests import laws
 from tests.experiments import arrays
 from tests.rules.flat import ByHand, average
@@ -148,7 +149,8 @@ def test_one_fragment_without_delay_is_diloco(keep_state):
 @pytest.mark.parametrize(
     "optimizer", [O.SGD(0.1), functools.partial(torch.optim.SGD, lr=0.1)], ids=["raysim", "torch"]
 )
-def test_the_parts_of_a_round_draw_different_numbers(optimizer):
+def test_the_parts_of_a_round_draw_different_numbers(optimizer, monkeypatch):
+    monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)  # it repeats steps
     drawn = []
 
     class Noisy(nn.Sequential):

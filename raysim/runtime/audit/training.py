@@ -27,6 +27,7 @@ from raysim.engine.stacks import out_of_memory
 from raysim.network.errors import first_line
 from raysim.network.function import DRAWN
 from raysim.network.plain_steps import PlainSteps, Step, is_in_half
+from raysim.network.running_statistics import PARTS
 from raysim.runtime.audit.torch_optimizer import TorchOptimizer
 
 STEPS = 2
@@ -103,7 +104,7 @@ class TrainingAudit:
             other = self._by_torch(nudged(x_P, nudge))
             if other is None:
                 return ""
-            limit_L = torch.maximum(limit_L, least_L + 3 * self._distances(expected, other))
+            limit_L = torch.maximum(limit_L, least_L + 3 * self._rounding(expected, other))
         excess_L = (off_L / limit_L).nan_to_num(torch.inf)
         # A wrong gradient spoils those of the layers before it, and after a step all others a little.
         worst = int(excess_L[1:].argmax())
@@ -120,7 +121,19 @@ class TrainingAudit:
         size_L = self._lengths(expected) + 0.1 * share_L * moved
         # A small loss is a difference of large logits.
         start_L = self._lengths(_End(x_P.new_tensor(10.0), x_P))
+        after = network.named(x_P + expected.change_P) if network.statistics else {}
+        for layer in network.running.names:  # a mean of zero has the rounding of the values that cancel in it
+            mean, variance = (f"{layer}.{part}".lstrip(".") for part in PARTS)
+            start_L[1 + network.names.index(mean)] += 10 * after[variance].abs().sum().sqrt()
         return (SAME_IN_HALF if self._in_half else SAME) * size_L + 1e-6 * start_L + 1e-7
+
+    def _rounding(self, expected: _End, other: _End) -> Tensor:
+        """Return the distances between two results of PyTorch. Where one tensor is uncertain, others may be too."""
+        off_L = self._distances(expected, other)
+        size_L = self._lengths(expected)
+        trained = slice(1, 1 + len(self._network.columns))
+        share = off_L[trained].norm() / size_L[trained].norm().clamp(min=1e-30)
+        return torch.maximum(off_L, share * size_L)
 
     def _lengths(self, end: _End) -> Tensor:
         """Return the size of the loss, then the length of each tensor of a row, [1 + tensors]."""

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 import torch
+from torch import nn
 
 import raysim as rs
 from raysim.bench.drawn import drawn
@@ -54,3 +55,19 @@ def test_no_bit_changes(seed, form, monkeypatch):
     without = sim.run(None)
     assert torch.equal(audited.x_P, without.x_P)
     assert audited.metrics.drop(columns="seconds").equals(without.metrics.drop(columns="seconds"))
+
+
+def test_a_running_mean_that_is_zero_in_theory():
+    """Plain pictures, as many light as dark ones."""
+    x = torch.linspace(-30, 30, 12).view(-1, 1, 1, 1).expand(-1, 3, 32, 32).contiguous()
+    y = torch.arange(12) % 2
+    first = lambda: (nn.Conv2d(3, 64, 7, padding=3, bias=False), nn.BatchNorm2d(64), nn.MaxPool2d(32))
+    sim = rs.Simulation(
+        data=rs.data.Arrays(x, y, x, y),
+        partition=rs.partitions.IID(1),
+        model=lambda: nn.Sequential(*first(), nn.Flatten(), nn.Linear(64, 2)),
+        local=rs.Local(rs.optimizers.SGD(0.01), epochs=1, batch_size=16),
+        execution=rs.Execution("loop"),
+        rounds=1,
+    )
+    assert sim.run(None).status == "finished"
