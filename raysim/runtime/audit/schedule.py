@@ -28,7 +28,7 @@ from raysim.runtime.prepare import Prepared
 SHARE = 0.01
 FREE = 7e9
 """Operations, about 0.15 s, that audits of a user's network may take in any run."""
-BATCHES, PASSES = 8, 300
+BATCHES, PASSES = 14, 300
 """The work of an audit: so many steps through torch's layers, and operations for each parameter."""
 KEEPS_FORM = (
     "{} An earlier release of raysim began this run, so it keeps its form, and its results are not those of PyTorch. "
