@@ -105,7 +105,7 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> Table:
             f"units or totals. {'Otherwise fill it in.' if empty else advice}"
         )
     if numbered:
-        return _numbered(source, value_n.astype(np.int64))
+        return _table_by_number(source, value_n.astype(np.int64))
     with without_fields():
         words = as_words(rows, header)
     warn_of_letter_case(f"{source.name}, column {header!r},", words.words)
@@ -121,7 +121,7 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> Table:
     return Table(source, client_n.astype(np.int64), tuple(names))
 
 
-def _numbered(source: Source, number_n: np.ndarray) -> Table:
+def _table_by_number(source: Source, number_n: np.ndarray) -> Table:
     number_N, client_n = np.unique(number_n, return_inverse=True)
     if np.array_equal(number_N, np.arange(len(number_N))):
         return Table(source, number_n, ())

@@ -15,7 +15,7 @@ from torch import Tensor
 Formula = Callable[[Sequence[Any], Any], int]
 
 
-def _stored(x: Tensor) -> int:
+def _numbers_held(x: Tensor) -> int:
     """Return how many numbers a tensor holds; a sparse one leaves out its zeros."""
     if x.layout == torch.strided:
         return x.numel()
@@ -27,16 +27,16 @@ def _product(a: Tensor, b: Tensor) -> int:
     rows = a.shape[-2] if a.ndim > 1 else 1
     columns = b.shape[-1] if b.ndim > 1 else 1
     if b.layout == torch.strided:
-        return 2 * _stored(a) * columns
+        return 2 * _numbers_held(a) * columns
     if a.layout == torch.strided:
-        return 2 * rows * _stored(b)
+        return 2 * rows * _numbers_held(b)
     # Each number in column i of a meets each in row i of b.
     in_column_K = a.to_sparse().coalesce().indices()[-1].bincount(minlength=a.shape[-1])
     in_row_K = b.to_sparse().coalesce().indices()[-2].bincount(minlength=a.shape[-1])
     return 2 * int((in_column_K * in_row_K).sum())
 
 
-def _grouped(args: Sequence[Any], out: Tensor) -> int:
+def _flops_of_groups(args: Sequence[Any], out: Tensor) -> int:
     """Each group, such as the tokens of one expert, has its own matrix. Nothing is computed behind the last offset."""
     a, b = args[:2]
     offsets = args[2] if len(args) > 2 else None
@@ -88,9 +88,9 @@ FORMULAS: dict[str, Formula] = {
     **_each("_cdist_forward _euclidean_dist", lambda args, out: 2 * out.numel() * args[0].shape[-1]),
     "_cdist_backward": lambda args, out: 2 * args[0].numel() * args[1].shape[-1],
     "_sparse_mm_reduce_impl_backward": lambda args, out: _product(args[0], args[2]) * sum(args[5]),
-    "sparse_sampled_addmm": lambda args, out: 2 * _stored(args[0]) * args[1].shape[-1],
+    "sparse_sampled_addmm": lambda args, out: 2 * _numbers_held(args[0]) * args[1].shape[-1],
     "_weight_int8pack_mm": lambda args, out: 2 * out.numel() * args[0].shape[-1],
-    "_grouped_mm": _grouped,
+    "_grouped_mm": _flops_of_groups,
     "_trilinear": _bilinear,
     "conv_tbc": lambda args, out: 2 * args[1].numel() * math.prod(out.shape[:2]),
     "convolution_backward": _convolution_back,

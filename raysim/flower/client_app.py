@@ -79,7 +79,7 @@ def simulation(
             f"A ClientApp loads each client's data and trains by itself. Leave out {min(taken)}."
         )
     wrapped = App(app, clients)
-    run = _flattened(run_config or {})
+    run = _flatten_table(run_config or {})
     settings = {TRAIN: Settings(run, train_config or {}), EVALUATE: Settings(run, evaluate_config or {})}
     # Runs record the fields, so a digest among them keeps a run from continuing with another app.
     local = Local(train=_as_part(train, OwnTraining, settings[TRAIN], wrapped.handlers))
@@ -105,12 +105,12 @@ def simulation(
     return dataclasses.replace(bare, data=data, evaluation=evaluation)
 
 
-def _flattened(table: Mapping[str, Any]) -> dict[str, Any]:
+def _flatten_table(table: Mapping[str, Any]) -> dict[str, Any]:
     """Return a table of TOML with the keys of inner tables joined by dots, as Flower does."""
     flat = {}
     for key, value in table.items():
         if isinstance(value, Mapping):
-            flat |= {f"{key}.{inner}": entry for inner, entry in _flattened(value).items()}
+            flat |= {f"{key}.{inner}": entry for inner, entry in _flatten_table(value).items()}
         else:
             flat[key] = value
     return flat

@@ -58,7 +58,11 @@ class FunctionEvaluator(Evaluator):
     def of_server(self, server: Server) -> dict[str, float]:
         """See ``Evaluator``. The clients' test data stand in for a test set that is missing."""
         self._of_server = {}
-        row = self._over_clients(server, CLIENTS_TEST) if self._tests_only_clients else self._tested(server)
+        row = (
+            self._over_clients(server, CLIENTS_TEST)
+            if self._tests_only_clients
+            else self._test_numbers(server)
+        )
         if VALIDATION in self.held:
             row |= {f"val_{name}": value for name, value in self._over_clients(server, VALIDATION).items()}
         data = self.ready.setup.dataset
@@ -75,7 +79,7 @@ class FunctionEvaluator(Evaluator):
             warnings.warn(PERCENT, stacklevel=2)
         return row
 
-    def _tested(self, server: Server) -> dict[str, float]:
+    def _test_numbers(self, server: Server) -> dict[str, float]:
         """The numbers on the test set. Without one, a function that needs a loader measures only what is held out."""
         if not self._needs_loader:
             try:

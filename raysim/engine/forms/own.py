@@ -150,7 +150,7 @@ class Own(Loop):
                 torch.enable_grad(),
                 seeded,
                 hooks.hooked(),
-                self._optimizing(model, client, step, kept) as made,
+                self._lend_optimizer(model, client, step, kept) as made,
             ):
                 numbers = self._caller.call(training, c, client, model, initial, made, watched)
             self._modules.unmerge(model)
@@ -170,7 +170,7 @@ class Own(Loop):
         return model, kept, numbers
 
     @contextlib.contextmanager
-    def _optimizing(
+    def _lend_optimizer(
         self, model: nn.Module, client: Client, step: LocalStep, kept: dict[str, Any]
     ) -> Iterator[dict[str, Any]]:
         """Yield the optimiser and the scheduler for a training function, and keep their states afterwards."""

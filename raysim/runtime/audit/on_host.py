@@ -106,7 +106,7 @@ def _in_evaluation(host: Host, x_P: Tensor) -> str:
         return ""
     said = "raysim's copy of the model does not compute what a plain copy does after eval()"
     try:
-        found = _predicted(host, x_P, x_n)
+        found = _outputs_by_raysim(host, x_P, x_n)
         if _depends_on_last_model(host, x_P, x_n, found):
             return "Outside training, the model stores something that it has computed from its weights."
     except Exception as error:  # a plain copy has computed them
@@ -125,7 +125,7 @@ def _in_evaluation(host: Host, x_P: Tensor) -> str:
     return f"{said}."
 
 
-def _predicted(host: Host, x_P: Tensor, x_n: Tensor) -> Tensor:
+def _outputs_by_raysim(host: Host, x_P: Tensor, x_n: Tensor) -> Tensor:
     with global_generators.seeded("audit"):
         return host.network.predicted(x_P, x_n.clone())
 
@@ -137,8 +137,8 @@ def _depends_on_last_model(host: Host, x_P: Tensor, x_n: Tensor, found: Tensor) 
     ):  # then a store is never emptied, which shows anyway
         return False
     host.network.train(True)
-    _predicted(host, nudged(x_P, 0.1), x_n)
-    again = _predicted(host, x_P, x_n)
+    _outputs_by_raysim(host, nudged(x_P, 0.1), x_n)
+    again = _outputs_by_raysim(host, x_P, x_n)
     host.network.train(True)
     return not equal([found], [again], 0 if host.device.type == "cpu" else 1e-6)
 

@@ -104,7 +104,7 @@ class TrainingAudit:
             other = self._by_torch(nudged(x_P, nudge))
             if other is None:
                 return ""
-            limit_L = torch.maximum(limit_L, least_L + 3 * self._rounding(expected, other))
+            limit_L = torch.maximum(limit_L, least_L + 3 * self._measure_rounding(expected, other))
         excess_L = (off_L / limit_L).nan_to_num(torch.inf)
         # A wrong gradient spoils those of the layers before it, and after a step all others a little.
         worst = int(excess_L[1:].argmax())
@@ -127,7 +127,7 @@ class TrainingAudit:
             start_L[1 + network.names.index(mean)] += 10 * after[variance].abs().sum().sqrt()
         return (SAME_IN_HALF if self._in_half else SAME) * size_L + 1e-6 * start_L + 1e-7
 
-    def _rounding(self, expected: _End, other: _End) -> Tensor:
+    def _measure_rounding(self, expected: _End, other: _End) -> Tensor:
         """Return the distances between two results of PyTorch. Where one tensor is uncertain, others may be too."""
         off_L = self._distances(expected, other)
         size_L = self._lengths(expected)
