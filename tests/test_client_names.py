@@ -330,9 +330,11 @@ def hostile_sizes(c, hostile, **changes):
     return set(table.index[table["hostile"]])
 
 
-def test_a_number_is_a_name_where_the_names_are_the_numbers(tmp_path):
+def test_an_integer_stays_a_number_as_in_earlier_releases(tmp_path):
     c = Clients(NAMINGS["numbers as text"], tmp_path)
-    assert hostile_sizes(c, [2, 10]) == {c.size["2"], c.size["10"]}
+    assert hostile_sizes(c, ["2", "10"]) == {c.size["2"], c.size["10"]}
+    with pytest.warns(UserWarning, match="the number of client '10' and the name of another"):
+        assert hostile_sizes(c, [2]) == {c.size["10"]}
 
 
 def test_other_numbers_stay_positions(tmp_path):
@@ -425,7 +427,6 @@ def test_an_earlier_run_hears_of_its_fault(tmp_path):
     )
     uplink = [rs.attacks.SignFlip([2])]
     assert not faults(explicit(c), uplink=uplink, devices=rs.Devices(flops=1e9))
-    assert "were positions" in faults(explicit(Clients(NAMINGS["numbers as text"], tmp_path)), uplink=uplink)
     bilinear = type("Net", (torch.nn.Bilinear,), {"forward": lambda self, x: F.bilinear(x, x, self.weight)})
     assert "miscounted" in faults(
         explicit(c), model=lambda: bilinear(64, 64, 2, False), devices=rs.Devices(flops=1)

@@ -35,7 +35,7 @@ class LittleIsEnough(Attack):
     https://arxiv.org/abs/1902.06156.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         z: standard deviations from the mean, at least 0; None computes it from the numbers of clients.
     """
 

@@ -49,7 +49,7 @@ class Backdoor(Attack):
     Learning, 2020, https://arxiv.org/abs/1807.00459.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         target: the class that the trigger leads to, by number or name.
         share: of each hostile client's training examples that get the trigger, rounded, but at least one.
         trigger: the side in pixels of a chequered square of 3 x 3 fields, or rows of levels from 0 (darkest) to 1

@@ -28,7 +28,7 @@ class SignFlip(Attack):
     Learning from Heterogeneous Datasets, 2019, https://arxiv.org/abs/1811.03761.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         scale: the factor, above 0.
     """
 
@@ -55,7 +55,7 @@ class LabelFlip(Attack):
     Learning Systems, 2020, https://arxiv.org/abs/2007.08432 (one class learned as another).
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         mapping: m: "reverse", "next", or a list with a class for each class.
     """
 

@@ -27,7 +27,7 @@ class InnerProduct(Attack):
     https://arxiv.org/abs/1903.03936.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         scale: length of the rows relative to the honest mean, above 0.
     """
 

@@ -26,7 +26,7 @@ class Mimic(Attack):
     https://arxiv.org/abs/2006.09365.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
     """
 
     example_fields = ({"hostile": 0.3},)

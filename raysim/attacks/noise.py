@@ -23,7 +23,7 @@ class Noise(Attack):
     Descent, 2017, https://arxiv.org/abs/1703.02757.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         std: standard deviation of each number, at least 0.
         add: add the noise to the row instead of replacing it.
     """

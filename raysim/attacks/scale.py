@@ -24,7 +24,7 @@ class Scale(Attack):
     https://arxiv.org/abs/1807.00459.
 
     Args:
-        hostile: the hostile clients, as a share of all (drawn once for the experiment), or by number or name.
+        hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         factor: the factor, above 0.
     """
 

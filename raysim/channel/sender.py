@@ -25,7 +25,7 @@ def _no_count(value: Any) -> Any:
 
 Share = Annotated[float, BeforeValidator(_no_count), Field(ge=0, le=1)]
 Hostile = Union[Share, ClientList]  # noqa: UP007
-"""Hostile clients: a share of all, drawn once for the experiment, or their numbers or names."""
+"""The attackers: a fraction of all clients, drawn once, or a list of client numbers or names."""
 
 
 class Sender:

@@ -116,24 +116,14 @@ class Roster:
         return numbered
 
     def _numbers(self, clients: tuple[int | str, ...], where: str) -> tuple[int | str, ...]:
-        """Return the numbers of listed clients. A number is a name where the names are 0, 1, ... in another order."""
+        """Return the numbers of listed clients. An integer is always a number, and text a name."""
         if not clients:
             return clients
-        if self.is_renumbered:
-            named = {_number(name): name for name in self.lists[0]}
-            clients = tuple(named.get(c, str(c)) if isinstance(c, int) else c for c in clients)
         numbers = [client for client in clients if isinstance(client, int)]
         self._warn_of_numerals(numbers, where)
         if len(numbers) == len(clients):
             return clients
         return tuple(c if isinstance(c, int) else self._client_called(c, where) for c in clients)
-
-    @functools.cached_property
-    def is_renumbered(self) -> bool:
-        """True if the names are the numbers of the clients in another order, as the sorted keys of JSON are."""
-        numbers = [_number(name) for name in self.lists[0]] if self.lists else []
-        usual = list(range(len(numbers)))
-        return numbers != usual and set(numbers) == set(usual)
 
     @functools.cached_property
     def _trainers(self) -> np.ndarray:

@@ -38,7 +38,7 @@ def roster_of(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> Roster:
 
 
 def _lists(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> list[Names]:
-    def invented(part: Shards) -> np.ndarray | None:
+    def invent_names(part: Shards) -> np.ndarray | None:
         owner_N = _owners(dataset, part)
         return None if owner_N is None else np.array([f"owner {i}" for i in owner_N], object)
 
@@ -46,7 +46,7 @@ def _lists(dataset: Dataset, shards: Shards, trains_M: np.ndarray) -> list[Names
         functools.partial(client_names, dataset),
         lambda part: part.names_N,
         functools.partial(owner_names, dataset),
-        invented,
+        invent_names,
     ]
     lists: list[Names] = []
     for names_in in ways:

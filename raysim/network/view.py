@@ -145,7 +145,7 @@ class Net:
         with contextlib.ExitStack() as hooks:
             hooks.enter_context(self._head_layer().register_forward_pre_hook(note, with_kwargs=True))
             if before_dropout and self._may_drop():
-                hooks.enter_context(undropped.following(self._module))
+                hooks.enter_context(undropped.follow_calls(self._module))
             out_BK = self(x_B)
         if not seen:
             raise ConfigError(NO_HEAD)

@@ -83,7 +83,7 @@ class CFL(Clustered):
             if server.round < self.warmup or member_C.sum() < 3 or not has_converged or longest <= self.eps2:
                 continue
             ids_M = ids_C[member_C]
-            leaves_M = self.leaving(server, ids_M, trained_CP[member_C])
+            leaves_M = self.find_leavers(server, ids_M, trained_CP[member_C])
             if leaves_M.any():
                 cluster_N[ids_M[leaves_M]] = len(models_KP)
                 models_KP = torch.cat([models_KP, models_KP[k : k + 1]])
@@ -92,7 +92,7 @@ class CFL(Clustered):
         server = server.at(server.x_P, cluster=cluster_N)
         return self.averaged(clients, server, models_KP, delta_CP, cluster_N[ids_C])
 
-    def leaving(self, server: Server, ids_M: Tensor, delta_MP: Tensor) -> Tensor:
+    def find_leavers(self, server: Server, ids_M: Tensor, delta_MP: Tensor) -> Tensor:
         """Return which members of a cluster form a new one, [M]."""
         if self.eps1 is not None:
             return smaller_half(cosines_of(_products(delta_MP)))

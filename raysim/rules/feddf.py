@@ -81,7 +81,9 @@ class FedDF(Rule):
         used_M, batch_SB = batch_SB.unique(return_inverse=True)  # teachers see each example once
         x_M = x_N[used_M]
         teachers = map(clients.server_model, teachers_CP)
-        target_M = torch.as_tensor(sum(compared(teacher, teacher.outputs(x_M)) for teacher in teachers))
+        target_M = torch.as_tensor(
+            sum(comparable_outputs(teacher, teacher.outputs(x_M)) for teacher in teachers)
+        )
         target_M /= len(teachers_CP)
         student = clients.server_model(start_P)
         optimizer = torch.optim.Adam(student.parameters(), eps=self.eps)
@@ -90,7 +92,7 @@ class FedDF(Rule):
         for step, batch_B in enumerate(batch_SB):
             optimizer.param_groups[0]["lr"] = self.lr * (1 + math.cos(math.pi * step / self.steps)) / 2
             optimizer.zero_grad()
-            out_B = compared(student, student.train()(x_M[batch_B]))
+            out_B = comparable_outputs(student, student.train()(x_M[batch_B]))
             divergence(out_B, target_M[batch_B], student.classifies).backward()
             torch.nn.utils.clip_grad_norm_(student.parameters(), CLIP)
             optimizer.step()
@@ -125,7 +127,7 @@ def mean_of_rows(clients: Clients, rows_CP: Tensor, weighting: Weighting) -> Ten
     return (weight_C[:, None] * rows_CP).sum(0)
 
 
-def compared(net: ServerModel, out_B: Tensor) -> Tensor:
+def comparable_outputs(net: ServerModel, out_B: Tensor) -> Tensor:
     """Return a network's outputs as they are averaged and compared: as logits, if it has a score for each class."""
     return net.scores.logits(out_B) if net.classifies and not is_single(out_B) else out_B
 

@@ -32,7 +32,7 @@ def with_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:
     vector_n = np.full(max(order_n.max(), listed_m.max()) + 1, -1)
     vector_n[listed_m] = np.repeat(np.arange(len(vectors)), [len(vector) for vector in vectors])
 
-    def named(part: Shards) -> Shards:
+    def add_names(part: Shards) -> Shards:
         vector_m = vector_n[order_n[part.start_N[0] : part.start_N[-1]]]
         vector_N = vector_m[part.start_N[:-1] - part.start_N[0]]
         is_one_each = vector_N.min() >= 0 and (np.repeat(vector_N, part.sizes_N) == vector_m).all()
@@ -40,5 +40,5 @@ def with_names(shards: Shards, order_n: AnyOrder, partition: Any) -> Shards:
             return part
         return replace(part, names_N=np.array(names_of(vectors), object)[vector_N])
 
-    held = {part: named(each) if part == UNSEEN else each for part, each in shards.held.items()}
-    return replace(named(shards), held=held)
+    held = {part: add_names(each) if part == UNSEEN else each for part, each in shards.held.items()}
+    return replace(add_names(shards), held=held)

@@ -25,7 +25,7 @@ from raysim.network.modes import has_own_switch
 from raysim.network.plain_steps import PlainSteps
 from raysim.network.shared_state import StateChanged
 from raysim.network.tensors import as_tensor
-from raysim.runtime.audit.training import NUDGE, SAME, SAME_IN_HALF, TrainingAudit, nudged
+from raysim.runtime.audit.training import NUDGE, SAME, SAME_IN_HALF, TrainingAudit, nudge_row
 
 TESTED = 8
 """Test examples to compare at most."""
@@ -119,7 +119,7 @@ def _in_evaluation(host: Host, x_P: Tensor) -> str:
     limit = (SAME_IN_HALF if in_half else SAME) * float(expected.nan_to_num(0, 0, 0).norm()) + 1e-6
     if found.shape == expected.shape and distance(found) <= limit:
         return ""
-    other = _by_torch(host, nudged(x_P, NUDGE), x_n)
+    other = _by_torch(host, nudge_row(x_P, NUDGE), x_n)
     if other is None or (found.shape == expected.shape and distance(found) <= limit + 3 * distance(other)):
         return ""
     return f"{said}."
@@ -137,7 +137,7 @@ def _depends_on_last_model(host: Host, x_P: Tensor, x_n: Tensor, found: Tensor) 
     ):  # then a store is never emptied, which shows anyway
         return False
     host.network.train(True)
-    _outputs_by_raysim(host, nudged(x_P, 0.1), x_n)
+    _outputs_by_raysim(host, nudge_row(x_P, 0.1), x_n)
     again = _outputs_by_raysim(host, x_P, x_n)
     host.network.train(True)
     return not equal([found], [again], 0 if host.device.type == "cpu" else 1e-6)

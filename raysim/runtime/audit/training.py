@@ -39,7 +39,7 @@ ELSEWHERE = 1e-3
 """Relative change of the parameters after which a fault must show again. Rounding would not."""
 
 
-def nudged(x_P: Tensor, share: float) -> Tensor:
+def nudge_row(x_P: Tensor, share: float) -> Tensor:
     """Return a row whose numbers are changed by up to this share of their size."""
     factors = 1 + share * torch.arange(DRAWN, device=x_P.device).cos()
     return factors.repeat(-(-len(x_P) // DRAWN))[: len(x_P)].mul_(x_P)
@@ -83,7 +83,7 @@ class TrainingAudit:
         are_copies = (len(x_B) > 1 and bool((x_B == x_B[0]).all()) for x_B, _, _ in self._steps)
         if self._network.statistics and any(are_copies):  # normalised, they would be nothing but rounding
             return ""
-        return self._fault_at(x_P) and self._fault_at(nudged(x_P, ELSEWHERE))
+        return self._fault_at(x_P) and self._fault_at(nudge_row(x_P, ELSEWHERE))
 
     def _fault_at(self, x_P: Tensor) -> str:
         expected = self._by_torch(x_P)
@@ -101,7 +101,7 @@ class TrainingAudit:
         for nudge in (NUDGE, -NUDGE):  # a ReLU at its kink switches in one of two directions
             if (off_L <= limit_L).all():
                 return ""
-            other = self._by_torch(nudged(x_P, nudge))
+            other = self._by_torch(nudge_row(x_P, nudge))
             if other is None:
                 return ""
             limit_L = torch.maximum(limit_L, least_L + 3 * self._measure_rounding(expected, other))

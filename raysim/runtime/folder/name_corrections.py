@@ -33,9 +33,6 @@ def wrong_matches_in_fifth(ready: Prepared) -> Iterator[str]:
         _had_other_rows(part, ready, roster) for part in (vars(sim.devices).values() if sim.devices else ())
     ):
         yield "clients got the devices of a table by their positions, and not by their names"
-    listed = (sim.uplink, sim.devices)
-    if roster.with_numbers(listed) != listed and roster.is_renumbered:
-        yield "the numbers in a list of clients were positions, although the clients have these numbers as names"
     if isinstance(dataset.items, GivenLoaders) and len(dataset.items.train.names) == 1:
         for source in dataset.items.held.values():
             row_N = None if isinstance(source.names, range) else roster.rows_in(list(map(str, source.names)))
