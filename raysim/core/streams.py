@@ -134,7 +134,13 @@ def mask(parts: Sequence[int | str | Tensor], p: float, values: tuple[float, flo
             return torch.from_numpy(
                 _mask_on_cpu(_hashed(numbers), p, values, math.prod(shape)).reshape(shape)
             )
-    return torch.where(uniform(key(*parts), math.prod(shape)) < p, *values).to(torch.float32).view(shape)
+    return masks_of(key(*parts), p, values, math.prod(shape)).view(shape)
+
+
+def masks_of(key: Tensor, p: float, values: Sequence[float], size: int) -> Tensor:
+    """Return a flat ``mask`` for each key, ``[*key.shape, size]``."""
+    first, second = values
+    return torch.where(uniform(key, size) < p, first, second).to(torch.float32)
 
 
 def _as_integers(parts: Sequence[int | str | Tensor]) -> list[int] | None:

@@ -18,9 +18,14 @@ from torch import Tensor
 
 from raysim.core import streams
 from raysim.core.local import Local
+from raysim.engine import gpu_memory
 from raysim.engine.computed_order import shuffled_at
 from raysim.engine.round_plan import Shards
 from raysim.network.batch import Batch
+from raysim.network.step_keys import StepKeys
+
+MASKS_AHEAD = 1 << 24
+"""Numbers of dropout's masks that a GPU keeps for later steps. Larger masks take longer than their launches anyway."""
 
 
 @dataclass
@@ -88,7 +93,7 @@ class Batches:
         local: steps, batch size and order.
         examples: the training set.
         ids_C: clients, ordered by decreasing number of steps.
-        key_C: their keys for this round.
+        key_C: their keys for this round. They stay on the CPU, which hashes them sooner than it starts a GPU's kernels.
         width: pad every batch to this many examples; None for the largest batch here.
         keys: give each batch a random key, which network and objective take as the sign that clients train.
         draws: whether network or objective use the key, so that each step needs its own.
@@ -107,7 +112,8 @@ class Batches:
         steps_C: np.ndarray | None = None,
     ) -> None:
         self.examples = examples
-        self.key_C = key_C
+        self.key_C = key_C.cpu()
+        self._step_keys: StepKeys | None = None
         self.size_C = examples.shards.sizes_N[ids_C]
         self.keys = keys
         self.draws = draws
@@ -139,7 +145,7 @@ class Batches:
     def part(self, a: int, b: int, width: int | None = None) -> Batches:
         """The batches of clients a..b-1, with as many steps and examples as these need, or with this width."""
         part = copy.copy(self)
-        part._fixed = None
+        part._fixed = part._step_keys = None
         everyone = (a, b) == (0, len(self.size_C))
         if everyone and width in (None, self.width) and self.width <= self.size_C.max():
             return part  # nothing to cut off, as in most small rounds
@@ -159,6 +165,7 @@ class Batches:
     def during(self, steps: range) -> Batches:
         """The batches of some consecutive steps, which all clients take, numbered from 0."""
         part = copy.copy(self)
+        part._step_keys = None
         taken = slice(steps.start, steps.stop)
         part.steps, part.steps_C, part._fixed = len(steps), np.full_like(self.steps_C, len(steps)), None
         if steps.start:  # or its steps would draw the same numbers as the round's first
@@ -209,7 +216,7 @@ class Batches:
         self, local: Local, start_C: np.ndarray, padded: bool, first_C: np.ndarray | None = None
     ) -> Tensor:
         """Return the examples of every step, [K, C, B], and set their weights if batches are padded."""
-        device = self.key_C.device
+        device = self.examples.device
         batch = local.examples_per_step
         each = np.array([self.size_C, start_C, -(-self.size_C // (batch or 1))])[:, None, :, None]
         # For few numbers NumPy is several times as fast as torch. A GPU gets a single copy, and computes the rest.
@@ -229,8 +236,8 @@ class Batches:
         chosen_KCB = place_KCB
         shuffles = local.shuffle and self.steps and not self.filled
         if batch and shuffles and self.examples.vast:
-            epoch_KC1 = torch.as_tensor(step_K11 // per_epoch_1C1)
-            key_KC1 = streams.key(self.key_C[:, None], "order", epoch_KC1).cpu().numpy()
+            epoch_KC1 = torch.as_tensor(step_K11 // per_epoch_1C1).cpu()
+            key_KC1 = streams.key(self.key_C[:, None], "order", epoch_KC1).numpy()
             within_KCB = np.minimum(torch.as_tensor(place_KCB).cpu().numpy(), each[0] - 1)
             chosen_KCB = shuffled_at(within_KCB, each[0], key_KC1)
             chosen_KCB = chosen_KCB if on_cpu else torch.from_numpy(chosen_KCB).to(device)
@@ -264,12 +271,12 @@ class Batches:
 
     def _orders(self, batch: int, size_C1: Tensor) -> Tensor:
         """Return the order of each client's examples in each epoch, [C, E, M], followed by positions beyond them."""
-        device = self.key_C.device
+        device = size_C1.device
         longest = int(self.size_C.max())
         shortest = int(self.size_C.min())
         epochs = int(((self.steps_C - 1) // -(-self.size_C // batch)).max()) + 1
-        key_CE = streams.key(self.key_C[:, None], "order", torch.arange(epochs, device=device))
-        draw = streams.bits(key_CE, longest)  # a client's draws do not depend on its stack
+        key_CE = streams.key(self.key_C[:, None], "order", torch.arange(epochs))
+        draw = streams.bits(key_CE.to(device), longest)  # a client's draws do not depend on its stack
         if shortest != longest:
             beyond = torch.arange(longest, device=device) >= size_C1[:, None]
             draw.masked_fill_(beyond, torch.iinfo(torch.int64).max)
@@ -300,12 +307,29 @@ class Batches:
             )
             self._fixed = batch if self.full and rows == len(self.steps_C) else None
         if self.keys or self.augment:
-            draws = self.draws or self.augment
-            key_C = streams.key(self.key_C[:rows], "step", step) if draws else self.key_C[:rows]
+            key_C = self._keys_at(step, rows)
             batch.key_C = key_C if self.keys else None
             if self.augment:  # in a new batch, since the next step may use the same examples
                 batch = replace(batch, x_CB=self.augment(batch.x_CB, streams.key(key_C, "augment")))
         return batch
+
+    def _keys_at(self, step: int, rows: int) -> Tensor:
+        """Return the keys of the first clients in a step, on the device of their examples."""
+        if self.examples.device.type != "cpu":
+            return self.step_keys.of_first(step, rows)
+        if self.draws or self.augment:
+            return streams.key(self.key_C[:rows], "step", step)
+        return self.key_C[:rows]  # nothing reads them
+
+    @property
+    def step_keys(self) -> StepKeys:
+        """The keys of all steps on a GPU."""
+        if self._step_keys is None or self._step_keys.key_C is not self.key_C:
+            device = self.examples.device
+            # A number takes 21 bytes while it is drawn.
+            room = min(MASKS_AHEAD, (gpu_memory.usable(device) or 0) // 256)
+            self._step_keys = StepKeys(self.key_C, self.steps_C.tolist(), device, room)
+        return self._step_keys
 
     def _following(self, step: int) -> Iterator[Tensor]:
         """Positions of the examples of each batch from ``step`` on, then of those of the next blocks."""

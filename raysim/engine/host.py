@@ -358,9 +358,9 @@ class Host:
             ids, tasks = plan.ids_C[begin:last], plan.tasks.of(slice(begin, last))
             draws = self.network.draws or self.local.objective is not None
             if draws or self.local.shuffle or self.local.train or self.examples.augment:
-                key_C = self.keys(plan.round, ids, tasks)
+                key_C = self.keys_on_cpu(plan.round, ids, tasks)
             else:  # nothing reads them
-                key_C = torch.zeros(len(ids), dtype=torch.int64, device=self.device)
+                key_C = torch.zeros(len(ids), dtype=torch.int64)
             keys = self.network.keyed or draws
             drawn = Batches(self.local, self.examples, ids, key_C, self.width, keys, draws, steps[begin:last])
             self._drawn = Drawn(plan.ids_C, begin, last, drawn)
@@ -382,9 +382,12 @@ class Host:
 
     def keys(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
         """A random key for each client in its round, [C]; with a purpose, for that purpose alone."""
-        of = lambda array: torch.from_numpy(array).to(self.device)
-        round_C = round if tasks.round_C is None else of(tasks.round_C)
-        return streams.key(self.seed, round_C, "client", of(ids_C), *purpose)
+        return self.keys_on_cpu(round, ids_C, tasks, *purpose).to(self.device)
+
+    def keys_on_cpu(self, round: int, ids_C: np.ndarray, tasks: Tasks, *purpose: str) -> Tensor:
+        """The same keys, before they are sent to the device."""
+        round_C = round if tasks.round_C is None else torch.from_numpy(tasks.round_C)
+        return streams.key(self.seed, round_C, "client", torch.from_numpy(ids_C), *purpose)
 
     def use_data_of(self, round: int) -> None:
         """Switch to the training data of a round, if attacks on data begin or end during the run."""

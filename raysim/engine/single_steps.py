@@ -87,7 +87,7 @@ def _second_draw(cohort: Cohort) -> Batches:
     host = cohort.host
     if host.local.privacy or not host.local.shuffle:  # each gradient draws its own batch, or none does
         return first
-    key_C = host.keys(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
+    key_C = host.keys_on_cpu(cohort.round + SECOND_DRAW, cohort.ids_C, ALIKE)
     second = Batches(
         host.local, first.examples, cohort.ids_C, key_C, host.width, first.keys, first.draws, first.steps_C
     )

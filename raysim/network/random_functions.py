@@ -24,6 +24,7 @@ from torch.nn import functional as F
 
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
+from raysim.network import step_keys
 from raysim.network.recurrent import is_packed
 from raysim.network.torch_functions import ReplacedFunctions
 
@@ -75,7 +76,7 @@ class StreamDropout(nn.Module):
             parts, axis = ((streams.key(*parts), self.use) if self.use else parts), self.axes[self.use]
             self.use = (self.use + 1) % len(self.axes)
         mask = lambda *values: examples_first(
-            axis, x.shape, lambda s: streams.mask(parts, self.p, values, *s)
+            axis, x.shape, lambda s: step_keys.mask(parts, self.p, values, *s)
         )
         if self.p == 1:
             return x * 0
@@ -182,7 +183,7 @@ class KeyedRandomness(ReplacedFunctions):
 
     def keeps(self, shape: Sequence[int], p: float, value: float = 1.0) -> Tensor:
         """Return float32: the value for entries that a dropout with probability ``p`` keeps, and 0 for the others."""
-        return self._next(lambda parts, *sizes: streams.mask(parts, p, (0.0, value), *sizes), shape)
+        return self._next(lambda parts, *sizes: step_keys.mask(parts, p, (0.0, value), *sizes), shape)
 
     def _next(self, draw: Callable[..., Tensor], shape: Sequence[int]) -> Tensor:
         number, shape = len(self.shapes), tuple(int(n) for n in shape)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import numpy as np
 import torch
@@ -24,16 +25,23 @@ def client_by_client(batches: Batches) -> Iterator[tuple[Tensor, Tensor, Tensor 
 
     A step's examples may be overwritten once the next step is requested.
     """
-    augment, device, steps_C = batches.augment, batches.key_C.device, batches.steps_C
-    key_S = None
-    if augment or (batches.keys and batches.draws):
-        key_CK = streams.key(batches.key_C[:, None], "step", torch.arange(batches.steps, device=device))
-        key_S = _taken(key_CK, steps_C).unbind()
-    for s, (x_B, y_B) in enumerate(_examples(batches)):
-        key = None if key_S is None else key_S[s]
+    augment = batches.augment
+    for (x_B, y_B), key in zip(_examples(batches), _keys(batches), strict=False):
         if augment and key is not None:
             x_B = augment(x_B[None], streams.key(key[None], "augment"))[0]
         yield x_B, y_B, key
+
+
+def _keys(batches: Batches) -> Iterable[Tensor | None]:
+    """Return the key of each client's steps; None for each if nothing draws from them."""
+    steps_C = batches.steps_C
+    if not (batches.augment or (batches.keys and batches.draws)):
+        return itertools.repeat(None)
+    if batches.examples.device.type != "cpu":
+        keys = batches.step_keys
+        return (keys.of_client(k, c) for c, steps in enumerate(steps_C) for k in range(steps))
+    key_CK = streams.key(batches.key_C[:, None], "step", torch.arange(batches.steps))
+    return _taken(key_CK, steps_C).unbind()
 
 
 def _examples(batches: Batches) -> Iterator[tuple[Tensor, Tensor]]:

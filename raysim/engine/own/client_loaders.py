@@ -151,7 +151,7 @@ class ClientLoaders:
             x_B, y_B = examples.take(index_B, keep=True)
             if examples.augment:
                 key_C = streams.key(key, "step", step)[None]
-                x_B = examples.augment(x_B[None], streams.key(key_C, "augment"))[0]
+                x_B = examples.augment(x_B[None], streams.key(key_C, "augment").to(x_B.device))[0]
             return x_B, y_B
 
         return StoredItems(take, rows, self._inputs)

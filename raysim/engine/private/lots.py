@@ -97,7 +97,7 @@ class Lots(Batches):
         sampler: draws the examples.
         place_C: the clients' places in its block.
         steps_C: their local steps, in decreasing order.
-        key_C: their keys for this round, from which an optimiser may draw.
+        key_C: their keys for this round on the CPU, from which an optimiser may draw.
     """
 
     def __init__(self, sampler: Sampler, place_C: np.ndarray, steps_C: np.ndarray, key_C: Tensor) -> None:
@@ -114,6 +114,7 @@ class Lots(Batches):
     def at(self, step: int, keep: bool = False) -> Lot:
         """The lot of the clients that train at ``step``."""
         C = self.active(step)
-        none_C0 = torch.empty(C, 0, device=self.key_C.device)
-        key_C = streams.key(self.key_C[:C], "step", step) if self.keys else None
+        device = self.sampler.examples.device
+        none_C0 = torch.empty(C, 0, device=device)
+        key_C = streams.key(self.key_C[:C], "step", step).to(device) if self.keys else None
         return Lot(none_C0, none_C0, key_C=key_C, sampler=self.sampler, place_C=self.place_C[:C])
