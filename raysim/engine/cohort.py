@@ -313,8 +313,11 @@ class Cohort:
 
     def key(self, purpose: str) -> Tensor:
         """A random key for each client, [C], for one purpose in this round. ``streams`` draws numbers from keys."""
+        return self._key_on_cpu(purpose).to(self.device)
+
+    def _key_on_cpu(self, purpose: str) -> Tensor:
         purpose = f"{purpose}{self._part}" if self._part else purpose
-        return self.host.keys(self.round, self.ids_C, self.tasks, purpose)
+        return self.host.keys_on_cpu(self.round, self.ids_C, self.tasks, purpose)
 
     # ---- what clients compute --------------------------------------------------------------------------------
 
@@ -433,7 +436,7 @@ class Cohort:
             self._part = f" in phase {len(self.work.extra)} of exchange {self._exchange}"
         batches = self._batches_of(phase) if phase else self.batches(0, len(self))
         if step.loss or (needs_loss(optimizer) and has_own_code(optimizer)):  # they may draw from keys
-            batches.key_C = batches.key_C if phase else host.keys(self.round, self.ids_C, self.tasks)
+            batches.key_C = batches.key_C if phase else host.keys_on_cpu(self.round, self.ids_C, self.tasks)
             batches.keys = batches.draws = True
         if steps is not None:
             self._require_steps(steps)
@@ -492,7 +495,7 @@ class Cohort:
 
     def _batches_of(self, phase: Phase) -> Batches:
         steps_C = phase.steps_of(self.host, self.ids_C)
-        key_C = self.key("batches")
+        key_C = self._key_on_cpu("batches")
         if (
             self.host.local.privacy is None or phase.given is not None
         ):  # given examples are no client's secret
@@ -553,7 +556,7 @@ class Cohort:
         host = self.host
         if host.local.privacy is None:
             return self._continued(host.batches(self.plan, self.begin + a, self.begin + b), a, b)
-        key_C = host.keys(self.round, self.ids_C, self.tasks)
+        key_C = host.keys_on_cpu(self.round, self.ids_C, self.tasks)
         if self._sampler is None:
             noise_key_C = streams.key(key_C, "private", self._exchange)
             self._sampler = Sampler(host.local, host.examples, self.ids_C, noise_key_C)
@@ -620,7 +623,7 @@ class Cohort:
                 return form.total_gradient(at, batch, weight_C)
         elif (batches := self.batches(0, len(self))).active(step):
             if loss is not None:
-                batches.key_C = self.host.keys(self.round, self.ids_C, self.tasks)
+                batches.key_C = self.host.keys_on_cpu(self.round, self.ids_C, self.tasks)
                 batches.keys = batches.draws = True
             batch = replace(batches.at(step), normalises=True)
         else:
@@ -684,7 +687,8 @@ class Cohort:
 
         Args:
             function: ``function(net, x_B, y_B, *values)`` returns a value for each example, [B, ...], or a tuple of
-                such. Its passes through networks take simulated time.
+                such. No value may depend on the other examples of its batch. Passes through networks take simulated
+                time.
             at: the network's parameters, one row [P] for all or rows [C, P].
             values: as for ``parts.loss``.
         """
@@ -692,7 +696,8 @@ class Cohort:
         host = self.host
         host.network.require_calls("Cohort.sum")
         given = Values(values, host.network, host.module, (len(self), self.P), self._whole)
-        sums, passes = sums_over_examples(host, self.ids_C, self.key("sum"), self._whole(at), function, given)
+        key_C = self._key_on_cpu("sum")
+        sums, passes = sums_over_examples(host, self.ids_C, key_C, self._whole(at), function, given)
         self.work.passes += FORWARD * passes
         return sums
 

@@ -51,17 +51,24 @@ class RuleLoss(NamedTuple):
     values: tuple[Any, ...]
 
 
-def loss(function: Callable[..., Tensor], *values: Any) -> RuleLoss:
+class PerExampleLoss(RuleLoss):
+    """The same, for a function that may get padded batches."""
+
+
+def loss(function: Callable[..., Tensor], *values: Any, per_example: bool = False) -> RuleLoss:
     """A loss for ``Cohort.train``, ``update`` and ``gradient``, in place of the experiment's.
 
     Args:
         function: ``function(net, x_B, y_B, *values)`` gets one client's ``Net`` and batch. It returns the loss of each
             example, [B], or their mean. Torch's random functions draw from the step's key in it.
         values: what all clients share, such as tensors and numbers; ``Each``; or ``Frozen``.
+        per_example: the function returns the loss of each example, and that depends on no other example nor on their
+            number, except through the network. A GPU then pads the batches, and computes all clients in one call
+            instead of one for each size of batch.
     """
     if not callable(function):
         raise ConfigError(f"parts.loss needs a function of (net, x_B, y_B, *values), got {shown(function)}.")
-    return RuleLoss(function, values)
+    return (PerExampleLoss if per_example else RuleLoss)(function, values)
 
 
 _copies: weakref.WeakKeyDictionary[NetworkFunction, list[NetworkFunction]] = weakref.WeakKeyDictionary()
@@ -209,12 +216,14 @@ class BlockLoss:
         values: those of the whole block.
         place_C: the places of these clients in the block, increasing.
         observed: shared by all parts of the block.
+        per_example: see ``loss``.
     """
 
     function: Callable[..., Tensor]
     values: Values
     place_C: np.ndarray
     observed: Observed = field(default_factory=Observed)
+    per_example: bool = False
 
     def of(self, index: slice | Tensor | list[int]) -> BlockLoss:
         """The loss of some of these clients."""
@@ -242,7 +251,8 @@ class BlockLoss:
         def at(
             state: dict[str, Tensor], x_B: Tensor, y_B: Tensor, weight_B: Tensor | None, key: Tensor | None
         ) -> Tensor:
-            net = Net(network, state, self.values.head, key)
+            real_B = None if weight_B is None or not network.statistics else weight_B > 0
+            net = Net(network, state, self.values.head, key, real_B)
             self.values.set_alone(network.on_cpu.active)
             draws = _LossRandomness(streams.key(EVALUATION, device=x_B.device) if key is None else key)
             with network.running.several_passes(), draws:
@@ -270,6 +280,11 @@ class BlockLoss:
                 f"The rule's loss {getattr(self.function, '__name__', 'function')} must return a tensor with a number "
                 f"for each example, [{len(x_B)}], or their mean, got {_described(loss_B)}."
             )
+        if self.per_example and not loss_B.dim():
+            raise ConfigError(
+                f"The rule's loss {getattr(self.function, '__name__', 'function')} returns one number, but parts.loss "
+                "has per_example=True. Return a number for each example, or leave per_example out."
+            )
         if counted and torch.is_grad_enabled():
             self.observed.examples += len(x_B)
             self.observed.trained += net.calls.trained
@@ -288,7 +303,8 @@ def for_block(
     """Return a rule's loss for all clients of a block; the other arguments are those of ``Values``."""
     if not isinstance(loss, RuleLoss):
         raise ConfigError(f"A cohort's loss must be parts.loss(function, *values), got {shown(loss)}.")
-    return BlockLoss(loss.function, Values(loss.values, network, module, shape, whole), np.arange(shape[0]))
+    values = Values(loss.values, network, module, shape, whole)
+    return BlockLoss(loss.function, values, np.arange(shape[0]), per_example=isinstance(loss, PerExampleLoss))
 
 
 def loss_of_client(loss: BlockLoss | None, c: int) -> contextlib.AbstractContextManager[ClientLoss | None]:

@@ -55,6 +55,8 @@ def _functions(on_cpu: bool, autocast: str) -> Functions:
         replacements = {F.scaled_dot_product_attention: F.scaled_dot_product_attention} if autocast else {}
     else:
         replacements = {**CELLS, **LAYERS, **OTHERS, F.scaled_dot_product_attention: attention}
+        if not autocast:
+            replacements[F.linear] = _linear
     half = {F.scaled_dot_product_attention, *LAYERS} if autocast else set()
     norms = (F.batch_norm, F.instance_norm, *((F.layer_norm, F.rms_norm) if on_cpu else ()))
     replacements |= {f: _in_float32(f) for f in norms if autocast}
@@ -82,6 +84,12 @@ def in_half(function: Callable[..., Any], kind: str) -> Callable[..., Any]:
 
 
 # ---- functions without weights, or with few --------------------------------------------------------------------------
+
+
+def _linear(input: Tensor, weight: Tensor, bias: Tensor | None = None) -> Tensor:
+    """Under vmap, torch would multiply the bias by 1 in both passes, which a GPU needs launches for."""
+    out = F.linear(input, weight)
+    return out if bias is None else out + bias
 
 
 def _rms_norm(

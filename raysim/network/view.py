@@ -103,11 +103,18 @@ class Net:
         state: the client's tensors by name.
         head: see ``find_head``.
         key: for the network's random numbers; None outside training.
+        real_B: which examples of a padded batch count in its statistics; None if all do.
     """
 
     def __init__(
-        self, network: NetworkFunction, state: dict[str, Tensor], head: Head, key: Tensor | None = None
+        self,
+        network: NetworkFunction,
+        state: dict[str, Tensor],
+        head: Head,
+        key: Tensor | None = None,
+        real_B: Tensor | None = None,
     ) -> None:
+        self._real_B = real_B
         self._network = network
         self._module = network.module
         self._state = state
@@ -203,11 +210,13 @@ class Net:
         return self._module.training and self._network.draws
 
     def _outputs(self, x_B: Tensor) -> Tensor:
+        if self._real_B is not None and len(x_B) != len(self._real_B):  # the clients then go one by one
+            raise NotImplementedError("It is unknown which of these inputs are padding.")
         key = self._key
         if key is not None and self.calls.number:
             key = streams.key(key, "call", self.calls.number)
         with _without_keyed_draws(), self._network.on_cpu.grey_channels_last():
-            return self._network.outputs(self._state, x_B, key)
+            return self._network.outputs(self._state, x_B, key, self._real_B)
 
     def _tensors(self) -> dict[str, Tensor]:
         """Return the parameters under all of their names, in the network's types."""

@@ -96,7 +96,7 @@ class FedGen(Rule):
         factor = self.decay**cohort.round
         weights = {name: value.to(cohort.device) for name, value in weights.items()}
         cohort.count(trainings=cost)
-        guided = loss(guided_loss, weights, self.alpha * factor, self.beta * factor)
+        guided = loss(guided_loss, weights, self.alpha * factor, self.beta * factor, per_example=True)
         return cohort.update(x_P, loss=guided), count_CK
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:

@@ -78,7 +78,7 @@ def calibrated_update(cohort: Cohort, x_P: Tensor, tau: float) -> Tensor:
 
 def _loss_of(cohort: Cohort, tau: float) -> RuleLoss:
     margin_CK = tau * cohort.label_counts().clamp(min=MISSING) ** -0.25
-    return loss(functools.partial(calibrated, tau), Each(margin_CK))
+    return loss(functools.partial(calibrated, tau), Each(margin_CK), per_example=True)
 
 
 def calibrated(tau: float, net: Net, x_B: Tensor, y_B: Tensor, margin_K: Tensor) -> Tensor:

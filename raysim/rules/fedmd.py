@@ -84,7 +84,9 @@ class FedMD(Rule):
         if consensus is not None and self.epochs:
             x_M = cohort.public.x[sample_M]
             on = x_M, consensus.view(len(x_M), -1)
-            cohort.train(x_CP, on=on, loss=loss(absolute_error), epochs=self.epochs, inplace=True)
+            cohort.train(
+                x_CP, on=on, loss=loss(absolute_error, per_example=True), epochs=self.epochs, inplace=True
+            )
         return cohort.train(x_CP, inplace=True) - before_CP
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:

@@ -127,7 +127,7 @@ def by_class(net: Net, x_B: Tensor, y_B: Tensor, classes: int) -> Tensor:
 
 def trained(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> Tensor:
     """Train the clients' own models. They receive the prototypes and which of them exist, or nothing at first."""
-    pulled = loss(near_prototypes, received[0], lam * received[1]) if received else None
+    pulled = loss(near_prototypes, received[0], lam * received[1], per_example=True) if received else None
     return cohort.train(cohort.state.rows("model", start_P), loss=pulled, inplace=True)
 
 

@@ -96,8 +96,10 @@ def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
 
 def two_heads_update(cohort: Cohort, x_P: Tensor, gamma: float) -> Tensor:
     """Train the shared model and the personal heads; returns the change of the shared model, [C, P]."""
-    shared = loss(balanced, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()), gamma)
-    personal = loss(of_head, cohort.head_names)
+    shared = loss(
+        balanced, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()), gamma, per_example=True
+    )
+    personal = loss(of_head, cohort.head_names, per_example=True)
     h_CP = personal_heads(cohort, x_P)
     w_CP = x_P.expand(len(cohort), -1).clone()
     of_w = cohort.step.optimizer.init(w_CP)

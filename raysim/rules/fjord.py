@@ -74,7 +74,7 @@ class FjORD(Weighted):
         # Widths are nested, so the number of them that hold a weight says which do.
         holders = torch.bincount(torch.cat([width.columns_K for width in within]))
         chance_P = (holders[widths[cohort.kind].columns_K] / len(within)).to(cohort.device)
-        return loss(ordered_dropout, cohort.split(chance_P), self.distil)
+        return loss(ordered_dropout, cohort.split(chance_P), self.distil, per_example=True)
 
 
 def ordered_dropout(net: Net, x_B: Tensor, y_B: Tensor, chances: dict[str, Tensor], distil: bool) -> Tensor:

@@ -111,11 +111,13 @@ class HeteroFL(Weighted):
         widths = widths_of(cohort.kinds)
         width = widths[cohort.kind] if widths and self.scaler and widths[cohort.kind].rate < 1 else None
         if not self.by_label:
-            return loss(functools.partial(scaled_loss, []), width, None) if width else None
+            return loss(functools.partial(scaled_loss, []), width, None, per_example=True) if width else None
         lacks_CK = cohort.label_counts() == 0
         if cohort.classes < 2:
             raise ConfigError("HeteroFL.by_label needs a row of the head for each class. Leave it out.")
-        return loss(functools.partial(scaled_loss, cohort.head_names), width, Each(lacks_CK))
+        return loss(
+            functools.partial(scaled_loss, cohort.head_names), width, Each(lacks_CK), per_example=True
+        )
 
 
 def scaled_loss(

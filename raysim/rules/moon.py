@@ -58,7 +58,8 @@ class MOON(Weighted):
 def contrastive_update(cohort: Cohort, x_P: Tensor, mu: float, temperature: float) -> Tensor:
     """Return each client's local update, [C, P], and keep its trained model."""
     previous_CP = cohort.state.rows("previous", x_P)
-    trained_CP = cohort.train(x_P, loss=loss(contrastive, Frozen(x_P), Frozen(previous_CP), mu, temperature))
+    local_loss = loss(contrastive, Frozen(x_P), Frozen(previous_CP), mu, temperature, per_example=True)
+    trained_CP = cohort.train(x_P, loss=local_loss)
     previous_CP.copy_(trained_CP)
     return trained_CP.sub_(x_P)
 

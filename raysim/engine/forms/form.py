@@ -134,7 +134,8 @@ class Form(Gradients):
             on_batch = BatchObjective(self, self.perturbed(x_CP[:C], batches.at(k)), step.rows(0, C).at(k))
             if passes_C is not None:
                 on_batch.passes = passes_C, torch.arange(C, device=x_CP.device)
-            total_C[:C] += on_batch.take_step(x_CP[:C], {name: rows[:C] for name, rows in state.items()})
+            loss_A = on_batch.take_step(x_CP[:C], {name: rows[:C] for name, rows in state.items()})
+            total_C[:C].add_(loss_A)
         return total_C
 
 

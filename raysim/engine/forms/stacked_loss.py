@@ -38,6 +38,7 @@ def form_for_loss(form: Form, clients: int) -> Form:
 class StackedLoss(Loop):
     """Stacks the clients whose batches have the same size, so that a rule's function never sees padding.
 
+    On a GPU, a function that is ``per_example`` gets the padded batches of all clients instead.
     A function that ``vmap`` cannot run, such as one that branches on its batch, runs client by client.
     """
 
@@ -70,7 +71,8 @@ class StackedLoss(Loop):
         loss_C = x_CP.new_empty(len(x_CP))
         grad_CP = self.gradient_rows(x_CP)
         self.unused = []
-        for clients, rows, stack in _without_padding(batch):
+        padded = loss.per_example and network.device.type != "cpu"
+        for clients, rows, stack in _stacks_of(batch, padded):
             parts = zip(network.names, x_CP[rows].split(network.sizes, 1), network.shapes, strict=True)
             state = {name: part.view(len(clients), *shape).detach() for name, part, shape in parts}
             trained = [state[name].requires_grad_() for name in network.columns]
@@ -78,8 +80,11 @@ class StackedLoss(Loop):
                 loss_A, *after = self._losses(state, stack, loss.of(clients))
                 grads = torch.autograd.grad(loss_A.sum(), trained, allow_unused=True)
             loss_C[rows] = loss_A.detach()
-            for columns, grad in zip(network.columns.values(), grads, strict=True):
-                grad_CP[rows, columns] = 0 if grad is None else grad.reshape(len(clients), -1)
+            for (name, columns), grad in zip(network.columns.items(), grads, strict=True):
+                # In the parameter's shape, since flattening a transposed gradient would copy it once more.
+                grad_CP[:, columns].view(len(x_CP), *state[name].shape[1:])[rows] = (
+                    0 if grad is None else grad
+                )
                 if grad is None:
                     self.unused += [(slice(c, c + 1), columns) for c in clients]
             if after:
@@ -91,24 +96,30 @@ class StackedLoss(Loop):
         network = self.network
 
         def of_client(
-            state: dict[str, Tensor], x_B: Tensor, y_B: Tensor, key: Tensor | None, entries: list[Tensor]
+            state: dict[str, Tensor],
+            x_B: Tensor,
+            y_B: Tensor,
+            weight_B: Tensor | None,
+            key: Tensor | None,
+            entries: list[Tensor],
         ) -> tuple[Tensor, ...]:
             loss_at = loss.with_values(loss.values.in_stack(entries), counted=not loss.place_C[0])
-            value = loss_at(state, x_B, y_B, None, key)
+            value = loss_at(state, x_B, y_B, weight_B, key)
             return (value, network.running.after(state)) if network.statistics else (value,)
 
         first = int(loss.place_C[0])
         end = int(loss.place_C[-1]) + 1
         adjacent = end - first == len(loss.place_C)  # then frozen models need no copy
         entries = loss.values.entries(slice(first, end) if adjacent else torch.from_numpy(loss.place_C))
-        stacked = vmap(of_client, in_dims=(0, 0, 0, None if batch.key_C is None else 0, 0))
+        given = (state, batch.x_CB, batch.y_CB, batch.weight_CB, batch.key_C, entries)
+        stacked = vmap(of_client, in_dims=tuple(None if value is None else 0 for value in given))
         with stackable(network.device, network.autocast, "cuda" if network.recurrent else network.target):
-            return stacked(state, batch.x_CB, batch.y_CB, batch.key_C, entries)
+            return stacked(*given)
 
 
-def _without_padding(batch: Batch) -> Iterator[tuple[list[int], slice | Tensor, Batch]]:
-    """Yield for each size of batches its clients, their rows, and their examples."""
-    if batch.weight_CB is None:
+def _stacks_of(batch: Batch, padded: bool) -> Iterator[tuple[list[int], slice | Tensor, Batch]]:
+    """Yield clients, their rows and their examples: all of them if ``padded``, otherwise for each size of batch."""
+    if padded or batch.weight_CB is None:
         yield list(range(len(batch.y_CB))), slice(None), batch
         return
     by_size: dict[int, list[int]] = {}
