@@ -13,7 +13,10 @@ from raysim.engine.round_plan import number_of_blocks
 # MLPs with momentum ran at 0.6 of the speed of a block of 8.
 CPU_BLOCK_BYTES = 13 << 18
 CPU_BLOCK = 256  # rows at most: more run no faster
-GPU_BLOCK = 256
+# On a GPU a block has clients up to so many bytes: a step then takes the GPU longer than its launches take the host.
+GPU_BLOCK_BYTES = 1 << 30
+GPU_BLOCK = 256  # however large they are; a host divides a block into stacks that fit into its GPU
+GPU_MOST = 1 << 14  # well below the 65,535 matrices or groups that some of CUDA's kernels take
 # A cohort worth splitting has a multiple of 4 blocks, so that 1, 2 or 4 actors share the work evenly.
 BLOCKS = 4
 OWN_BLOCKS = 64  # the user's own code is no faster in large blocks, and many spread well over actors
@@ -30,7 +33,7 @@ def choose_block(
         device: "cpu" or "cuda".
         steps: local steps of the client that takes most.
         form: execution form.
-        most: maximum number of clients whose outputs fit into memory at once. A GPU trains a larger block in parts.
+        most: maximum number of clients whose batches fit into memory at once (``memory.clients_at_once``).
     """
     if form == "own":
         return max(1, min(cohort // OWN_BLOCKS, cpu_block(row, 2, "loop")))
@@ -42,7 +45,9 @@ def choose_block(
 
 def largest_block(row: int, device: str, steps: int = 2, form: str = "inplace", most: int = GPU_BLOCK) -> int:
     """Return how many clients a block has at most in a round of any size; arguments as for ``choose_block``."""
-    return GPU_BLOCK if device == "cuda" else max(1, min(most, cpu_block(row, steps, form)))
+    if device == "cuda":
+        return max(GPU_BLOCK, min(most, GPU_BLOCK_BYTES // (4 * row), GPU_MOST))
+    return max(1, min(most, cpu_block(row, steps, form)))
 
 
 def cpu_block(row: int, steps: int, form: str = "inplace") -> int:

@@ -40,8 +40,8 @@ class Execution(Plugin):
     way. On a CPU, small networks of the usual layers run as ``fused``, also with residual connections or frozen layers,
     unless a round takes only milliseconds. Otherwise chains of linear layers run as ``inplace``, and other networks as
     ``loop``, or as ``stacked`` if they are small, train four clients or more in a block, and have no convolutions,
-    recurrent layers or batch normalisation. On a GPU networks run as ``stacked``, or as ``loop`` if a block is a single
-    client with about a million parameters or more.
+    recurrent layers or batch normalisation. On a GPU chains run as ``inplace`` too, and other networks as ``stacked``,
+    or as ``loop`` if a block is a single client with about a million parameters or more.
     The doctor names an experiment's form, and the layer that rules out ``fused``.
     ``fastest`` times the forms on the first block instead and records its choice.
     In the form ``own``, each client trains a plain copy of your network. A run takes it by itself for a torch optimiser
@@ -125,7 +125,7 @@ def choose_execution(
             return execution.block
         state = local.optimizer.init(network.initial().unsqueeze(0))
         row = network.P + sum(rows.shape[1] for rows in state.values())
-        most = clients_at_once(dataset, local, shards.sizes_N)
+        most = clients_at_once(dataset, local, shards.sizes_N, device)
         steps = int(steps_N.max(initial=0))
         return choose_block(cohort, row, device, steps, first_form(form), most)
 
@@ -241,10 +241,11 @@ def choose_form(
     if refusal and not FORMS[form].fallback:
         raise ConfigError(refusal)
     if form == "auto":
-        cpu_float32 = device == "cpu" and execution.precision != "bfloat16"
+        float32 = execution.precision != "bfloat16"
         batch = usual_batch(examples.shards, local)
-        form = "inplace" if cpu_float32 and network.chain else _by_torch(network, device, batch, stack)
-        form = "fused" if cpu_float32 and suits_fused(network, local, batch, passes, form) else form
+        form = "inplace" if float32 and network.chain else _by_torch(network, device, batch, stack)
+        if device == "cpu" and float32 and suits_fused(network, local, batch, passes, form):
+            form = "fused"
     check = lambda: can_stack(network, examples, FORMS[form](network), device)
     if FORMS[form].stacks and not network.checked_once(("stack", form, device), check):
         return "loop"

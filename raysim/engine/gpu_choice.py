@@ -14,10 +14,11 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
-from raysim.engine.blocks import GPU_BLOCK
+from raysim.engine.blocks import largest_block
 from raysim.engine.execution import Execution, usual_batch
 from raysim.engine.flop_formulas import FORMULAS
 from raysim.engine.fused_choice import COMPILED_FROM, against_fused
+from raysim.engine.memory import clients_at_once
 from raysim.engine.round_plan import Shards, number_of_blocks
 from raysim.network.function import NetworkFunction
 from raysim.network.tensors import as_tensor
@@ -164,7 +165,8 @@ def worth_gpu(
     number, flops = operations(network, dataset)
     work = 3.0 * flops * cohort * float((steps_N * batch_N).mean())
     alone = execution.form == "loop" or network.loss.of_batch
-    stacks = cohort if alone else number_of_blocks(cohort, GPU_BLOCK)
+    block = largest_block(network.P, "cuda", most=clients_at_once(dataset, local, shards.sizes_N, "cuda"))
+    stacks = cohort if alone else number_of_blocks(cohort, block)
     launches = LAUNCHES * number * int(steps_N.max()) * local.accumulate * stacks
     compiled = network.chain is not None or not against_fused(network, local, usual_batch(shards, local))
     cores = CORES if compiled else 1

@@ -123,10 +123,16 @@ def outputs_at_once(dataset: Dataset) -> int:
     return max(1, OUTPUTS // bytes_of_outputs(dataset))
 
 
-def clients_at_once(dataset: Dataset, local: Local, sizes_N: np.ndarray) -> int:
-    """Return the maximum number of clients whose outputs are computed at once in a local step."""
+def clients_at_once(dataset: Dataset, local: Local, sizes_N: np.ndarray, device: str = "cpu") -> int:
+    """Return the maximum number of clients whose outputs are computed at once in a local step.
+
+    For the large blocks of a GPU the inputs count too, which are padded to the largest batch.
+    """
     largest = int(sizes_N.max(initial=1))
-    return outputs_at_once(dataset) // min(largest, local.batch_size or largest)
+    examples = outputs_at_once(dataset)
+    if device == "cuda":
+        examples = OUTPUTS // (bytes_of_outputs(dataset) + 4 * math.prod(dataset.x_train.shape[1:]))
+    return examples // min(largest, local.batch_size or largest)
 
 
 def require_steps(local: Local, sizes_C: np.ndarray) -> None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from raysim.engine.blocks import GPU_BLOCK
+from raysim.engine.blocks import largest_block
 from raysim.engine.gpu_choice import LAUNCH_S, LAUNCHES
 from raysim.engine.round_plan import number_of_blocks
 from raysim.planning.measuring import Calibration
@@ -45,7 +45,8 @@ def seconds(simulation: Simulation, facts: Calibration, clients: int | None = No
     together = facts.in_exchange(simulation, cohort)
     grown = cohort / facts.cohort if simulation.rule.waits else 1.0
     # Wider exchanges of an asynchronous rule are rarer.
-    stacks = number_of_blocks(together, simulation.execution.block or GPU_BLOCK)
+    block = simulation.execution.block or largest_block(facts.row_floats, "cuda", most=facts.most)
+    stacks = number_of_blocks(together, block)
     stacks *= 1.0 if simulation.rule.waits else facts.together / together
     starting_s = each.gradients * stacks * facts.operations * LAUNCHES * LAUNCH_S
     computing_s = 3 * facts.flops * each.examples * grown / (EFFICIENCY * PEAK[precision])

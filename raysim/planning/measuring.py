@@ -331,7 +331,7 @@ def _lengthened(found: Calibration, short: Prepared, whole: Prepared) -> Calibra
             data_client=memory.data_client * _examples(whole) / _examples(short),
             data=round(memory.data * scale),
         ),
-        most=clients_at_once(whole.setup.dataset, whole.simulation.local, whole.shards.sizes_N),
+        most=clients_at_once(whole.setup.dataset, whole.simulation.local, whole.shards.sizes_N, whole.device),
         tests=tests,
         shortened=", ".join(f"{a:,} of {b:,} {name}" for name, (a, b) in sizes.items() if a < b),
     )
@@ -524,7 +524,7 @@ def _facts(
         ),
         form=ready.form,
         threads=simulation.placement.threads or 1,
-        most=clients_at_once(ready.setup.dataset, ready.simulation.local, sizes_N),
+        most=clients_at_once(ready.setup.dataset, ready.simulation.local, sizes_N, ready.device),
         tests=_tests(ready),
     )
 

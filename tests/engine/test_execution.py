@@ -159,7 +159,9 @@ def test_blocks_divide_a_cohort_among_up_to_four_actors():
             assert 1 <= block <= cohort
             assert -(-cohort // block) >= 4
     assert choose_block(3, 100, "cpu") == 3
-    assert choose_block(1000, 100, "cuda") == 250
+    assert choose_block(1000, 100, "cuda", most=10**6) == 1000
+    assert choose_block(1000, 1 << 19, "cuda", most=10**6) == 500  # a gigabyte of rows
+    assert choose_block(1000, 1 << 24, "cuda", most=10**6) == choose_block(1000, 100, "cuda", most=10) == 250
     assert choose_block(1000, 100, "cpu", most=10) == 10
 
 
