@@ -12,7 +12,7 @@ import dataclasses
 import functools
 import warnings
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -45,11 +45,19 @@ SAME = 1e-4
 """Relative difference between losses that is only rounding."""
 
 
+class KnownFacts(NamedTuple):
+    """Facts of a network that replace its checks, and which of them are still to be found out."""
+
+    facts: NetworkFacts
+    lacks_unused: bool = False
+    lacks_labels: bool = False
+
+
 @torch_generator.held()
 def prove_network(
     module: nn.Module,
     dataset: Dataset,
-    known: Mapping[str, Any] | None = None,
+    known: KnownFacts | None = None,
     output: Output = None,
     trains: bool = True,
     state: SharedState | None = None,
@@ -61,7 +69,7 @@ def prove_network(
     Args:
         module: the network, as initialised; it stays unchanged.
         dataset: the data and their loss.
-        known: the facts determined when the run began (``NetworkFacts.to_json``); they replace the checks.
+        known: the facts determined when the run began.
         output: selects the scores among several outputs; None finds them.
         trains: whether raysim's optimisers train it. Otherwise only its evaluation is tried.
         state: see ``NetworkFacts``; None if it must be a function of parameters, inputs and key.
@@ -83,10 +91,10 @@ def prove_network(
         dataset = _shortened(dataset)
     x_n = as_tensor(dataset.x_train[:TRIED])
     if known is not None:
-        network = build(NetworkFacts.from_json(known))
-        if "unused" not in known:  # of an earlier release
+        network = build(known.facts)
+        if known.lacks_unused:
             _check_gradient(network, dataset)
-        if "labels" not in known:
+        if known.lacks_labels:
             _find_labels(network, dataset)
         return network
     with torch.random.fork_rng(devices=[]):

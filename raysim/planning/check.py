@@ -19,7 +19,8 @@ from raysim.planning.measuring import calibrate, measured_rounds, private_bytes
 from raysim.planning.predicting import predicted
 from raysim.report.units import data_size, duration
 from raysim.runtime.conduct import coordinator_of
-from raysim.runtime.restarts import restarting
+from raysim.runtime.coordinator import Coordinator
+from raysim.runtime.restarts import repeat_attempt
 from raysim.simulation import Simulation
 
 EXPERIMENT = """
@@ -69,10 +70,13 @@ def attempt(simulation: Simulation) -> dict[int, Compared]:
     return found
 
 
-@restarting
 def measured(simulation: Simulation, actors: int) -> tuple[float, float]:
     """Run on client actors; returns the mean seconds of a round and the bytes of the largest actor."""
-    run = coordinator_of(simulation.replaced(placement=replace(simulation.placement, actors=actors)))
+    placed = simulation.replaced(placement=replace(simulation.placement, actors=actors))
+    return repeat_attempt(lambda found: _measure_run(coordinator_of(placed, found=found)))
+
+
+def _measure_run(run: Coordinator) -> tuple[float, float]:
     fleet: Any = run.fleet
     try:
         run.begin()

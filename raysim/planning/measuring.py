@@ -34,6 +34,7 @@ from raysim.engine.personal_layers import whole_model
 from raysim.engine.round_plan import number_of_blocks
 from raysim.engine.threads import threads
 from raysim.engine.work import FORWARD
+from raysim.network.shared_state import SharedState
 from raysim.planning.machines import cores
 from raysim.planning.shortened import BATCH, FewerTests, with_less_work
 from raysim.planning.unlimited import unlimited
@@ -41,7 +42,7 @@ from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.prepare import Prepared
-from raysim.runtime.restarts import restarting
+from raysim.runtime.restarts import repeat_attempt
 from raysim.runtime.sizes import Sizes
 from raysim.selection.fitting import follows_cohort
 from raysim.stored import origin
@@ -202,7 +203,6 @@ class Calibration:
         )
 
 
-@restarting
 def calibrate(
     simulation: Simulation,
     *,
@@ -240,32 +240,35 @@ def calibrate(
         evaluate_every=last,
         checkpoint_every=0,
     )
-    with threads(measured.placement.threads):
-        tell("calibrating: rounds in this process")
-        plain = coordinator_of(measured)
-        whole = plain.ready
-        launches, flops = operations(whole.network, whole.setup.dataset)
-        if (short := _shortened(whole, flops)) is not measured:
-            measured = short
-            plain = coordinator_of(short)
-        assert isinstance(plain.fleet, LocalFleet)
-        fleet = _Meter(plain.fleet, clock)
-        run = Coordinator(plain.ready, fleet, plain.log)
-        run.begin()
-        number, round_s = measured_rounds(run, rounds, seconds, fleet.total.clear, clock)
-        each = Round(**{name: value / number for name, value in fleet.total.items()})
-        each = replace(each, coordinator_s=max(0.0, round_s - each.work_s))
-        found = _facts(simulation, run, fleet, each, calls)
-    if ray:
-        tell("calibrating: rounds on client actors")
-        found = replace(found, calls=_on_actors(measured, found, actors, rounds, seconds))
-    return replace(
-        _lengthened(found, run.ready, whole),
-        operations=launches,
-        flops=flops,
-        step_bytes=whole.least_step,
-        counted=whole.sizes,
-    )
+
+    def attempt(state: SharedState) -> Calibration:
+        with threads(measured.placement.threads):
+            tell("calibrating: rounds in this process")
+            plain = coordinator_of(measured, found=state)
+            whole = plain.ready
+            launches, flops = operations(whole.network, whole.setup.dataset)
+            if (short := _shortened(whole, flops)) is not measured:
+                plain = coordinator_of(short, found=state)
+            assert isinstance(plain.fleet, LocalFleet)
+            fleet = _Meter(plain.fleet, clock)
+            run = Coordinator(plain.ready, fleet, plain.log)
+            run.begin()
+            number, round_s = measured_rounds(run, rounds, seconds, fleet.total.clear, clock)
+            each = Round(**{name: value / number for name, value in fleet.total.items()})
+            each = replace(each, coordinator_s=max(0.0, round_s - each.work_s))
+            found = _facts(simulation, run, fleet, each, calls)
+        if ray:
+            tell("calibrating: rounds on client actors")
+            found = replace(found, calls=_on_actors(short, state, found, actors, rounds, seconds))
+        return replace(
+            _lengthened(found, run.ready, whole),
+            operations=launches,
+            flops=flops,
+            step_bytes=whole.least_step,
+            counted=whole.sizes,
+        )
+
+    return repeat_attempt(attempt)
 
 
 def _shortened(ready: Prepared, flops: int) -> Simulation:
@@ -530,7 +533,12 @@ def _facts(
 
 
 def _on_actors(
-    measured: Simulation, found: Calibration, actors: int | None, rounds: int, seconds: float
+    measured: Simulation,
+    state: SharedState,
+    found: Calibration,
+    actors: int | None,
+    rounds: int,
+    seconds: float,
 ) -> Calls:
     """Run the same rounds on client actors, and time calls without work."""
     number = actors or max(1, min(ACTORS, found.cores if found.device == "cpu" else 2))
@@ -543,7 +551,7 @@ def _on_actors(
         device="auto" if share else "cpu",
     )
     begin = time.perf_counter()
-    run = coordinator_of(measured.replaced(placement=place))
+    run = coordinator_of(measured.replaced(placement=place), found=state)
     start_s = time.perf_counter() - begin
     fleet: Any = run.fleet
     try:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 from torch import nn
@@ -22,6 +22,7 @@ from raysim.engine.roster import Roster
 from raysim.network import shared_state
 from raysim.network.copying import copy_network
 from raysim.network.function import NetworkFunction
+from raysim.network.proof import KnownFacts
 from raysim.runtime.uncalled import network_of
 
 if TYPE_CHECKING:
@@ -54,7 +55,7 @@ def built_kinds(
     module: nn.Module,
     server: NetworkFunction,
     execution: Callable[[str | None, nn.Module, NetworkFunction], tuple[str, int, list[str]]],
-    recorded: list[dict[str, Any]] | None,
+    recorded: Sequence[tuple[KnownFacts, str]],
 ) -> list[BuiltKind]:
     """Return the clients' networks with the server's initial values; [] if all clients have the server's.
 
@@ -73,15 +74,15 @@ def built_kinds(
     initial_P = server.initial()
     built = []
     for number, kind in enumerate(kinds):
-        known = recorded[number] if recorded and len(recorded) == len(kinds) else None
+        known, begun = recorded[number] if len(recorded) == len(kinds) else (None, None)
         own = copy_network(kind.module)
         network = network_of(sim, own, dataset, known, server.facts.state)
         _require_columns(kind, network, server)
         shared_state.load(own, network.named(initial_P[kind.columns_K]))
-        network = network_of(sim, own, dataset, network.facts.to_json(), server.facts.state)
+        network = network_of(sim, own, dataset, KnownFacts(network.facts), server.facts.state)
         share_initial(network, own)
         Layout(network).local(sim.local)  # refuses settings for layers that the network does not have
-        form, block, _ = execution(known["form"] if known else None, own, network)
+        form, block, _ = execution(begun, own, network)
         flops = 0 if network.facts.uncalled else training_flops(network, dataset)
         built.append(BuiltKind(replace(kind, module=own), network, form, block, flops))
     return built

@@ -5,12 +5,15 @@ That process is the user's own or a coordinator actor; ``launch.py`` decides.
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from raysim.core import vectors
+from raysim.core.interfaces import Dataset
 from raysim.engine.allocator import give_back, reusing_memory
 from raysim.engine.fused.cache import is_filled
 from raysim.engine.threads import threads
@@ -22,16 +25,19 @@ from raysim.runtime.actors.local_fleet import HostLost, LocalFleet, NoHosts
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device_advice import advice, computes
 from raysim.runtime.events import EventLog, Watch
+from raysim.runtime.folder.checkpoint_choices import read_choices
 from raysim.runtime.folder.reader_corrections import text_to_resume_on
 from raysim.runtime.folder.round_meaning import with_rounds_as_begun
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.outcome import Outcome
 from raysim.runtime.prepare import Prepared, prepare
+from raysim.runtime.resume_choices import ResumeChoices
 from raysim.runtime.telemetry import Telemetry
 from raysim.simulation import Simulation
 from raysim.stored import checkpoint
 from raysim.stored.manifest import CheckpointError
 
+T = TypeVar("T")
 LATE = (
     "Local training first changes the model's '{}' in round {}, so the run begins again and shares it from the start. "
     "To save that time, make it a trainable parameter where you create the model, and freeze it in Local.train."
@@ -66,7 +72,7 @@ def conduct(
     log = log or EventLog()
     with ExitStack() as stack:
         stack.enter_context(threads(simulation.placement.threads))
-        folder = coordinator = None
+        folder = run = None
         try:
             with log.warnings_added():
                 folder = None if place is None else RunFolder(place, resume)
@@ -74,29 +80,15 @@ def conduct(
                 last = folder.open(simulation) if folder else None
                 read = text_to_resume_on(place or "", simulation, last)
                 begun = with_rounds_as_begun(simulation, last)
-            known = last.manifest if last else {}
-            state = restarts.NOTHING
-            while True:
-                with log.warnings_added():
-                    with restarts.sharing(state):
-                        ready = prepare(begun, known, read)
-                    if folder and state is restarts.NOTHING:
-                        folder.record_origin(ready)
-                    elif folder:
-                        folder.begin_again()
-                    coordinator = _started(ready, log, folder, telemetry, reserved)
-                ended = _attempt(coordinator, stack.enter_context(ExitStack()))
-                if isinstance(ended, Outcome):
-                    return ended
-                state = ended
-                known = {}
-                read = None
-                reserved = _after_attempt(reserved)
+            run = Conductor(begun, log, folder, telemetry, reserved, _reuse_memory)
+            stack.callback(run.close)
+            run.start(read_choices(last.manifest) if last else None, read)
+            return run.advance()
         except BaseException as error:
             if folder and not isinstance(error, CheckpointError):  # that one cannot be written
                 if folder.running:
                     with log.warnings_added():
-                        folder.on_error(error, coordinator)
+                        folder.on_error(error, run and run.coordinator)
                 elif not resume:
                     folder.withdraw()
             if isinstance(error, HostLost):
@@ -104,31 +96,114 @@ def conduct(
             raise
 
 
-def _attempt(coordinator: Coordinator, stack: ExitStack) -> Outcome | SharedState:
-    """Return a run's outcome, and leave its hosts to the stack; or close them, and return what to begin again with."""
-    stack.callback(coordinator.fleet.close)
-    stack.enter_context(reusing_memory())
-    vectors.reuse(True)
-    stack.callback(vectors.reuse, False)
-    try:
-        with coordinator.log.warnings_added():
-            coordinator.begin()
-        return coordinator.run()
-    except StateChanged as changed:
-        if round := coordinator.server.round:
+@contextlib.contextmanager
+def _reuse_memory() -> Iterator[None]:
+    """Keep freed memory and the server's vectors for the next round. Only a run that has its process to itself may."""
+    with reusing_memory():
+        vectors.reuse(True)
+        try:
+            yield
+        finally:
+            vectors.reuse(False)
+
+
+class Conductor:
+    """Drives one run: prepares it, starts its hosts, and runs its rounds. It begins again if its rows must grow.
+
+    Args:
+        simulation: the experiment.
+        log: receives events, and signals when the run should stop.
+        folder: the run's open folder; None to write nothing.
+        telemetry: exports Ray metrics.
+        reserved: resources for client actors, if they are reserved already.
+        while_running: returns a context that lasts as long as the hosts.
+    """
+
+    coordinator: Coordinator
+    """That of the latest attempt, from ``start`` on."""
+
+    def __init__(
+        self,
+        simulation: Simulation,
+        log: EventLog,
+        folder: RunFolder | None = None,
+        telemetry: Telemetry | None = None,
+        reserved: Any = None,
+        while_running: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+    ) -> None:
+        self._simulation = simulation
+        self._log = log
+        self._folder = folder
+        self._telemetry = telemetry
+        self._reserved = reserved
+        self._while_running = while_running
+        self._hosts = ExitStack()
+        self._found = restarts.NOTHING  # what attempts that were given up have added to the rows
+        self._has_hosts = self._gave_up = False
+
+    def start(self, resumed: ResumeChoices | None = None, read: Dataset | None = None) -> None:
+        """Start the hosts, and evaluate the initial model or restore the folder's checkpoint; see ``prepare``."""
+        self._found = restarts.NOTHING
+        self._repeat(lambda: self._begin(resumed, read), again=lambda: None)
+
+    @torch_defaults()
+    def advance(self, rounds: int | None = None) -> Outcome:
+        """Run to the end, or at most so many more rounds. The outcome's status is "stopped" if rounds are left."""
+        until = self._simulation.rounds if rounds is None else self.coordinator.server.round + max(0, rounds)
+        run = lambda: self.coordinator.run(until - self.coordinator.server.round)
+        return self._repeat(run, again=run)
+
+    def close(self) -> None:
+        """Release the hosts."""
+        self._has_hosts = False
+        self._hosts.close()
+
+    def _repeat(self, work: Callable[[], T], again: Callable[[], T]) -> T:
+        """Return ``work()``. If the rows must grow, begin at round 0 and return ``again()``."""
+
+        def attempt(found: SharedState) -> T:
+            if not self._gave_up:
+                return work()
+            self._found = found
+            self._begin(None, None)
+            return again()
+
+        return restarts.repeat_attempt(attempt, self._found, self._give_up)
+
+    def _begin(self, resumed: ResumeChoices | None, read: Dataset | None) -> None:
+        with self._log.warnings_added():
+            ready = prepare(self._simulation, resumed, read, self._found)
+            if self._folder and self._gave_up:
+                self._folder.begin_again()
+            elif self._folder:
+                self._folder.record_origin(ready)
+            self._gave_up = False
+            self.coordinator = _started(ready, self._log, self._folder, self._telemetry, self._reserved)
+            self._hosts.callback(self.coordinator.fleet.close)
+            self._has_hosts = True
+        self._hosts.enter_context(self._while_running())
+        with self._log.warnings_added():
+            self.coordinator.begin()
+
+    def _give_up(self, changed: StateChanged) -> None:
+        """Say why rounds are lost, and close the hosts. An error of ``prepare`` is final."""
+        if not self._has_hosts:
+            raise changed
+        if round := self.coordinator.server.round:
             is_audit = isinstance(changed, NeedsPlainCopies)
             text = AUDITED.format(round) if is_audit else LATE.format(changed.name, round + 1)
-            coordinator.log.on_event(Warned(text))
-        stack.close()
-        return changed.state
+            self._log.on_event(Warned(text))
+        self.close()
+        self._gave_up = True
+        if (
+            self._reserved and not self._reserved.again
+        ):  # its actors have ended, unless they wait for another run
+            self._reserved = replace(self._reserved, actors=())
 
 
-def _after_attempt(reserved: Any) -> Any:
-    """Return the reserved resources without their actors, which have ended unless they wait for another run."""
-    return replace(reserved, actors=()) if reserved and not reserved.again else reserved
-
-
-def coordinator_of(simulation: Simulation, watch: Watch | None = None) -> Coordinator:
+def coordinator_of(
+    simulation: Simulation, watch: Watch | None = None, found: SharedState = restarts.NOTHING
+) -> Coordinator:
     """Prepare an experiment and start its hosts; return the coordinator, which writes no folder.
 
     The caller closes the hosts with ``coordinator.fleet.close()``.
@@ -136,10 +211,11 @@ def coordinator_of(simulation: Simulation, watch: Watch | None = None) -> Coordi
     Args:
         simulation: the experiment.
         watch: called with each event; None to keep events in ``coordinator.log``.
+        found: see ``prepare``.
     """
     log = EventLog(watch)
     with log.warnings_added():
-        return _started(prepare(simulation), log)
+        return _started(prepare(simulation, found=found), log)
 
 
 def _started(

@@ -5,9 +5,8 @@ from __future__ import annotations
 import math
 import os
 import sys
-from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import torch
 from torch import nn
@@ -22,6 +21,7 @@ from raysim.engine.gpu_choice import worth_gpu
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 from raysim.report.units import data_size
+from raysim.runtime.resume_choices import ResumeChoices
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -56,7 +56,7 @@ def choose_device(
     network: NetworkFunction,
     dataset: Dataset,
     shards: Shards,
-    known: Mapping[str, Any],
+    resumed: ResumeChoices | None,
 ) -> tuple[str, str]:
     """Choose between this process's GPU and its CPUs, as ``Placement.device`` describes.
 
@@ -66,15 +66,15 @@ def choose_device(
         network: the network as a pure function.
         dataset: the experiment's data.
         shards: each client's examples.
-        known: manifest of the checkpoint that a run continues from; {} for a new run.
+        resumed: the choices of a run that continues; None for a new run.
 
     Returns:
         "cpu" or "cuda", and advice if a GPU would be worth using but is not used.
     """
     if not own_gpu() or portable.ACTIVE:
         return "cpu", ""
-    if known:
-        return ("cuda" if began_on_gpu(known) else "cpu"), ""
+    if resumed:
+        return ("cuda" if resumed.began_on_gpu else "cpu"), ""
     cohort = simulation.cohort_size(shards.number)
     if not worth_gpu(network, dataset, shards, simulation.local, cohort, simulation.execution):
         return "cpu", ""
@@ -85,11 +85,6 @@ def choose_device(
         "cpu",
         f"The GPU is not used: {reason.rstrip('.')}. Set placement.device=cuda to use it anyway.",
     )
-
-
-def began_on_gpu(known: Mapping[str, Any]) -> bool:
-    """Return whether the run with this manifest began on a GPU. Earlier releases used one only on request."""
-    return known.get("origin", {}).get("machine", {}).get("gpu", "none") != "none"
 
 
 def own_gpu() -> bool:

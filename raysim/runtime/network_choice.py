@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import pickle
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -27,29 +27,26 @@ ASKED = "Execution.form is 'own'."
 DRAWS = "The model draws from a generator of NumPy or Python, or from one of its own."
 
 
-def state_of_rows(sim: Simulation, module: nn.Module, found: SharedState | None) -> SharedState | None:
-    """Return ``NetworkFacts.state`` for a new run, from what earlier attempts have found (``restarts.FOUND``)."""
-    if found and sim.execution.form == "own":
+def state_of_rows(sim: Simulation, module: nn.Module, found: SharedState) -> SharedState | None:
+    """Return ``NetworkFacts.state`` for a new run, from what earlier attempts have found (``restarts.py``)."""
+    if sim.execution.form == "own":
         found = found.joined(SharedState(plain=ASKED))
-    if found is None or not (sim.local.is_own or found.plain):
+    if not (sim.local.is_own or found.plain):
         return None
     return replace(found.keeping(module, sim.keep), drops_buffers=not sim.rule.averages)
 
 
 @contextlib.contextmanager
-def or_plain_copies(
-    sim: Simulation, state: SharedState | None, known: Mapping[str, Any] | None
-) -> Iterator[None]:
+def or_plain_copies(sim: Simulation, state: SharedState | None, is_proved: bool = False) -> Iterator[None]:
     """Turn a refusal of a user's network for the fast forms into a request for plain copies.
 
     If the network cannot train at all, the same refusal follows for those.
     """
     try:
         yield
-    except StateChanged:
-        raise
     except ConfigError as error:
-        if state is not None or known or sim.local.is_own or not is_users(sim.model):
+        is_final = state is not None or is_proved or sim.local.is_own or not is_users(sim.model)
+        if is_final or isinstance(error, StateChanged):
             raise
         raise NeedsPlainCopies.because(str(error), None) from error
 
@@ -73,7 +70,7 @@ def _state_of(generator: Any) -> bytes:
     return pickle.dumps(generator.get_state().tolist() if is_torch else generator)
 
 
-def tell_of_plain_copies(sim: Simulation, network: NetworkFunction, known: Mapping[str, Any]) -> None:
+def tell_of_plain_copies(sim: Simulation, network: NetworkFunction, is_resumed: bool) -> None:
     """Say why a new run takes plain copies.
 
     Raises:
@@ -85,6 +82,6 @@ def tell_of_plain_copies(sim: Simulation, network: NetworkFunction, known: Mappi
             f"{reason} So it trains only in plain copies, which give no gradients of single examples for Local.privacy "
             "to clip. Change the network, or protect whole clients with a mechanism in Simulation.uplink."
         )
-    if reason and reason != ASKED and not known:
+    if reason and reason != ASKED and not is_resumed:
         how = "It is measured" if sim.local.is_own else "Clients train one after the other"
         warnings.warn(f"{reason} {how} on plain copies of the model, in the form 'own'.", stacklevel=3)

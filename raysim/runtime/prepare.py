@@ -1,33 +1,27 @@
-"""Prepares an experiment: loads its data, checks its network, and chooses how to compute it."""
+"""Prepares an experiment in stages: its data, its network, its messages and times, and how to compute it."""
 
 from __future__ import annotations
 
 import functools
-import warnings
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
-import torch
-from torch import Tensor, nn
+from torch import Tensor
 
 from raysim.channel.channel import Channel
 from raysim.clock.client_times import ClientTimes
-from raysim.clock.devices import Devices
 from raysim.core import streams, vectors
 from raysim.core.interfaces import Dataset
-from raysim.engine import memory
 from raysim.engine.allocator import give_back
 from raysim.engine.blocks import shares_of
-from raysim.engine.execution import choose_execution, first_form, forms_to_time, stacking
+from raysim.engine.execution import first_form
 from raysim.engine.gpu_choice import training_flops
-from raysim.engine.host import Setup, share_initial
+from raysim.engine.host import Setup
 from raysim.engine.kernels import require_portable
 from raysim.engine.kinds import Kinds
 from raysim.engine.layout import Layout
 from raysim.engine.memory import visitors
-from raysim.engine.network_size import counted_first, size_of
 from raysim.engine.personal_layers import kept_by_rule, layout_of
 from raysim.engine.round_plan import (
     ALIKE,
@@ -40,26 +34,20 @@ from raysim.engine.round_plan import (
 )
 from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.held_out import who_trains
-from raysim.models.custom import is_users
-from raysim.network.copying import copy_network, require_plain_layers
 from raysim.network.function import NetworkFunction
-from raysim.network.hub_kernels import use_torch_kernels
-from raysim.network.shared_state import StateChanged
-from raysim.privacy import planned
+from raysim.network.shared_state import SharedState
 from raysim.rule import Rule
 from raysim.rules.asynchronous import pace_of
 from raysim.runtime import least_memory, restarts, reuse
-from raysim.runtime.audit.original import require_faithful_copy
-from raysim.runtime.client_groups import client_groups
-from raysim.runtime.client_kinds import built_kinds, kinds_of, require_fixed_rows
-from raysim.runtime.device import choose_device, device_of
+from raysim.runtime.client_kinds import kinds_of
 from raysim.runtime.example_privacy import with_example_noise
-from raysim.runtime.idle_rounds import idle_rounds
-from raysim.runtime.network_choice import or_plain_copies, state_of_rows, tell_of_plain_copies
+from raysim.runtime.execution_stage import choose_computing
+from raysim.runtime.message_stage import build_channel, build_times
+from raysim.runtime.network_choice import tell_of_plain_copies
+from raysim.runtime.network_stage import Networks, build_network
+from raysim.runtime.resume_choices import ResumeChoices
 from raysim.runtime.sizes import Sizes, sizes_of, state_width
 from raysim.runtime.statistics_fit import fit_statistics
-from raysim.runtime.uncalled import network_of
-from raysim.selection import fitting
 from raysim.simulation import Simulation, fit_shards, fit_stop_rules
 from raysim.stopping import stops_of
 
@@ -207,203 +195,91 @@ class Prepared:
 
 
 def prepare(
-    simulation: Simulation, known: Mapping[str, Any] | None = None, read: Dataset | None = None
+    simulation: Simulation,
+    resumed: ResumeChoices | None = None,
+    read: Dataset | None = None,
+    found: SharedState = restarts.NOTHING,
 ) -> Prepared:
     """Load the data, check the network, and choose form and block.
 
     Args:
         simulation: the experiment.
-        known: a checkpoint's manifest with the earlier choices, if the run is resumed.
+        resumed: the earlier choices, if the run is resumed.
         read: the data, if they are read already.
+        found: what earlier attempts have added to the rows (see ``restarts.py``).
 
     Raises:
         ConfigError: the experiment does not fit its data or this machine.
     """
     require_portable()
-    dataset, shards = _loaded(simulation, read)
-    found = restarts.FOUND.get()
-    while True:  # the checks may find what a run would begin again for
-        try:
-            with restarts.sharing(found):
-                return _prepare_on(simulation, dataset, shards, known or {})
-        except StateChanged as changed:
-            if known or found is None:
-                raise
-            found = found.joined(changed.state)
-
-
-def _prepare_on(sim: Simulation, dataset: Dataset, shards: Shards, known: Mapping[str, Any]) -> Prepared:
-    check = lambda: _checked(sim, dataset, shards, known)
-    is_first_attempt = restarts.FOUND.get() == restarts.NOTHING
-    given, module, network = reuse.shared("network", sim, check) if is_first_attempt else check()
-    tell_of_plain_copies(sim, network, known)
-    keep = sim.keep or kept_by_rule(sim.rule, network)
-    layout = layout_of(network, keep)
-    layout.local(sim.local)  # refuses settings for layers that the network does not have
-    fit_statistics(sim, network, dataset, shards, layout.statistics)
-    roster = roster_of(dataset, shards, who_trains(sim.evaluation, shards, sim.seed))
-    channel = Channel(
-        sim.seed,
-        roster.with_numbers(planned.with_noise(sim, shards.number)),
-        sim.downlink,
-        tuple(layout.shapes),
-        layout.statistics,
-        tuple(layout.names),
-        client_groups(sim, dataset, shards, layout.P),
-    )
-    for caution in (
-        *channel.cautions(),
-        *idle_rounds(sim, shards, resumed=bool(known)),
-        *planned.cautions(sim, shards.number),
-        *fitting.cautions(sim.selection, shards.number, sim.cohort_size(shards.number)),
-    ):
-        warnings.warn(caution, stacklevel=2)
-    device = device_of(sim.placement)
-    unused = ""
-    cohort = sim.cohort_size(shards.number)
-    if device == "auto":
-        device, unused = choose_device(sim, module, network, dataset, shards, known)
-    # Earlier releases recorded no device; only CPUs run the form "fused".
-    before = known.get("device") or ("cpu" if known.get("form") == "fused" else device)
-    kept = known if before == device else {}
-    execution = functools.partial(_execution, sim, dataset, shards, device)
-    recorded = (kept.get("network") or {}).get("kinds")
-    built = built_kinds(sim, dataset, module, network, functools.partial(execution, known), recorded)
-    if built:
-        largest = max(built, key=lambda each: each.network.P)
-        form = largest.form
-        block = largest.block
-        forms = [form]
-    else:
-        form, block, forms = execution(known, kept.get("form"), given, network)
-    block = kept.get("block") or block
-    precision = "bfloat16" if sim.execution.precision == "bfloat16" else "float32"
-    seen = visitors(shards.number, cohort, 1 if stops_of(sim) else sim.rounds) // max(1, sim.placement.actors)
-    setup = Setup(
-        dataset,
-        shards,
-        module,
-        with_example_noise(sim, shards.sizes_N),
-        sim.seed,
-        first_form(form),
-        network.facts,
-        precision,
-        keep,
-        seen,
-        sim.execution.arithmetic,
-    )
-    devices = sim.devices or (None if sim.rule.waits else Devices(step_seconds=1.0))
-    if devices and devices.flops:
-        flops = max(each.flops for each in built) if built else training_flops(network, dataset)
-        devices = devices.computing(flops)
-    if devices and devices.dropout_steps and sim.local.steps:
-        devices = devices.failing(sim.local.steps)
-    times = devices and ClientTimes(devices, sim.local, sim.seed, shards.sizes_N, roster)
-    if built:
-        speed_N = times.speed_N if times else np.ones(shards.number)
-        setup.kinds = kinds_of(sim, built, layout.P, speed_N, roster)
-        channel = replace(channel, kinds=setup.kinds)
-        if times:
-            times.kinds = setup.kinds
-    ready = Prepared(sim, setup, network, channel, device, form, block, cohort, times, unused, tuple(forms))
-    if form == "fastest" and not sim.placement.actors:  # forms are timed before the coordinator checks this
+    dataset, shards = _load_data(simulation, read)
+    attempt = functools.partial(_prepare_on, simulation, dataset, shards, resumed)
+    # The checks may find what a run would begin again for.
+    ready = attempt(found) if resumed else restarts.repeat_attempt(attempt, found)
+    if ready.form == "fastest" and not simulation.placement.actors:  # forms are timed before the run's check
         ready.require_step()
     if ready.large:
         give_back()
     return ready
 
 
-def _loaded(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
+def _prepare_on(
+    sim: Simulation, dataset: Dataset, shards: Shards, resumed: ResumeChoices | None, found: SharedState
+) -> Prepared:
+    build = functools.partial(build_network, sim, dataset, shards, resumed, found)
+    is_usual = found == restarts.NOTHING and not resumed
+    networks = reuse.shared("network", sim, build) if is_usual else build()
+    network = networks.function
+    tell_of_plain_copies(sim, network, resumed is not None)
+    keep = sim.keep or kept_by_rule(sim.rule, network)
+    layout = layout_of(network, keep)
+    layout.local(sim.local)  # refuses settings for layers that the network does not have
+    fit_statistics(sim, network, dataset, shards, layout.statistics)
+    roster = roster_of(dataset, shards, who_trains(sim.evaluation, shards, sim.seed))
+    channel = build_channel(sim, dataset, shards, layout, roster, resumed is not None)
+    device, unused, form, block, forms, built = choose_computing(sim, dataset, shards, networks, resumed)
+    count_flops = lambda: max(each.flops for each in built) if built else training_flops(network, dataset)
+    times = build_times(sim, shards, roster, count_flops)
+    kinds = None
+    if built:
+        kinds = kinds_of(sim, built, layout.P, times.speed_N if times else np.ones(shards.number), roster)
+        channel = replace(channel, kinds=kinds)
+        if times:  # the speeds in it decide the kinds
+            times.kinds = kinds
+    setup = _build_setup(sim, dataset, shards, networks, form, keep, kinds)
+    cohort = sim.cohort_size(shards.number)
+    return Prepared(sim, setup, network, channel, device, form, block, cohort, times, unused, forms)
+
+
+def _build_setup(
+    sim: Simulation,
+    dataset: Dataset,
+    shards: Shards,
+    networks: Networks,
+    form: str,
+    keep: tuple[str, ...],
+    kinds: Kinds | None,
+) -> Setup:
+    seen = visitors(shards.number, sim.cohort_size(shards.number), 1 if stops_of(sim) else sim.rounds)
+    return Setup(
+        dataset=dataset,
+        shards=shards,
+        module=networks.module,
+        local=with_example_noise(sim, shards.sizes_N),
+        seed=sim.seed,
+        form=first_form(form),
+        facts=networks.function.facts,
+        precision="bfloat16" if sim.execution.precision == "bfloat16" else "float32",
+        keep=keep,
+        visitors=seen // max(1, sim.placement.actors),
+        arithmetic=sim.execution.arithmetic,
+        kinds=kinds,
+    )
+
+
+def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
     loader, (dataset, shards) = reuse.shared("data", sim, lambda: (sim, sim.load(read)))
     if loader is not sim:
         fit_stop_rules(sim, dataset)
         fit_shards(sim, shards)
     return dataset, shards
-
-
-def _checked(
-    sim: Simulation, dataset: Dataset, shards: Shards, known: Mapping[str, Any]
-) -> tuple[nn.Module, nn.Module, NetworkFunction]:
-    """Return the network as the model builds it, raysim's copy, and that as a function which has passed its checks."""
-    given = _fitting_model(sim, dataset, shards)
-    module = copy_network(given)
-    state = state_of_rows(sim, module, restarts.FOUND.get())
-    if state is None and not known and not sim.local.is_own:
-        with or_plain_copies(sim, state, known):
-            require_plain_layers(given)
-    require_fixed_rows(sim, state)
-    use_torch_kernels(module)
-    network = network_of(sim, module, dataset, known.get("network"), state)
-    share_initial(network, module)
-    return given, module, network
-
-
-def _execution(
-    sim: Simulation,
-    dataset: Dataset,
-    shards: Shards,
-    device: str,
-    known: Mapping[str, Any],
-    begun: str | None,
-    given: nn.Module,
-    network: NetworkFunction,
-) -> tuple[str, int, list[str]]:
-    """Return a network's form, its clients per block, and the forms to time; ``begun`` is a resumed run's form."""
-    cohort = sim.cohort_size(shards.number)
-    form, block = choose_execution(
-        sim.execution,
-        network,
-        dataset,
-        shards,
-        sim.local,
-        cohort,
-        device,
-        begun,
-        sim.rule.waits,
-        sim.placement.actors,
-    )
-    forms = [form]
-    if form == "fastest":
-        forms = stacking(
-            forms_to_time(network, device, sim.execution.precision), network, dataset, shards, device
-        )
-    if is_users(sim.model) and not sim.local.is_own and not known:
-        network.checked_once(("copy",), lambda: require_faithful_copy(given, network, dataset))
-        _warn_of_decay(sim, network.facts.unused)
-    if network.hooked and form not in ("own", "private"):  # an earlier release may have chosen another
-        forms = ["loop"]
-    if forms == ["loop"] and form != "loop":
-        form, block = choose_execution(
-            sim.execution, network, dataset, shards, sim.local, cohort, device, "loop"
-        )
-    return form, block, forms
-
-
-def _fitting_model(sim: Simulation, dataset: Dataset, shards: Shards) -> nn.Module:
-    """Build the network, unless it or its checks would pass the memory."""
-    least_memory.require_window(dataset)
-    require = functools.partial(least_memory.require_for_checks, dataset.outputs)
-    with counted_first(lambda: sim.model.build(dataset), require):
-        given = sim.given_model(dataset)
-    require(size_of(given.parameters()))
-    least_memory.require_trials(sim.model, given, dataset)
-    # The checks may take hours on long windows, so a step that is sure to run here is refused before them.
-    batch = least_memory.largest_batch(sim.local, shards.sizes_N)
-    needed = least_memory.least_step(sim.model, given, dataset, sim.local, batch)
-    too_large = (
-        needed * min(1, least_memory.SHORTENED / batch) > memory.physical() and not sim.placement.actors
-    )
-    if too_large and (device_of(sim.placement) == "cpu" or not torch.cuda.is_available()):
-        least_memory.require_step(needed, dataset, batch)
-    return given
-
-
-def _warn_of_decay(sim: Simulation, unused: Sequence[str]) -> None:
-    """Warn of weight decay outside local training, which cannot know which parameters had a gradient."""
-    parts = (sim.rule, *vars(sim.rule).values())
-    if unused and any(getattr(part, "weight_decay", 0) for part in parts):
-        warnings.warn(
-            f"The model's parameter '{unused[0]}' gets no gradient, but the weight decay of {type(sim.rule).__name__} "
-            "shrinks it. Freeze it with requires_grad_(False).",
-            stacklevel=3,
-        )

@@ -19,6 +19,7 @@ from raysim.engine.threads import threads
 from raysim.evaluation.own_models import whole_models
 from raysim.rule import Rule
 from raysim.runtime.actors.local_fleet import LocalFleet
+from raysim.runtime.folder.checkpoint_choices import read_choices
 from raysim.runtime.folder.resuming import resumed_origin
 from raysim.runtime.prepare import prepare
 from raysim.simulation import Simulation
@@ -34,7 +35,8 @@ def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int
     with opened(place, round) as (folder, found), threads(sim.placement.threads):
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the run has given them
-            ready = prepare(replace(sim, placement=Placement(threads=sim.placement.threads)), found.manifest)
+            here = replace(sim, placement=Placement(threads=sim.placement.threads))
+            ready = prepare(here, read_choices(found.manifest))
             resumed_origin(place, folder, found, ready)
         if not 0 <= client < ready.shards.number:
             raise ConfigError(

@@ -9,42 +9,30 @@ run. Nearly always the first client of the first round shows what changes, and l
 
 from __future__ import annotations
 
-import contextlib
-import functools
-from collections.abc import Callable, Iterator
-from contextvars import ContextVar
-from typing import ParamSpec, TypeVar
+from collections.abc import Callable
+from typing import TypeVar
 
 from raysim.network.shared_state import SharedState, StateChanged
 
-A = ParamSpec("A")
 T = TypeVar("T")
 NOTHING = SharedState()
-FOUND: ContextVar[SharedState | None] = ContextVar("shared state", default=NOTHING)
-"""What earlier attempts have found, for ``prepare``; None continues a run of a release that shared none of it."""
 
 
-@contextlib.contextmanager
-def sharing(state: SharedState | None) -> Iterator[None]:
-    """Put these tensors into the rows of experiments that are prepared inside the context."""
-    token = FOUND.set(state)
-    try:
-        yield
-    finally:
-        FOUND.reset(token)
+def repeat_attempt(
+    attempt: Callable[[SharedState], T],
+    state: SharedState = NOTHING,
+    give_up: Callable[[StateChanged], object] = lambda changed: None,
+) -> T:
+    """Repeat a function that prepares or runs one experiment, until its rows hold all that training changes.
 
-
-def restarting(function: Callable[A, T]) -> Callable[A, T]:
-    """Repeat a function that prepares and runs one experiment, until its rows hold all that changes."""
-
-    @functools.wraps(function)
-    def repeated(*args: A.args, **kwargs: A.kwargs) -> T:
-        state = NOTHING
-        while True:
-            try:
-                with sharing(state):
-                    return function(*args, **kwargs)
-            except StateChanged as changed:
-                state = state.joined(changed.state)
-
-    return repeated
+    Args:
+        attempt: gets what the attempts so far have found, for ``prepare``.
+        state: what is known before the first.
+        give_up: called when an attempt has failed, to free what it holds. It may raise the error again.
+    """
+    while True:
+        try:
+            return attempt(state)
+        except StateChanged as changed:
+            give_up(changed)
+            state = state.joined(changed.state)

@@ -14,7 +14,8 @@ from raysim.clock.round_clock import Span, seconds_of
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.runtime.conduct import coordinator_of
-from raysim.runtime.restarts import restarting
+from raysim.runtime.coordinator import Coordinator
+from raysim.runtime.restarts import repeat_attempt
 from raysim.simulation import Simulation
 
 MOST = 600  # tasks
@@ -33,7 +34,6 @@ class Timeline:
     changes: list[float]
 
 
-@restarting
 def timeline(simulation: Simulation, rounds: int = 5) -> Timeline:
     """The first rounds of an experiment, run in this process.
 
@@ -49,7 +49,11 @@ def timeline(simulation: Simulation, rounds: int = 5) -> Timeline:
         raise ConfigError(
             "This experiment has no simulated time. Set devices, for example devices: {speed: LogNormal}."
         )
-    run, tasks = coordinator_of(sim), 0
+    return repeat_attempt(lambda found: _run_rounds(coordinator_of(sim, found=found), rounds))
+
+
+def _run_rounds(run: Coordinator, rounds: int) -> Timeline:
+    tasks = 0
     spans, changes, arrivals = list[tuple[str, int, float, float]](), list[float](), None
     assert run.ready.times is not None
     try:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from torch import nn
 
@@ -16,7 +15,7 @@ from raysim.core.unread import why_unread
 from raysim.engine.own.plain_network import function_of
 from raysim.models.custom import is_users
 from raysim.network.function import NetworkFacts, NetworkFunction
-from raysim.network.proof import prove_network
+from raysim.network.proof import KnownFacts, prove_network
 from raysim.network.shared_state import SharedState
 from raysim.runtime.network_choice import or_plain_copies, require_keyed_draws
 
@@ -32,7 +31,7 @@ def network_of(
     sim: Simulation,
     module: nn.Module,
     dataset: Dataset,
-    known: Mapping[str, Any] | None,
+    known: KnownFacts | None,
     state: SharedState | None,
 ) -> NetworkFunction:
     """Return the checked network, or one that refuses every call; arguments as for ``prove_network``."""
@@ -40,9 +39,9 @@ def network_of(
     drops_unset = any(stage.covers for stage in sim.uplink) or isinstance(sim.model, ModelWithKinds)
     state = state and replace(state, drops_unset=drops_unset)
 
-    def proved(facts: Mapping[str, Any] | None) -> NetworkFunction:
+    def proved(facts: KnownFacts | None) -> NetworkFunction:
         trains = not sim.local.is_own
-        with or_plain_copies(sim, state, facts):
+        with or_plain_copies(sim, state, is_proved=facts is not None):
             return prove_network(
                 module, dataset, facts, sim.model.output, trains, state, function_of, require_keyed_draws
             )
@@ -60,9 +59,8 @@ def network_of(
             if sim.loss is not None and not evaluates:  # the user has asked for this measurement
                 raise
             reason = str(error)
-    network = proved(
-        NetworkFacts(inputs=dataset.inputs, channels_last=False, state=state, uncalled=reason).to_json()
-    )
+    facts = NetworkFacts(inputs=dataset.inputs, channels_last=False, state=state, uncalled=reason)
+    network = proved(KnownFacts(facts))
     asked = {
         "Devices.flops": sim.devices and sim.devices.flops,
         "Evaluation.metrics": sim.evaluation.metrics,

@@ -13,6 +13,7 @@ import raysim as rs
 from raysim.doctor import machine
 from raysim.engine.kernels import kernels, unlike
 from raysim.runtime import device, device_advice
+from raysim.runtime.folder.checkpoint_choices import read_choices
 from raysim.runtime.prepare import prepare
 from tests.commands import call
 from tests.experiments import digits, same
@@ -59,12 +60,12 @@ def test_experiments_that_may_fail_on_a_gpu_stay_on_the_cpu(gpu):
 def test_a_resumed_run_stays_on_its_kind_of_device(gpu):
     sim, on_cpu = digits(**LARGE), {"form": "fused", "block": 3}
     began = {"origin": {"machine": {"gpu": "NVIDIA H200"}}}
-    ready = prepare(sim, on_cpu)  # an earlier release recorded no GPU
+    ready = prepare(sim, read_choices(on_cpu))  # an earlier release recorded no GPU
     assert (ready.device, ready.form, ready.block) == ("cpu", "fused", 3)
-    ready = prepare(sim, began | on_cpu | {"device": "cpu"})  # and went on on a laptop
+    ready = prepare(sim, read_choices(began | on_cpu | {"device": "cpu"}))  # and went on on a laptop
     assert (ready.device, ready.form) == ("cuda", "stacked")
     several(gpu, 0)
-    ready = prepare(sim, began | {"form": "stacked", "block": 30, "device": "cuda"})
+    ready = prepare(sim, read_choices(began | {"form": "stacked", "block": 30, "device": "cuda"}))
     assert ready.device == "cpu"
     assert ready.form != "stacked"
     with pytest.raises(rs.ConfigError, match="nvidia-smi"):

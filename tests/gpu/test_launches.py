@@ -12,6 +12,7 @@ from raysim import parts
 from raysim.core import streams
 from raysim.engine import batches
 from raysim.network import step_keys
+from raysim.runtime.folder.checkpoint_choices import read_choices
 from raysim.runtime.prepare import prepare
 from tests import laws
 from tests.experiments import digits
@@ -59,7 +60,7 @@ def test_blocks_follow_memory_and_not_the_actors():
     ready = prepare(simulation.replaced(placement=CUDA))
     assert ready.form == "inplace"
     began = {"form": "stacked", "block": 250, "device": "cuda", "network": ready.network_facts()}
-    resumed = prepare(simulation.replaced(placement=CUDA), began)
+    resumed = prepare(simulation.replaced(placement=CUDA), read_choices(began))
     assert (resumed.form, resumed.block) == ("stacked", 250)
 
 

@@ -159,6 +159,18 @@ class Run(Protocol):
     cohorts: list[DataFrame]
 
 
+def checkpoint_facts(run: Run) -> dict[str, Any]:
+    """Return what every checkpoint says of its run, for ``read_choices`` and ``Coordinator.restore``."""
+    return {
+        "form": run.ready.form,
+        "block": run.ready.block,
+        "device": run.ready.device,
+        "network": run.ready.network_facts(),
+        "tally": dataclasses.asdict(run.tally),
+        "measured": dict(run.measured),  # for a run that turns out to end with this round
+    }
+
+
 class RunRecord(Listener):
     """The first listener of a run, which knows its last checkpoint. This one writes nothing; ``RunFolder`` does."""
 
@@ -383,15 +395,9 @@ class RunFolder(RunRecord):
         self._write_cohorts(run)
         with self._writing(METRICS) as file, contextlib.suppress(FileNotFoundError):
             storage.flush(file)
-        facts = {
-            "form": run.ready.form,
-            "block": run.ready.block,
-            "device": run.ready.device,
-            "network": run.ready.network_facts(),
-            "tally": dataclasses.asdict(run.tally),
+        facts = checkpoint_facts(run) | {
             "client_rows": sum(map(len, run.tables)),
             "cohort_rows": self._cohort_rows,
-            "measured": dict(run.measured),  # for a run that turns out to end with this round
             "rounds": run.simulation.rounds,
             "stop": written(run.simulation.stop),
             "reason": run.ending.reason,
