@@ -13,7 +13,7 @@ import tempfile
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from torch import Tensor
 
@@ -65,16 +65,6 @@ Verdict = Literal["counted", "over budget", "diverged"]
 """What becomes of a round. After the last two, the run ends with the server from before it."""
 
 
-class _Trained(NamedTuple):
-    """A round that has been run, and not yet counted."""
-
-    clients: Clients | Arrivals
-    after: Server
-    seconds: float
-    probed: dict[str, float]  # before the round
-    recorded: list[DataFrame]  # its table for Simulation.record, if there is one
-
-
 class Coordinator:
     """Runs one experiment and notifies its listeners of events.
 
@@ -118,6 +108,7 @@ class Coordinator:
         self.measured: dict[str, float] = {}  # what clients reported in the last round
         self.ending = Ending(ready.simulation)
         self.keeps_rows = False  # whether clients keep rows, which are lost with their hosts
+        self._has_trained = False  # in the current round
         self._repeats = 0  # of the current round, after lost hosts
         self._rollbacks = 0  # to the last checkpoint
         self._timer = CheckpointTimer(self.simulation.checkpoint_seconds if record else 0)
@@ -164,7 +155,7 @@ class Coordinator:
             until = min(until, self.server.round + rounds)
         while True:
             while self.server.round < until and not self.log.stopping and not self.ending.reason:
-                diverged = self._next_round()
+                diverged = self._try_round()
                 if diverged:
                     return diverged
             try:
@@ -204,72 +195,78 @@ class Coordinator:
 
     # ---- one round -------------------------------------------------------------------------------------------
 
-    def _next_round(self) -> Outcome | None:
-        """Run a round with all its bookkeeping; return the outcome if the run diverged.
+    def _try_round(self) -> Outcome | None:
+        """Run a round, and recover if it loses a host or finds no clients; return the outcome if the run diverged.
 
         If the round may exceed a budget, the clients' rows are copied first, so that it can be undone.
         """
-        if not self.ending.near:
-            return self._round(None)
-        with tempfile.TemporaryDirectory(prefix="raysim-") as backup:
-            return self._round(Path(backup))
-
-    def _round(self, backup: Path | None) -> Outcome | None:
-        try:
-            with self.log.warnings_added():
-                if backup:
+        self._has_trained = False
+        with contextlib.ExitStack() as stack:
+            try:
+                backup = None
+                if self.ending.near:
+                    backup = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raysim-")))
                     self.server.fetch_model()  # undoing the round may replace hosts
                     self.fleet.save_rows(backup)
-                done = self._train()
-        except NoMoreRounds as error:
-            self.tell(Warned(str(error)))
-            self.ending.reason = str(error)
-            return None
-        except HostLost as error:
-            self._repeat(error)
-            return None
-        self._repeats = 0
-        self.keeps_rows = self.keeps_rows or self.fleet.keeps_rows
-        verdict = self.accept(done.after, done.clients, done.seconds)
-        if verdict != "over budget":
-            self.cohorts += done.recorded
-        try:
-            if verdict == "diverged":
-                self.server.fetch_model()
-                return self.diverge(done.clients)
-            with self.log.warnings_added():
-                if verdict == "over budget":
-                    self._undo_rows(backup)
+                return self._run_round(backup)
+            except NoMoreRounds as error:
+                self.tell(Warned(str(error)))
+                self.ending.reason = str(error)
+            except HostLost as error:
+                if self._has_trained:
+                    self._go_back(error)
                 else:
-                    done.clients.notes |= done.probed | self.probe(done.clients, after=True)
-                    self.finish_round(done.clients)
-        except HostLost as error:
-            self._go_back(error)
+                    self._repeat(error)
         return None
 
-    def _train(self) -> _Trained:
-        """Choose the next round's clients and run the rule, with the measurements that need the server before it."""
-        begin = time.perf_counter()
-        vectors.release()
-        server = before_evaluation(self.server)
-        with self._seeded(server.round, "cohort"):
-            clients = self.clients(server)
-        if not self.is_evaluated(server.round + 1):
-            self.rounds.defer_model(clients)
-        loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
-        probed = self.probe(clients, after=False)
-        with self._seeded(server.round, "round"):
-            after = self.step(server, clients)
-        seconds = time.perf_counter() - begin
+    def _run_round(self, backup: Path | None) -> Outcome | None:
+        """One round, from the choice of its clients to its checkpoint."""
+        with self.log.warnings_added():
+            # 1. Choose the cohort.
+            begin = time.perf_counter()
+            vectors.release()
+            server = before_evaluation(self.server)
+            with self._seeded(server.round, "cohort"):
+                clients = self.clients(server)
+            if not self.is_evaluated(server.round + 1):
+                self.rounds.defer_model(clients)
+            # 2. Measure what needs the global model from before the round.
+            loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
+            probed = self.probe(clients, after=False)
+            # 3. Run the rule: clients train, and the server aggregates.
+            with self._seeded(server.round, "round"):
+                after = self.step(server, clients)
+            seconds = time.perf_counter() - begin
+            self._check_training(clients, server.round)
+            recorded = []
+            if loss_C is not None:
+                recorded.append(cohort_table(self.ready, self.fleet, clients, server, after, loss_C))
+        self._has_trained = True
+        self._repeats = 0
+        self.keeps_rows = self.keeps_rows or self.fleet.keeps_rows
+        # 4. Count the round, unless it has diverged or exceeds a budget.
+        verdict = self.accept(after, clients, seconds)
+        if verdict == "over budget":
+            with self.log.warnings_added():
+                self._undo_rows(backup)
+            return None
+        self.cohorts += recorded
+        if verdict == "diverged":
+            self.server.fetch_model()
+            return self.diverge(clients)
+        # 5. Probe, audit and evaluate the new model, and write a checkpoint, if these are due.
+        with self.log.warnings_added():
+            clients.notes |= probed | self.probe(clients, after=True)
+            self.finish_round(clients)
+        return None
+
+    def _check_training(self, clients: Clients | Arrivals, round: int) -> None:
+        """Refuse a rule that has left the user's own training out, and warn of one that takes no local steps."""
         took_gradients = clients.passed or clients.stepped
         if self.simulation.local.is_own and took_gradients and STEPS not in clients.reports:
             raise ConfigError(NOT_ON_ROWS)
-        if not server.round and clients.passed and not clients.stepped:
+        if not round and clients.passed and not clients.stepped:
             warn_of_no_steps(self.simulation, self.ready.network.draws)
-        recorded = []
-        if loss_C is not None:
-            recorded.append(cohort_table(self.ready, self.fleet, clients, server, after, loss_C))
-        return _Trained(clients, after, seconds, probed, recorded)
 
     def clients(self, server: Server | None = None, plan: RoundPlan | None = None) -> Clients | Arrivals:
         """Return the next round's cohort, through which the rule trains it and exchanges messages.
@@ -297,7 +294,8 @@ class Coordinator:
         begun = Server(server.x_or_deferred, server.round, server.state, self.ready.statistics)
         with self._stepper.in_use():
             with self._guarantee.watching(clients) as watched:
-                after = server_after(self._rule, watched, begun)
+                after = self._rule.round(cast("Any", watched), begun)
+            _require_server(self._rule, begun, after)
             if self.ready.kinds and isinstance(clients, Clients) and clients.sent_models:
                 after = with_unheld_weights(self.ready.kinds, clients.ids, begun, after)
             return clients.settled(after)
@@ -511,13 +509,8 @@ def _rounds_for(ready: Prepared, fleet: RunFleet) -> Rounds:
     return TimedRounds(ready, fleet)
 
 
-def server_after(rule: Rule, clients: Any, server: Server) -> Server:
-    """Run a rule's round, and return the server after it.
-
-    Raises:
-        ConfigError: it returned something else, or parameters of another shape.
-    """
-    after = rule.round(clients, server)
+def _require_server(rule: Rule, server: Server, after: object) -> None:
+    """Raise ConfigError unless a rule's round has returned a server with parameters of the same shape."""
     name = f"{type(rule).__name__}.round"
     if not isinstance(after, Server):
         raise ConfigError(
@@ -535,4 +528,3 @@ def server_after(rule: Rule, clients: Any, server: Server) -> Server:
             f"{name} must return a server with parameters float32 [{len(server.x_P)}], got {kind}. Pass one vector of "
             "the model's length to server.at()."
         )
-    return after
