@@ -71,6 +71,11 @@ class Ledger:
         self.trained += number
         self.bits_unused += int(received.sum()) if isinstance(received, np.ndarray) else number * received
 
+    def add_bits(self, up: int = 0, down: int = 0) -> None:
+        """Count bits that clients send and receive outside the rule's exchanges."""
+        self.bits_up += up
+        self.bits_unused += down
+
     def count(self, partials: list[Partial], sends: bool) -> None:
         """Count the bits that clients sent, and keep their reports."""
         work = partials[0].work

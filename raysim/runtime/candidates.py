@@ -114,8 +114,7 @@ class Candidates:
 
     def charge(self, clients: Clients) -> None:
         """Add these costs to those of the round's cohort."""
-        clients.bits_up += self._bits_up
-        clients.bits_unused += self._bits_down
+        clients.add_bits(self._bits_up, self._bits_down)
         if clients.clock:
             clients.clock.spans[:0] = self._spans
 

@@ -91,8 +91,7 @@ class RingRounds(TimedRounds):
         clients = self.clients(plan, server, clock, late=(late, (schedule.end_N - begin_N)[late]))
         clients.throw_away(len(late), 0)
         clients.bits_C += sent_N[plan.ids_C]
-        clients.bits_up += int(sent_N.sum())
-        clients.bits_unused += int(sent_N.sum())
+        clients.add_bits(up=int(sent_N.sum()), down=int(sent_N.sum()))
         clients.note("late", schedule.lost_N.sum())
         clients.note("joined", len(joins.ids_J))
         clients.note("ring_size", clients.number)

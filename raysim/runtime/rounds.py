@@ -197,7 +197,7 @@ class Rounds:
         after = run(empty, after)
         clients.notes |= empty.notes
         clients.withdrawn |= empty.withdrawn
-        clients.bits_unused += (empty.received - empty.received_alone) * clients.total
+        clients.add_bits(down=(empty.received - empty.received_alone) * clients.total)
         return after
 
     def settled(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:

@@ -106,8 +106,7 @@ class TimedRounds(Rounds):
         discarded = ids_C[began_C & ~counted_C]
         clients.throw_away(len(discarded), begun.received_by(discarded))
         if not counted_C.any():  # count what was sent, since no exchange follows
-            clients.bits_unused += begun.bits_down - int(begun.received_by(ids_C).sum())
-            clients.bits_up = int(bits_C.sum())
+            clients.add_bits(int(bits_C.sum()), begun.bits_down - int(begun.received_by(ids_C).sum()))
             clock.skipped_bits += clients.bits_up
             clock.spans += [(what, *(array[unused_C] for array in span)) for what, *span in begun.clock.spans]  # type: ignore[misc]
             clients.follow(begun)
