@@ -14,41 +14,31 @@ from pydantic import Field
 from torch import nn
 from torch.nn.parameter import is_lazy
 
-from raysim import spec
-from raysim.attacks.periods import as_one, poisoned
+from raysim import experiment_data, spec
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.devices import Devices
 from raysim.clock.kinds import Waiting
 from raysim.core import streams
-from raysim.core.interfaces import Data, DataError, Dataset, Model, Partition
+from raysim.core.interfaces import Data, Dataset, Model, Partition
 from raysim.core.local import Local
 from raysim.core.losses import GivenLoss
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
 from raysim.core.traits import trait
 from raysim.core.unread import require_arrays
-from raysim.data import loading, own_items, test_sets
-from raysim.data.given_loaders import GivenLoaders
-from raysim.data.own_function import OwnData, as_data
+from raysim.data.own_function import as_data
 from raysim.data.partitions import ByGroup
-from raysim.data.partitions.names import with_names
 from raysim.data.partitions.partitioner import as_partition
-from raysim.data.partitions.shifted import shifted, shifts_in
-from raysim.data.public import Public, as_public, split_rest, with_public
-from raysim.data.unreadable import left_unread
+from raysim.data.public import Public, as_public, split_rest
 from raysim.engine import global_generators, memory
 from raysim.engine.execution import Execution
-from raysim.engine.file_array import LazyArray
 from raysim.engine.public_examples import NO_PUBLIC
 from raysim.engine.round_plan import Shards
 from raysim.engine.torch_defaults import torch_defaults
-from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.evaluation import Evaluation
-from raysim.evaluation.held_out import hold_out, learnt_from, training_clients, who_trains
-from raysim.evaluation.metric import fit_metrics
+from raysim.evaluation.held_out import training_clients
 from raysim.evaluation.probe import Probe
 from raysim.files.folder_names import require_folder_name
-from raysim.files.on_driver import on_driver
 from raysim.loggers.logger import Logger
 from raysim.models import building
 from raysim.models.custom import as_model, is_users
@@ -58,7 +48,7 @@ from raysim.report import brief
 from raysim.report.events import Event
 from raysim.report.set_names import require_free_columns
 from raysim.rule import Rule
-from raysim.rule_fit import check_rule, warn_of_draws
+from raysim.rule_fit import check_rule
 from raysim.rules import Averaging
 from raysim.selection import Selection, Uniform
 from raysim.selection.fitting import fit_selection
@@ -211,50 +201,7 @@ class Simulation(Plugin):
             ConfigError: a client has no examples, or the rule cannot run with these clients.
             DataError: files are missing or damaged.
         """
-        read = read or _or_unread(self, _read)
-        dataset = loading.with_loss(
-            dataclasses.replace(read, items=None, test_items=None), self.loss, type(self.data).__name__
-        )
-        trains = getattr(self.local, "train", None) is not None
-        items = own_items.for_training(read, trains, dataset.loss.of_network)
-        if getattr(self.evaluation, "function", None) is not None:
-            items = items or own_items.for_training(read, True, dataset.loss.of_network)
-            dataset = dataclasses.replace(dataset, test_items=own_items.for_tests(read))
-        if not trains:
-            require_arrays(dataset, "Local.optimizer", "Use Local.train")
-        if self.evaluation.metrics:
-            require_arrays(dataset, "Evaluation.metrics", "Compute them in Evaluation.function")
-        dataset = test_sets.added(dataset, self.evaluation.test_sets, self.data, read, self.loss)
-        dataset = with_public(dataset, self.public, self.data, read, self.loss, self.seed)
-        del read  # its arrays may be replaced by copies
-        fit_metrics(self.evaluation.metrics, dataset)
-        fit_stop_rules(self, dataset)
-        shards, order = Shards.of(self.split(dataset))
-        empty = np.flatnonzero(shards.sizes_N == 0)
-        if len(empty):
-            raise ConfigError(
-                f"{len(empty)} of {shards.number} clients have no examples (client {empty[0]} first). Use fewer "
-                "clients, more data, or a more even partition (a larger alpha, min_examples=1)."
-            )
-        shards, order = hold_out(self.evaluation, shards, order, dataset.y_train, self.seed)
-        shards = with_names(shards, order, self.partition)
-        trains_N = who_trains(self.evaluation, shards, self.seed)
-        fit_shards(self, shards)
-        dataset = loading.stored(dataset, order, self.data)
-        shifts = shifts_in(self.partition)
-        clean = own_items.marks(dataset) if items and (self.uplink or shifts) else None
-        for shift in shifts:
-            dataset = shifted(dataset, shift, shards, trains_N, self.seed)
-        dataset = learnt_from(dataset, shards)
-        roster = roster_of(dataset, shards, trains_N)
-        periods = poisoned(dataset, shards, roster.with_numbers(self.uplink), self.seed)
-        if isinstance(items, GivenLoaders):
-            items.warn_of_batches(self.local)
-            return items.served(dataset, shards, order, roster)
-        if items:
-            for first, data in periods.items():
-                periods[first] = dataclasses.replace(data, items=own_items.served(items, order, data, clean))
-        return as_one(periods), shards
+        return experiment_data.load_data(self, read)
 
     @torch_defaults()
     def split(self, dataset: Dataset) -> Sequence[np.ndarray]:
@@ -278,7 +225,7 @@ class Simulation(Plugin):
         Args:
             dataset: the data set, if it is already loaded.
         """
-        return copy_network(self.given_model(unsplit(self) if dataset is None else dataset))
+        return copy_network(self.given_model(experiment_data.unsplit(self) if dataset is None else dataset))
 
     @torch_defaults()
     def given_model(self, dataset: Dataset) -> nn.Module:
@@ -353,19 +300,6 @@ class Simulation(Plugin):
         return spec.changed(self, {**(changes or {}), **fields})
 
 
-def fit_stop_rules(simulation: Simulation, dataset: Dataset) -> None:
-    """Check that an experiment measures on these data what its stop rules watch."""
-    for rule in simulation.stop:
-        rule.fit_loss(dataset.loss, by_function=simulation.evaluation.function is not None)
-
-
-def fit_shards(simulation: Simulation, shards: Shards) -> None:
-    """Check that an experiment can train these clients."""
-    simulation._fit(shards.number)
-    warn_of_draws(simulation.devices, shards.number)
-    memory.require_steps(simulation.local, shards.sizes_N)
-
-
 def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True) -> nn.Module:
     """Return the network that a model builds for a seed; see ``Simulation.given_model``."""
     if not is_users(model):
@@ -384,35 +318,3 @@ def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True)
     )
     # A network that is the first to use CUDA may have drawn its weights there, before a seed could be set.
     return seeded_network(model, seed, dataset, lazy) if unused and torch.cuda.is_initialized() else module
-
-
-def unsplit(simulation: Simulation) -> Dataset:
-    """Return an experiment's data with its loss, in their own order."""
-    read = _or_unread(simulation, loading.read)
-    return loading.with_loss(read, simulation.loss, type(simulation.data).__name__)
-
-
-def _or_unread(simulation: Simulation, read: Callable[[Data], Dataset]) -> Dataset:
-    """Read the data. Items that make no arrays are left to the training function, unless model or loss need them."""
-    try:
-        return read(simulation.data)
-    except (ConfigError, DataError) as error:
-        optional = simulation.local.train and is_users(simulation.model) and simulation.loss is None
-        dataset = left_unread(simulation.data, error) if optional else None
-        if dataset is None:
-            raise
-        return dataset
-
-
-@on_driver
-def _read(data: Data) -> Dataset:
-    if type(data).__module__.startswith("raysim.") and not isinstance(data, OwnData):
-        return loading.read(data)
-    return global_generators.repeatable(
-        lambda: loading.read(data),
-        lambda read: (
-            a for a in (read.x_train, read.y_train, read.x_test, read.y_test) if not isinstance(a, LazyArray)
-        ),
-        f"The data {type(data).__name__}",
-        "Draw from np.random.default_rng(0), or from a torch.Generator with a seed.",
-    )

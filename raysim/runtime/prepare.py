@@ -34,6 +34,7 @@ from raysim.engine.round_plan import (
 )
 from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.held_out import who_trains
+from raysim.experiment_data import fit_shards, fit_stop_rules
 from raysim.network.function import NetworkFunction
 from raysim.network.shared_state import SharedState
 from raysim.rule import Rule
@@ -48,7 +49,7 @@ from raysim.runtime.network_stage import Networks, build_network
 from raysim.runtime.resume_choices import ResumeChoices
 from raysim.runtime.sizes import Sizes, sizes_of, state_width
 from raysim.runtime.statistics_fit import fit_statistics
-from raysim.simulation import Simulation, fit_shards, fit_stop_rules
+from raysim.simulation import Simulation
 from raysim.stopping import stops_of
 
 

@@ -22,12 +22,13 @@ from raysim.data import Text, loading
 from raysim.engine import global_generators
 from raysim.engine.kinds import Kinds
 from raysim.evaluation.client_names import client_names
+from raysim.experiment_data import unsplit
 from raysim.files.folder_names import expanded
 from raysim.models import Custom
 from raysim.models.custom import OwnNetwork, is_users
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
-from raysim.simulation import Simulation, seeded_network, unsplit
+from raysim.simulation import Simulation, seeded_network
 from raysim.stored import earlier_outline, origin, same_experiment
 from raysim.stored.manifest import Origin
 from raysim.stored.moved_files import new_place
