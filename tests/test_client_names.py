@@ -18,7 +18,7 @@ from torch.nn.utils import parameters_to_vector
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim.runtime.folder.name_corrections import wrong_matches_in_fifth
+from raysim.runtime.folder.name_corrections import wrong_matches_in_format_5
 from raysim.runtime.prepare import prepare
 from raysim.stored.client_models import read_client_model
 from raysim.stored.digests import Digests
@@ -415,7 +415,7 @@ def test_records_without_names_still_fit(tmp_path):
 
 def test_an_earlier_run_hears_of_its_fault(tmp_path):
     def faults(fields, **changes):
-        return " ".join(wrong_matches_in_fifth(prepare(experiment(fields, **changes))))
+        return " ".join(wrong_matches_in_format_5(prepare(experiment(fields, **changes))))
 
     c = Clients(NAMINGS["words"], tmp_path)
     devices = rs.Devices(speed=rs.devices.Column(c.table("client,speed", lambda name: 1), "speed"))

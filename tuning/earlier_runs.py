@@ -18,7 +18,7 @@ from raysim.models.custom import is_users
 from raysim.network.copying import copy_network
 from raysim.network.proof import prove_network
 from raysim.runtime.folder import corrections
-from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
+from raysim.runtime.folder.reused_runs import LAST_FAULTY, warn_of_reused
 from raysim.simulation import Simulation
 
 from .definition import SweepDefinition
@@ -88,7 +88,7 @@ def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
     kept = list(kept)
     for run, simulation in _up_to(UNRECORDED, definition, kept):
         earlier.reused(simulation, may_stack=not run.history)  # only Ray Tune writes a history
-    warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(FOURTH, definition, kept)))
+    warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(LAST_FAULTY, definition, kept)))
 
 
 def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:

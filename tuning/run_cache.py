@@ -18,7 +18,7 @@ from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
-from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
+from raysim.runtime.folder.reused_runs import may_be_wrong, warn_of_reused
 from raysim.runtime.folder.run_folder import storable
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, storage
@@ -73,7 +73,7 @@ class RunCache:
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
         self._shown = shown or folder
         self._earlier = EarlierRuns(f"The folder {self._shown}")
-        self._saw_fourth = False
+        self._has_warned = False
         if self.folder is None:
             return
         if self.folder.exists():
@@ -170,8 +170,8 @@ class RunCache:
         format = int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
         if not format:
             self._earlier.reused(simulation)
-        if format <= FOURTH and not self._saw_fourth:  # a probe's runs differ only in sizes
-            self._saw_fourth = True
+        if may_be_wrong(format) and not self._has_warned:  # a probe's runs differ only in sizes
+            self._has_warned = True
             warn_of_reused(self._earlier.where, [simulation])
         return table
 

@@ -14,7 +14,7 @@ from raysim.files.folder_names import command
 from raysim.report.headline import is_personal, metrics_table
 from raysim.runtime import launch
 from raysim.runtime.folder import resuming
-from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
+from raysim.runtime.folder.reused_runs import may_be_wrong, warn_of_reused
 from raysim.runtime.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stopping import written
@@ -132,7 +132,7 @@ def _ended_earlier(place: Path | str) -> bool:
         last = next(checkpoint.manifests(place), None) if state(place) in ENDED else None
     except ConfigError:  # damage is reported when the run is read
         return False
-    return last is not None and last.get("format", 1) <= FOURTH
+    return last is not None and may_be_wrong(last.get("format", 1))
 
 
 def metrics(

@@ -15,7 +15,7 @@ from raysim.engine.host import Host
 from raysim.engine.measured_sets import CLIENTS_TEST, TEST, VALIDATION
 from raysim.evaluation.held_out import who_trains
 from raysim.planning.dry_run import dry_run
-from raysim.runtime.folder.corrections import wrong_in_fourth
+from raysim.runtime.folder.corrections import wrong_in_format_4
 from raysim.runtime.prepare import prepare
 from raysim.stored.origin import comparable_yaml
 
@@ -253,7 +253,7 @@ def test_torch_dataset_keeps_each_clients_drop_last():
     sim = experiment(data, local=rs.Local(train=train, batch_size=4))
     assert [len(x) for x, _ in opened(sim, "train", 0)] == [4]
     assert [len(x) for x, _ in opened(sim, "train", 1)] == [4, 4, 1]
-    assert "drop_last" in " ".join(wrong_in_fourth(prepare(sim)))
+    assert "drop_last" in " ".join(wrong_in_format_4(prepare(sim)))
 
 
 def test_another_batch_size_warns():

@@ -13,7 +13,7 @@ from torch.utils import data as td
 import raysim as rs
 from raysim.data import Loaders, TorchDataset
 from raysim.engine.own import generators
-from raysim.runtime.folder.own_corrections import wrong_own_code_in_fifth
+from raysim.runtime.folder.own_corrections import wrong_own_code_in_format_5
 from raysim.runtime.prepare import prepare
 from tests.own_code.usual import sgd
 
@@ -90,7 +90,7 @@ def test_generators_of_a_data_set_are_seeded(kind):
         sim.run(None)
     assert drawn[:4] == drawn[4:]
     assert len(set(drawn)) == 4
-    assert len(list(wrong_own_code_in_fifth(prepare(sim)))) == 1
+    assert len(list(wrong_own_code_in_format_5(prepare(sim)))) == 1
 
 
 @pytest.mark.sample(2, of="same bits on actors")
@@ -131,7 +131,7 @@ def test_near_generators_keep_the_numbers_that_released_runs_seed_them_by():
 
 def test_a_run_whose_generators_were_found_needs_no_correction():
     loader = td.DataLoader(Noisy(random.random), shuffle=True, generator=torch.Generator())
-    assert not list(wrong_own_code_in_fifth(prepare(experiment(Loaders([loader])))))
+    assert not list(wrong_own_code_in_format_5(prepare(experiment(Loaders([loader])))))
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim import parts
-from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
+from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_format_4
 from raysim.runtime.guarantee import Guarantee
 from raysim.runtime.prepare import prepare
 from raysim.stopping import Ending
@@ -158,7 +158,7 @@ EARLIER = {
 def test_an_earlier_run_names_its_fault_and_keeps_only_a_true_epsilon(
     sim, fault, holds, tmp_path, monkeypatch
 ):
-    faults = " ".join(wrong_privacy_in_fourth(prepare(sim)))
+    faults = " ".join(wrong_privacy_in_format_4(prepare(sim)))
     assert fault in faults if fault else not faults
     with monkeypatch.context() as patch:  # those releases stored no verdict
         patch.setattr(Guarantee, "settled", lambda self, clients, before, after: after)

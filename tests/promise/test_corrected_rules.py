@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim.runtime.folder.rule_corrections import wrong_rules_in_fifth
+from raysim.runtime.folder.rule_corrections import wrong_rules_in_format_5
 from raysim.runtime.prepare import prepare
 from tests.rules.test_loss_laws import experiment
 
@@ -31,6 +31,6 @@ ESTIMATED = {"evaluation": rs.Evaluation(statistics="reestimated")}
     ],
 )
 def test_the_fault_is_named(rule, task, before_head, changes, fault):
-    found = list(wrong_rules_in_fifth(prepare(experiment(rule, task, before_head, **changes))))
+    found = list(wrong_rules_in_format_5(prepare(experiment(rule, task, before_head, **changes))))
     assert len(found) == bool(fault)
     assert fault in "".join(found)

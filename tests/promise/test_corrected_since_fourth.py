@@ -6,7 +6,7 @@ import warnings
 import pytest
 
 import raysim as rs
-from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_fourth
+from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_format_4
 from raysim.stored import manifest
 from tests.clock.test_nothing_is_free import SGD, experiment, frozen_body, plain
 from tests.losses.test_ignored_tokens import Tagger, X, Y
@@ -63,4 +63,4 @@ def test_augment_after_a_transform(transformed):
     rows = datasets.DatasetDict(train=datasets.Dataset.from_dict({"x": [[0.0]], "y": [0]}))
     rows = rows.with_transform(dict) if transformed else rows
     data = rs.data.HuggingFace(dataset=rows, x="x", y="y", augment=(rs.augmentations.RandomFlip(),))
-    assert len(list(wrong_augmentation_in_fourth(data))) == transformed
+    assert len(list(wrong_augmentation_in_format_4(data))) == transformed

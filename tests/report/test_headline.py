@@ -7,7 +7,7 @@ import pytest
 import raysim as rs
 from raysim.report.headline import meant, ranks_clients
 from raysim.result import was_personal
-from raysim.runtime.folder.metric_corrections import wrong_metrics_in_fourth
+from raysim.runtime.folder.metric_corrections import wrong_metrics_in_format_4
 from raysim.runtime.prepare import prepare
 from tests.study.families import LR, experiment, gossip, held_out
 from tuning.records import written
@@ -66,7 +66,7 @@ def test_folders_of_earlier_releases(tmp_path):
 def test_only_the_default_patience_of_personal_runs_was_wrong():
     def faults(metric=None, **changes):
         return list(
-            wrong_metrics_in_fourth(prepare(held_out(stop=[rs.Stop(patience=1, metric=metric)], **changes)))
+            wrong_metrics_in_format_4(prepare(held_out(stop=[rs.Stop(patience=1, metric=metric)], **changes)))
         )
 
     assert faults() == faults("loss", rule=DITTO) == []

@@ -48,13 +48,13 @@ from raysim.rules import (
     SharedStep,
     SlowMo,
 )
-from raysim.runtime.folder.cost_corrections import wrong_costs_in_fourth
-from raysim.runtime.folder.metric_corrections import wrong_metrics_in_fourth
-from raysim.runtime.folder.name_corrections import wrong_matches_in_fifth
-from raysim.runtime.folder.own_corrections import wrong_own_code_in_fifth
-from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_fourth
-from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_fourth
-from raysim.runtime.folder.rule_corrections import wrong_rules_in_fifth
+from raysim.runtime.folder.cost_corrections import wrong_costs_in_format_4
+from raysim.runtime.folder.metric_corrections import wrong_metrics_in_format_4
+from raysim.runtime.folder.name_corrections import wrong_matches_in_format_5
+from raysim.runtime.folder.own_corrections import wrong_own_code_in_format_5
+from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_format_4
+from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_format_4
+from raysim.runtime.folder.rule_corrections import wrong_rules_in_format_5
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import Origin
 
@@ -83,11 +83,11 @@ def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoin
     """
     format = last.manifest.get("format", 1)
     faults = [
-        *(_wrong_in_first(last, ready) if format < 2 else ()),
-        *(_wrong_in_second(ready) if format < 3 else ()),
-        *(_wrong_in_third(ready) if format < 4 else ()),
-        *(wrong_in_fourth(ready) if format < 5 else ()),
-        *(wrong_in_fifth(ready) if format < 6 else ()),
+        *(_wrong_in_format_1(last, ready) if format < 2 else ()),
+        *(_wrong_in_format_2(ready) if format < 3 else ()),
+        *(_wrong_in_format_3(ready) if format < 4 else ()),
+        *(wrong_in_format_4(ready) if format < 5 else ()),
+        *(wrong_in_format_5(ready) if format < 6 else ()),
     ]
     for fault in faults:
         warnings.warn(
@@ -99,26 +99,26 @@ def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoin
     return _without_statistics(last, ready.P, ready.statistics) if format < 3 and ready.statistics else last
 
 
-def wrong_in_fourth(ready: Prepared) -> Iterator[str]:
+def wrong_in_format_4(ready: Prepared) -> Iterator[str]:
     """Yield what the fourth release and those before it got wrong in an experiment."""
-    yield from wrong_privacy_in_fourth(ready)
-    yield from wrong_metrics_in_fourth(ready)
-    yield from wrong_costs_in_fourth(ready)
-    yield from wrong_augmentation_in_fourth(ready.simulation.data)
+    yield from wrong_privacy_in_format_4(ready)
+    yield from wrong_metrics_in_format_4(ready)
+    yield from wrong_costs_in_format_4(ready)
+    yield from wrong_augmentation_in_format_4(ready.simulation.data)
 
 
-def wrong_in_fifth(ready: Prepared) -> Iterator[str]:
+def wrong_in_format_5(ready: Prepared) -> Iterator[str]:
     """Yield what the fifth release and those before it got wrong in an experiment. Audits find wrong networks."""
-    yield from wrong_own_code_in_fifth(ready)
-    yield from wrong_matches_in_fifth(ready)
-    yield from wrong_rules_in_fifth(ready)
+    yield from wrong_own_code_in_format_5(ready)
+    yield from wrong_matches_in_format_5(ready)
+    yield from wrong_rules_in_format_5(ready)
 
 
 def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:
     """Yield what all earlier releases got wrong in an experiment's metrics, as far as is known without its data."""
-    yield from _wrong_rules_in_third(simulation.replaced(record=None) if simulation.record else simulation)
+    yield from _wrong_rules_in_format_3(simulation.replaced(record=None) if simulation.record else simulation)
     if simulation.devices is not None:
-        yield from _wrong_times_in_third(simulation, simulation.devices)
+        yield from _wrong_times_in_format_3(simulation, simulation.devices)
 
 
 def wrong_in_stacks(simulation: Simulation) -> bool:
@@ -144,7 +144,7 @@ def wrong_in_stacks(simulation: Simulation) -> bool:
     return any(getattr(rule, name) != value for name, value in adds_the_mean.get(type(rule), {}).items())
 
 
-def _wrong_in_first(last: Checkpoint, ready: Prepared) -> Iterator[str]:
+def _wrong_in_format_1(last: Checkpoint, ready: Prepared) -> Iterator[str]:
     if _abstains(ready.simulation):
         yield "Sign sent +1 for a number that is exactly zero, instead of 0"
     for file in last.rows():
@@ -156,7 +156,7 @@ def _wrong_in_first(last: Checkpoint, ready: Prepared) -> Iterator[str]:
             return
 
 
-def _wrong_in_second(ready: Prepared) -> Iterator[str]:
+def _wrong_in_format_2(ready: Prepared) -> Iterator[str]:
     simulation, statistics = ready.simulation, ready.statistics > 0
     if statistics and (simulation.uplink or simulation.downlink or _used_statistics(simulation.rule)):
         yield "running statistics of batch normalisation were compressed, compared or moved like weights"
@@ -173,10 +173,10 @@ def _wrong_in_second(ready: Prepared) -> Iterator[str]:
     if any(rule.budget for rule in simulation.stop):
         yield "a run ended after the round that exceeded its budget, instead of before it"
     if simulation.devices is not None:
-        yield from _wrong_times_in_second(simulation, simulation.devices)
+        yield from _wrong_times_in_format_2(simulation, simulation.devices)
 
 
-def _wrong_times_in_second(simulation: Simulation, devices: Devices) -> Iterator[str]:
+def _wrong_times_in_format_2(simulation: Simulation, devices: Devices) -> Iterator[str]:
     rule, hurries = simulation.rule, not isinstance(simulation.waiting, (Barrier, type(None)))
     if isinstance(rule, (FedGA, GradAlign, SharedStep)):
         yield "a gradient that clients knew already took simulated time again"
@@ -192,17 +192,17 @@ def _wrong_times_in_second(simulation: Simulation, devices: Devices) -> Iterator
             yield "clients whose messages differ in length were all timed by one of them"
 
 
-def _wrong_in_third(ready: Prepared) -> Iterator[str]:
+def _wrong_in_format_3(ready: Prepared) -> Iterator[str]:
     simulation, augment = ready.simulation, ready.setup.dataset.augment
-    yield from _wrong_training_in_third(ready)
-    yield from _wrong_rules_in_third(simulation)
+    yield from _wrong_training_in_format_3(ready)
+    yield from _wrong_rules_in_format_3(simulation)
     if augment is not None:
-        yield from _wrong_images_in_third(simulation, augment)
+        yield from _wrong_images_in_format_3(simulation, augment)
     if simulation.devices is not None:
-        yield from _wrong_times_in_third(simulation, simulation.devices)
+        yield from _wrong_times_in_format_3(simulation, simulation.devices)
 
 
-def _wrong_training_in_third(ready: Prepared) -> Iterator[str]:
+def _wrong_training_in_format_3(ready: Prepared) -> Iterator[str]:
     simulation, network, optimizer = ready.simulation, ready.network, ready.simulation.local.optimizer
     if network.hooked:
         yield "hooks on the gradients of parameters were not called"
@@ -220,7 +220,7 @@ def _wrong_training_in_third(ready: Prepared) -> Iterator[str]:
         yield "inputs were moved in a wrong direction if their gradient was shorter than 1e-19"
 
 
-def _wrong_rules_in_third(simulation: Simulation) -> Iterator[str]:
+def _wrong_rules_in_format_3(simulation: Simulation) -> Iterator[str]:
     rule = simulation.rule
     sizes = [getattr(part, name, 0) for part in simulation.uplink for name in ("factor", "scale", "std")]
     if any(isinstance(size, (int, float)) and abs(size) > 1e15 for size in sizes):
@@ -246,7 +246,7 @@ def _sends_tables(rule: Rule) -> bool:
     return "Table" in getattr(getattr(rule.round, "__code__", None), "co_names", ())
 
 
-def _wrong_images_in_third(simulation: Simulation, augment: Any) -> Iterator[str]:
+def _wrong_images_in_format_3(simulation: Simulation, augment: Any) -> Iterator[str]:
     rule = simulation.rule
     whole = isinstance(rule, (GradAlign, FedGA, SequentialGradAlign, MimeLite)) or _is_own(rule)
     if whole or simulation.local.batch_size is None or (isinstance(rule, Scaffold) and rule.option == "I"):
@@ -257,7 +257,7 @@ def _wrong_images_in_third(simulation: Simulation, augment: Any) -> Iterator[str
         yield "transforms of colours cut training images to the range from 0 to 1"
 
 
-def _wrong_times_in_third(simulation: Simulation, devices: Devices) -> Iterator[str]:
+def _wrong_times_in_format_3(simulation: Simulation, devices: Devices) -> Iterator[str]:
     rule, waiting = simulation.rule, simulation.waiting
     if devices.queues:
         yield "messages queued at the server's link instead of sharing it"
@@ -294,8 +294,10 @@ def unit_was_doubled(ready: Prepared) -> bool:
         return building.has_unit(ready.simulation.model.build(ready.setup.dataset))
 
 
-def as_corrected(then: Origin, now: Origin, ready: Prepared) -> Origin:
-    """Return what a run of an earlier release began with, with today's fingerprints of what that release got wrong."""
+def as_corrected(then: Origin, now: Origin, ready: Prepared, format: int) -> Origin:
+    """Return what a run began with, with today's fingerprints of what the release with its format got wrong."""
+    if format > 3:
+        return then
     if ready.setup.dataset.notes.get("transparent_images"):
         images = {name: now["data"][name] for name in ("x_train", "x_test")}
         if all(then["data"].get(name, {}).get("kind") == new["kind"] for name, new in images.items()):

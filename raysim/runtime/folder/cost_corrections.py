@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 SAME_BATCHES = "clients without shuffling began with the same batches in every round"
 
 
-def wrong_costs_in_fourth(ready: Prepared) -> Iterator[str]:
+def wrong_costs_in_format_4(ready: Prepared) -> Iterator[str]:
     """Yield the faults that a run had, or may have had in its user's code."""
     simulation, local, devices = ready.simulation, ready.simulation.local, ready.simulation.devices
     if local.keeps_place:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
 
-def wrong_metrics_in_fourth(ready: Prepared) -> Iterator[str]:
+def wrong_metrics_in_format_4(ready: Prepared) -> Iterator[str]:
     """Yield a clause for each fault in the metrics or the early stop of a run."""
     yield from wrong_patience(ready.simulation)
     yield from _wrong_loss(ready)

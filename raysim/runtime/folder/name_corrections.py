@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _HAD_NO_NAMES = (Arrays, Npz, OnDisk, OwnData, Text)
 
 
-def wrong_matches_in_fifth(ready: Prepared) -> Iterator[str]:
+def wrong_matches_in_format_5(ready: Prepared) -> Iterator[str]:
     """Yield the faults that a run had."""
     sim, dataset = ready.simulation, ready.setup.dataset
     roster = roster_of(dataset, ready.shards, who_trains(sim.evaluation, ready.shards, sim.seed))

@@ -10,7 +10,7 @@ from raysim.runtime.guessed_loss import runs_across_examples
 from raysim.runtime.prepare import Prepared
 
 
-def wrong_own_code_in_fifth(ready: Prepared) -> Iterator[str]:
+def wrong_own_code_in_format_5(ready: Prepared) -> Iterator[str]:
     """Yield the faults that a run had. Wrong weights of clients change its data: see ``reader_corrections.py``."""
     sim = ready.simulation
     if sim.local.train and sim.evaluation.function is None and runs_across_examples(ready):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from raysim.runtime.prepare import Prepared
 
 
-def wrong_privacy_in_fourth(ready: Prepared) -> Iterator[str]:
+def wrong_privacy_in_format_4(ready: Prepared) -> Iterator[str]:
     """Yield a clause for each fault of clipping or privacy that may have affected an experiment."""
     simulation = ready.simulation
     for column in claimed(simulation):

@@ -40,7 +40,7 @@ def misread(data: Data, format: int) -> str:
     )
 
 
-def wrong_augmentation_in_fourth(data: Data) -> Iterator[str]:
+def wrong_augmentation_in_format_4(data: Data) -> Iterator[str]:
     """Yield the fault of the releases up to the fourth with a data set that has its own transform."""
     if isinstance(data, HuggingFace) and data.augment and data.dataset is not None:
         splits = data.dataset.values() if isinstance(data.dataset, Mapping) else [data.dataset]

@@ -54,7 +54,7 @@ def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready
     if then is None:  # an earlier release began the run
         return now
     format = last.manifest.get("format", 1) if last else manifest.FORMAT
-    then = corrections.as_corrected(then, now, ready) if format < 4 else then
+    then = corrections.as_corrected(then, now, ready, format)
     try:
         _require_same_arrays(
             place, then, {name: each for name, each in now["data"].items() if name != "devices"}

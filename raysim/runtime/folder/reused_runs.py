@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from raysim.channel.transforms import Privacy
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.runtime.folder.corrections import wrong_in_fourth
+from raysim.runtime.folder.corrections import wrong_in_format_4
 from raysim.runtime.folder.cost_corrections import wrong_in_experiment
 from raysim.runtime.folder.metric_corrections import wrong_patience
 from raysim.runtime.guessed_loss import is_guessed
@@ -19,8 +19,13 @@ from raysim.runtime.prepare import prepare
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
-FOURTH = 4
-"""The format of the fourth release's runs."""
+LAST_FAULTY = 4
+"""The last format whose runs ``warn_of_reused`` is for."""
+
+
+def may_be_wrong(format: int) -> bool:
+    """Return whether ``warn_of_reused`` must look at a finished run of this format."""
+    return format <= LAST_FAULTY
 
 
 def warn_of_reused(where: str, simulations: Iterable[Simulation]) -> None:
@@ -40,5 +45,5 @@ def _faults(simulation: Simulation) -> list[str]:
     if private or is_guessed(simulation):
         with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
             warnings.simplefilter("ignore")  # they were shown before the run
-            return list(wrong_in_fourth(prepare(simulation)))
+            return list(wrong_in_format_4(prepare(simulation)))
     return [*wrong_patience(simulation), *wrong_in_experiment(simulation)]

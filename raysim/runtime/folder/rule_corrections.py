@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 _EXAMPLES = 8  # enough for dropout to show
 
 
-def wrong_rules_in_fifth(ready: Prepared) -> Iterator[str]:
+def wrong_rules_in_format_5(ready: Prepared) -> Iterator[str]:
     """Yield a clause for each fault that a run had, or may have had in its user's code."""
     rule = ready.simulation.rule
     name = type(rule).__name__
