@@ -5,7 +5,7 @@ So torch's own code runs as it does on a GPU: ``torch.cuda``, ``torch.backends.c
 autograd's thread for the device, ``torch.save``. Only the lowest layer is replaced, and what is not replaced raises:
 
     state.py       the device's memory, and counts of launches, copies and waits
-    memory.py      the allocator
+    memory.py      the allocator, with torch's cache
     kernels.py     the CPU's kernels, which refuse what CUDA's refuse
     libraries.py   cuDNN and fused attention, with the warnings and errors that are in torch's CUDA build
     driver.py      the functions that ``torch.cuda`` calls, and the hooks of torch's C++

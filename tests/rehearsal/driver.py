@@ -57,8 +57,10 @@ def synchronise():
 
 
 def statistics(_):
-    used = {"all": {"current": GPU.live, "peak": GPU.peak}}
-    return {"allocated_bytes": used, "reserved_bytes": used}
+    return {
+        "allocated_bytes": {"all": {"current": GPU.live, "peak": GPU.peak}},
+        "reserved_bytes": {"all": {"current": GPU.reserved, "peak": max(GPU.peak, GPU.reserved)}},
+    }
 
 
 def missing(name, *args, **named):
@@ -82,7 +84,7 @@ FUNCTIONS = {
     "getArchFlags": lambda: "sm_80",
     "synchronize": synchronise,
     "isCurrentStreamCapturing": lambda: False,
-    "emptyCache": lambda: None,
+    "emptyCache": lambda: setattr(GPU, "reserved", GPU.live),
     "memoryStats": statistics,
     "resetPeakMemoryStats": lambda index: setattr(GPU, "peak", GPU.live),
     "getMemoryFraction": lambda index: GPU.fraction,
@@ -99,6 +101,7 @@ def replace():
     for name in re.findall(r"def (_cuda_\w+)", (TORCH / "_C/__init__.pyi").read_text()):
         setattr(C, name, functools.partial(missing, name))
     vars(C).update({f"_cuda_{name}": function for name, function in FUNCTIONS.items()})
+    os.register_at_fork(after_in_child=lambda: memory.FORKS.append(os.getpid()))
     torch.version.cuda, C._has_cuda, C._has_cudnn = "13.0", True, True
     torch.Generator, torch.UntypedStorage.__new__ = Generator, staticmethod(memory.new_storage)
     torch._use_cudnn_rnn_flatten_weight, torch._cudnn_rnn_flatten_weight = (lambda: True), flatten_weights
@@ -106,10 +109,13 @@ def replace():
     cuda, cudnn = torch.cuda, torch.backends.cudnn
     cuda.graphs._cuda_isCurrentStreamCapturing = C._cuda_isCurrentStreamCapturing
     cuda._exchange_device = cuda._maybe_exchange_device = lambda i: -1 if i < 0 else cuda.current_device()
+    cuda._is_in_bad_fork = lambda: bool(memory.FORKS)
     cuda._device_count_nvml = lambda: -1  # NVIDIA's management library is missing
-    cuda._cudart = SimpleNamespace(cudaMemGetInfo=lambda index: (max(0, GPU.free), GPU.memory))
+    cuda._cudart = SimpleNamespace(cudaMemGetInfo=lambda index: (GPU.unreserved, GPU.memory))
     vars(cudnn.m).update({"_init": lambda: True, "__cudnn_version": 91900})
     cudnn.rnn.m._cudnn = SimpleNamespace(RNNMode=SimpleNamespace(rnn_relu=0, rnn_tanh=1, lstm=2, gru=3))
+    # DataParallel copies its inputs in streams, which are not rehearsed.
+    torch.nn.parallel._functions.Scatter.apply = staticmethod(lambda gpus, sizes, dim, x: (x.cuda(),))
     torch.autograd.profiler._supported_activities = lambda: set(
         C._profiler.ProfilerActivity.__members__.values()
     )

@@ -1,7 +1,8 @@
 """cuDNN and fused attention: what they compute, and when they warn or fail.
 
-The conditions follow torch's sources (RNN.cpp, AutocastRNN.cpp, Conv_v8.cpp, attention_backward.cu), and the texts are
-those of its CUDA build. They show that raysim copes with this behaviour, not that a GPU has no other.
+The conditions follow torch's sources (RNN.cpp, AutocastRNN.cpp, Conv_v8.cpp, DepthwiseConv2d.cu,
+attention_backward.cu), and the texts are those of its CUDA build. They show that raysim copes with this behaviour, not
+that a GPU has no other.
 """
 
 import functools
@@ -34,7 +35,14 @@ def convolution(op, at):
             GPU.counts.failures += 1
             raise RuntimeError("GET was unable to find an engine to execute this computation")
         memory.borrow(workspace)
-        return op(*args)
+        result = op(*args)
+        x, weight = args[at : at + 2]
+        depthwise = weight.shape[1] == 1 < x.shape[1]  # as a stack makes one with a single input channel
+        if depthwise and x.numel() <= GPU.most_numbers < (args[0] if at else result).numel():
+            raise RuntimeError(  # torch turns to cuDNN only if the input is that large
+                "Expected canUse32BitIndexMath(input) && canUse32BitIndexMath(output) to be true, but got false."
+            )
+        return result
 
     return compute
 
@@ -141,6 +149,8 @@ KERNELS = {
 }
 OPERATORS = {
     aten._thnn_fused_lstm_cell.default: lstm_cell,
+    aten._use_cudnn_ctc_loss.default: lambda *_: False,
+    aten._use_miopen_ctc_loss.default: lambda *_: False,
     aten._thnn_fused_gru_cell.default: gru_cell,
     aten.scaled_dot_product_attention.default: attention,
     **{

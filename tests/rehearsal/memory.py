@@ -1,4 +1,7 @@
-"""The allocator: storages that belong to ``cuda:0`` and lie in the host's memory."""
+"""The allocator: storages that belong to ``cuda:0`` and lie in the host's memory.
+
+Freed memory stays reserved until ``empty_cache``, and a forked process cannot use the device.
+"""
 
 import ctypes
 import weakref
@@ -10,12 +13,19 @@ from tests.rehearsal.state import GPU
 CPU, CUDA = torch.device("cpu"), torch.device("cuda", 0)
 AS_CPU = torch._C.DispatchKeySet(torch._C.DispatchKey.CPU)
 BLOCK = 512  # torch's allocator rounds up to this many bytes
+FORKS = []  # not empty in a forked process
 
 _signature = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.py_object, ctypes.c_char_p)
 _pointer_in = _signature(("PyCapsule_GetPointer", ctypes.pythonapi))
 
 
+def refuse_fork():
+    if FORKS:
+        raise RuntimeError("CUDA error: initialization error")
+
+
 def require(size):
+    refuse_fork()
     if not GPU.has_room(size):
         GPU.counts.failures += 1
         raise torch.OutOfMemoryError(f"CUDA out of memory. Tried to allocate {size / 2**20:.2f} MiB.")
@@ -63,6 +73,7 @@ def on_device(tensor, storage):
 
 def on_host(tensor):
     """A tensor of the host in the memory of one of the device."""
+    refuse_fork()
     storage = tensor.untyped_storage()
     if not hasattr(storage, "host"):  # torch's C++ made it from an address
         storage.host = torch._C._construct_storage_from_data_pointer(

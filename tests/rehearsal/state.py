@@ -36,11 +36,19 @@ class State:
     fraction: float = 1.0  # torch's limit for this process
     live: int = 0
     peak: int = 0
+    reserved: int = 0  # live, or freed and kept in torch's cache
+    most_numbers: int = 2**31 - 1  # in a tensor of a kernel with 32-bit indices
     counts: Counts = field(default_factory=Counts)
 
     @property
     def free(self):
+        """Bytes for further tensors: torch empties its cache before it gives up."""
         return self.memory - CONTEXT - self.others - self.live
+
+    @property
+    def unreserved(self):
+        """Bytes that the driver reports as free."""
+        return max(0, self.memory - CONTEXT - self.others - self.reserved)
 
     def has_room(self, size):
         return size <= min(self.free, self.fraction * self.memory - self.live)
@@ -48,6 +56,7 @@ class State:
     def take(self, size):
         self.live += size
         self.peak = max(self.peak, self.live)
+        self.reserved = max(self.reserved, self.live)
 
     def count_again(self):
         """Start new counts, and return them."""
