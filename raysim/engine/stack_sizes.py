@@ -1,14 +1,16 @@
-"""Choose how many clients a GPU computes at once, from the memory that a few of them take."""
+"""Choose how many clients a GPU computes at once, from the memory and the numbers that a few of them take."""
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import gc
 import warnings
-from collections.abc import Callable, Hashable
-from typing import NamedTuple
+from collections.abc import Callable, Hashable, Iterator
+from typing import Any, NamedTuple
 
 import numpy as np
+from torch import Tensor, nn
 
 from raysim.engine import gpu_memory
 from raysim.engine.client_state import ClientState
@@ -19,6 +21,7 @@ from raysim.engine.stacks import out_of_memory
 FEW = 4  # clients that are measured
 ROOM = 0.8  # share of the usable memory to plan with; the rest is for gaps between tensors
 ORDER = 48  # bytes for each example that a client sees in a round, while the order of batches is drawn
+MOST_NUMBERS = 2**31 - 1  # in the output of a convolution: CUDA's depthwise kernel has 32-bit indices
 
 
 class Cost(NamedTuple):
@@ -28,18 +31,22 @@ class Cost(NamedTuple):
         free: bytes for a stack.
         sizes: numbers of examples of a typical and of a large client.
         bytes_each: memory that each of them takes.
+        numbers_each: the largest output of a convolution for each of them.
     """
 
     free: int
     sizes: tuple[int, int]
     bytes_each: tuple[float, float]
+    numbers_each: tuple[int, int] = (0, 0)
 
     def most(self, size: int) -> int:
         """The number of clients in a stack whose largest has ``size`` examples: 1, 2, 3, 4, 6, 8, 12 and so on.
 
         Small differences between measurements do not change it.
         """
-        clients = max(1, int(self.free / max(1.0, float(np.interp(size, self.sizes, self.bytes_each)))))
+        of_one = lambda each: max(1.0, float(np.interp(size, self.sizes, each)))
+        fitting = min(self.free / of_one(self.bytes_each), MOST_NUMBERS / of_one(self.numbers_each))
+        clients = max(1, int(fitting))
         power = 1 << (clients.bit_length() - 1)
         return power * 3 // 2 if 2 * clients >= 3 * power else power
 
@@ -71,11 +78,11 @@ def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState])
     host.release()
     baseline = host.on_device
     by_size = np.argsort(-host.examples.shards.sizes_N, kind="stable")
-    sizes, bytes_each, kept = [], [], 0
+    sizes, bytes_each, numbers_each, kept = [], [], [], 0
     for first in (len(by_size) // 2, 0):
         few = _few(host, plan, by_size[first : first + FEW])
         gc.collect()  # memory freed during the work would reduce the measurement
-        with host.uncompiled(), warnings.catch_warnings():
+        with host.uncompiled(), warnings.catch_warnings(), _outputs_of_convolutions(host) as numbers:
             warnings.simplefilter("ignore")
             try:
                 state, bytes_taken = gpu_memory.taken(host.device, functools.partial(work, few))
@@ -84,11 +91,28 @@ def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState])
             except Exception as error:  # any other error will recur with the clients that cause it
                 each = usable / 2 if out_of_memory(error) else 0.0
         host.release()
+        numbers_each.append(max(numbers, default=0))
         sizes.append(int(few.weight_C.max()))
         bytes_each.append(each + ORDER * int(_seen(host, few.ids_C).max()))
     drawn = ORDER * min(DRAW, int(_seen(host, by_size).sum()))  # at once, for clients of later stacks too
     free = int(ROOM * usable) - baseline - drawn - host.rows.bytes_on_device(kept)
-    return Cost(max(free, usable // 10), (sizes[0], sizes[1]), (bytes_each[0], bytes_each[1]))
+    typical_and_large = ((each[0], each[1]) for each in (sizes, bytes_each, numbers_each))
+    return Cost(max(free, usable // 10), *typical_and_large)
+
+
+@contextlib.contextmanager
+def _outputs_of_convolutions(host: Host) -> Iterator[list[int]]:
+    """Yield a list that gets the numbers in each output. In a stack, a layer sees those of one client."""
+    numbers: list[int] = []
+
+    def note(layer: nn.Module, inputs: Any, out: Any) -> None:
+        numbers.append(out.numel() if isinstance(out, Tensor) else 0)
+
+    with contextlib.ExitStack() as hooks:
+        for layer in host.network.module.modules() if host.form.stacks else ():
+            if isinstance(layer, (nn.Conv1d, nn.Conv2d, nn.Conv3d)):
+                hooks.enter_context(layer.register_forward_hook(note))
+        yield numbers
 
 
 def _few(host: Host, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:

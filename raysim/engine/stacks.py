@@ -20,6 +20,8 @@ _NO_ENGINE = "unable to find (an engine|a valid cuDNN algorithm)"
 """cuDNN's message when none of its algorithms has room for its workspace, or none suits the operation."""
 _FULL = re.compile(f"can't allocate memory|out of memory|ALLOC(ATION)?_FAILED|{_NO_ENGINE}", re.IGNORECASE)
 """Messages of torch's allocators, of CUDA and of its libraries, in errors of several types."""
+_TOO_MANY = re.compile("canUse32BitIndexMath|32-bit index math|(less|more) than INT_MAX elements")
+"""Messages of CUDA's kernels for a tensor of 2^31 numbers or more."""
 
 
 class Stacks:
@@ -123,9 +125,9 @@ def _end(a: int, end: int, most: int, together: int) -> int:
 
 
 def out_of_memory(error: BaseException) -> bool:
-    """Return whether an error means that memory ran out, on a GPU or on the CPU."""
+    """Return whether an error means that memory ran out, on a GPU or on the CPU, or that a kernel's indices did."""
     return isinstance(error, (MemoryError, torch.OutOfMemoryError)) or (
-        isinstance(error, RuntimeError) and bool(_FULL.search(str(error)))
+        isinstance(error, RuntimeError) and bool(_FULL.search(str(error)) or _TOO_MANY.search(str(error)))
     )
 
 
@@ -140,6 +142,8 @@ def too_large(unit: Unit, device: torch.device, reason: str) -> str:
     where = "this machine" if device.type == "cpu" else f"the GPU ({device})"
     took = gpu_memory.summary(device)
     smaller = "a smaller Local.batch_size, a smaller network" if unit == "client" else "a smaller network"
+    if _TOO_MANY.search(reason):
+        return f"A single {unit} passes CUDA's limit of 2^31 numbers. Use {smaller}, or placement.device=cpu."
     advice = (
         f"Use {smaller}, fewer actors on a machine, or a machine with more memory."
         if device.type == "cpu"

@@ -14,7 +14,7 @@ from raysim.tuning.tune.trainable import SweepTrial
 from torch import nn
 
 import raysim as rs
-from raysim.engine import gpu_memory
+from raysim.engine import gpu_memory, stack_sizes
 from raysim.engine.stack_sizes import FEW
 from raysim.report.events import Warned
 from raysim.runtime.actors.local_fleet import LocalFleet
@@ -223,3 +223,21 @@ def test_trials_that_share_a_gpu_are_limited():
     definition = SweepDefinition(digits(placement=CUDA), block)
     object.__new__(SweepTrial).setup({"point": {"trial": 0, "seeds": "0"}}, definition)
     assert 0.125 < torch.cuda.get_per_process_memory_fraction() < 0.25
+
+
+# ---- CUDA's limit of 2^31 numbers ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("known", [True, False])
+def test_a_stack_of_convolutions_stays_below_the_limit_of_their_kernel(gpu, monkeypatch, known):
+    """A client has 4 examples with 8 maps of 6 x 6. If raysim does not know the limit, it halves the stack."""
+    model = lambda: nn.Sequential(nn.Conv2d(1, 8, 3), nn.Tanh(), nn.Flatten(), nn.Linear(288, 10))
+    ready = prepare(digits(model=model, local=MOMENTUM, cohort=12, rounds=1, execution=BLOCK, placement=CUDA))
+    expected, _, _ = run(ready)
+    monkeypatch.setattr(gpu, "most_numbers", 5 * 4 * 288)
+    if known:
+        monkeypatch.setattr(stack_sizes, "MOST_NUMBERS", gpu.most_numbers)
+    found, _, said = run(ready)
+    agree(found, expected)
+    assert bool(said) != known
+    assert (found.sizes == [4]) == known
