@@ -9,6 +9,7 @@ The server's half:
     by_kind.py            splits an exchange among kinds of client; kind_downlink.py counts what each receives
     message_names.py      names messages, so that each has its own memory and random numbers
     server_model.py       a network that the server calls and trains, in simulated time
+    server_side.py        such networks on the CPU or on the GPU of a host
     server_statistics.py  averages the running statistics of batch normalisation
     ring_sums.py          rounds the sum of an all-reduce to the format of its messages
     held_sums.py          leaves means that are only measured on the hosts, until they are read

@@ -44,6 +44,7 @@ from raysim.channel.recorded import COMPARED, compared
 from raysim.channel.ring_sums import Encoded, round_again
 from raysim.channel.sending import honest_rows
 from raysim.channel.server_model import ServerModel
+from raysim.channel.server_side import NO_ROOM, Progress, ServerSide
 from raysim.channel.server_statistics import ServerStatistics
 from raysim.channel.transforms import Compressor, for_sums
 from raysim.channel.uncounted import timed_work, warn_of_free_tensors
@@ -125,8 +126,7 @@ class Clients(Ledger):
         self.held_sums: HeldSums | None = None
         self.model: tuple[nn.Module, NetworkFunction, Layout] | None = None
         self.dataset: Dataset | None = None
-        self._server_models = 0
-        self._copies: Modules | None = None
+        self._progress = Progress(channel.seed, plan.round)
         self.initial_models: Callable[[int], Tensor] | None = None
         self._names = MessageNames()
         self._downlink = (KindDownlink if channel.kinds else Downlink)(channel, plan, self.total, state)
@@ -361,21 +361,33 @@ class Clients(Ledger):
 
     def server_model(self, x_P: Tensor) -> ServerModel:
         """A new network with these parameters for the server to call and train, on the CPU and in simulated time."""
-        if self.model is None or x_P.shape != (self._P,):
-            raise ConfigError(
-                f"Clients.server_model needs one row [{self._P}] of a run, got {list(x_P.shape)}."
-            )
+        return self._on_cpu.server_model(x_P)
+
+    def on_gpu(self, function: Callable[..., Any], *values: Any) -> Any:
+        """Return ``function(side, *values)``, which trains at the server: on the run's GPU if it has one.
+
+        ``side`` has ``server_model``, ``public``, ``key`` and ``server_computes``, and the ``device`` of its networks.
+        The values are passed as they are, and tensors in the result come back on the CPU. The function may run in an
+        actor, and again on the CPU if the GPU has no room, so it must change nothing outside itself.
+        """
+        fleet: Any = self.fleet
+        if getattr(fleet, "has_gpu", False):
+            if answer := fleet.on_gpu(replace(self._progress), function, *values):
+                result, progress, counted = answer
+                self._progress.models = progress.models
+                for examples in counted:
+                    self.server_computes(examples)
+                return result
+            warnings.warn(NO_ROOM, ResourceWarning, stacklevel=2)
+        return function(self._on_cpu, *values)
+
+    @functools.cached_property
+    def _on_cpu(self) -> ServerSide:
+        if self.model is None:
+            raise ConfigError("Clients.server_model needs the clients of a run, as a rule receives them.")
         module, network, layout = self.model
-        if layout.personal:
-            raise ConfigError(
-                "This rule's server computes with the whole network, but does not have the layers in Simulation.keep. "
-                "Leave keep out."
-            )
-        network.require_calls("A server that computes with the network")
-        self._server_models += 1
-        key = self.key(f"model {self._server_models}")
-        self._copies = self._copies or Modules(module, network)
-        return ServerModel(self._copies, x_P.cpu(), key, self.server_computes)
+        copies = functools.partial(Modules, module, network)
+        return ServerSide(copies, layout, self.dataset, self._progress, self.server_computes)
 
     @functools.cached_property
     def flops(self) -> int:

@@ -72,8 +72,10 @@ class ServerModel(nn.Module):
     def forward(self, x_B: Tensor) -> Tensor:
         """Return the scores or predictions for inputs such as those of ``Clients.public``, [B, ...]."""
         self._calls += 1
+        network = self._copies.network
+        x_B = x_B.to(network.device)
         with torch_generator.seeded(streams.key(self._key, self._calls)):
-            out_B = self._copies.network.outputs_of(self.module, x_B).float()
+            out_B = network.on_device(network.outputs_of, self.module, x_B).float()
         self._count(len(x_B) * (1.0 if out_B.requires_grad else FORWARD))
         return out_B
 
@@ -83,7 +85,8 @@ class ServerModel(nn.Module):
         return torch.cat([self(x_B) for x_B in x_N.split(batch_size)])
 
     def row(self) -> Tensor:
-        """Return the present parameters and running statistics as a new row, [P]."""
-        x_P = torch.empty(self._copies.network.P)
+        """Return the present parameters and running statistics as a new row on the CPU, [P]."""
+        network = self._copies.network
+        x_P = torch.empty(network.P, device=network.device)
         self._copies.read(self._copies.tensors(self.module), x_P)
-        return x_P
+        return x_P.cpu()

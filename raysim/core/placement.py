@@ -28,12 +28,14 @@ class Placement(Plugin):
 
     Without actors, ``device: auto`` takes this process's GPU if
 
-    - a round has at least 1.5e9 floating-point operations, and the CPUs would need longer for them than torch needs to
-      launch them on a GPU. The estimate assumes 20 µs per launch and 5e10 floating-point operations per second on CPUs,
-      with 16 cores for networks that can run as ``fused`` (see ``Execution``) and one for others;
-    - the network runs on the GPU, and at least half of the GPU's memory is free;
-    - the experiment has no code of your own other than data, model, loss and evaluation, since such code may create
-      tensors on the CPU;
+    - the script is written for one: its network, loss or training function names a GPU, or that function has a
+      parameter ``device``. Or a round has at least 1.5e9 floating-point operations, and the CPUs would need longer for
+      them than torch needs to launch them on a GPU. The estimate assumes 20 µs per launch and 5e10 floating-point
+      operations per second on CPUs, with 16 cores for networks that can run as ``fused`` (see ``Execution``) and one
+      for others;
+    - the network runs on the GPU, and at least half of the GPU's memory is free or in torch's cache;
+    - the experiment has no code of your own other than data, model, loss and evaluation, and the training code of a
+      script for a GPU, since such code may create tensors on the CPU;
     - Ray has reserved a GPU for the process, if the process is a Ray task or actor, as in sweeps.
 
     Otherwise it takes the CPU. GPUs are those of ``torch.cuda``; Apple's is not used. A resumed run stays on the

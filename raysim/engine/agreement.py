@@ -52,6 +52,8 @@ def failure_on(
     few = as_tensor(dataset.x_train[:FEW])
     try:
         moved_network = function_of(module, dataset.loss, device, network.facts, few)
+        if network.facts.uncalled:  # the user's functions do, and find their device
+            return ""
         examples = examples_of(dataset, shards, moved_network.device, streamed=True)
         x_2P, batch = _two_clients(moved_network, examples)
         Loop(moved_network).gradient(x_2P, batch)[1].cpu()

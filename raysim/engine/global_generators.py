@@ -49,9 +49,18 @@ def has_own_code(value: Any) -> bool:
     return any(has_own_code(getattr(value, field.name, None)) for field in fields)
 
 
+@functools.cache
+def _create_cuda_generators() -> None:
+    """They exist only once CUDA is in use, so code that is the first to use it would draw without a seed."""
+    if torch.cuda.is_available():
+        with contextlib.suppress(RuntimeError):  # a run on the CPU does not need the GPU to work
+            torch.cuda.init()
+
+
 @contextlib.contextmanager
 def restored() -> Iterator[None]:
     """Undo at the end of the context whatever was drawn in it."""
+    _create_cuda_generators()
     with torch_generator.held():
         generators = (torch.default_generator, *torch.cuda.default_generators)
         of_torch = [generator.get_state() for generator in generators]

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 import torch
@@ -50,6 +52,31 @@ def usable(device: torch.device) -> int | None:
 def allocated(device: torch.device) -> int:
     """Bytes of this process's tensors on a GPU; 0 for a CPU."""
     return torch.cuda.memory_allocated(device) if device.type == "cuda" else 0
+
+
+def available() -> tuple[int, int]:
+    """Return the bytes of the GPU that tensors can still take, those in torch's cache included, and its total."""
+    free, total = torch.cuda.mem_get_info()
+    return free + torch.cuda.memory_reserved() - torch.cuda.memory_allocated(), total
+
+
+def empty_cache(collect: bool = True) -> None:
+    """Return torch's cache to the driver, for which it is taken; ``collect`` frees the tensors in garbage first."""
+    if not (torch.cuda.is_initialized() and torch.cuda.memory_reserved()):
+        return
+    if collect:
+        gc.collect()
+    with contextlib.suppress(RuntimeError):  # a GPU that has failed must not hide the run's own error
+        torch.cuda.empty_cache()
+
+
+@contextlib.contextmanager
+def emptying_cache() -> Iterator[None]:
+    """Empty the cache at the end of the context, so that later runs and other processes find room."""
+    try:
+        yield
+    finally:
+        empty_cache()
 
 
 def taken(device: torch.device, work: Callable[[], T]) -> tuple[T, int]:

@@ -37,6 +37,7 @@ from raysim.engine.local_training import LocalStep, LocalTraining
 from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
 from raysim.engine.mixing import Mixing, mix
 from raysim.engine.own.client_loaders import ClientLoaders
+from raysim.engine.own.function_device import FunctionDevice
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.plain_network import function_of
 from raysim.engine.personal_layers import layout_of
@@ -155,7 +156,10 @@ class Host:
         self.server = ServerOnDevice()
         self.layout = layout_of(self.network, setup.keep)
         self.local = self.layout.local(setup.local)
-        self.loaders = ClientLoaders(data, setup.shards, self.local, self.network.inputs, self.device)
+        self.loaders = ClientLoaders(data, setup.shards, self.local, self.network.inputs)
+        self.evaluation_device = FunctionDevice(
+            self.device, self.arithmetic, self.loaders.has_arrays, trains=False
+        )
         owner = parent or self
         self.stacks = Stacks(self.device, owner.release, owner.leave_device)
         self.costs: dict[Hashable, Any] = {}
@@ -196,6 +200,11 @@ class Host:
         """The host itself."""
         old_names.warn("Host.workspace", "the host itself")
         return self
+
+    @property
+    def dataset(self) -> Dataset:
+        """The experiment's data, on the CPU."""
+        return self._setup.dataset
 
     @property
     def classes(self) -> int:
@@ -300,7 +309,7 @@ class Host:
         ):  # nobody trains the server's network here, and it may not suit the clients' form
             form = "loop"
         if form == "own" and self.local.is_own:
-            self.form: Form = Own(self.network, self.module, self.local, self.loaders)
+            self.form: Form = Own(self.network, self.module, self.local, self.loaders, self.arithmetic)
         elif form == "own":
             self.form = Plain(self.network, self.local.objective)
         else:

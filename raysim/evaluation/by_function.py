@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import traceback
+from dataclasses import replace
 from typing import Any
 
 import torch
@@ -19,6 +20,7 @@ from raysim.engine.host import ClientError
 from raysim.engine.measured_sets import UNSEEN
 from raysim.engine.own import client as states, generators
 from raysim.engine.own.client import Client
+from raysim.engine.own.function_device import Devices
 from raysim.engine.own.separate import separate_module
 from raysim.engine.stacks import out_of_memory
 from raysim.evaluation.own_models import key, whole_models
@@ -49,19 +51,15 @@ def on_clients(
     for part in parts:
         sizes_C = cohort.held_out(part).sizes_N[cohort.ids_C]
         found = [
-            _call(cohort, function, x_P, part, _client(cohort, c, function), ways[c]) if sizes_C[c] else {}
+            _call(cohort, function, x_P, part, _client(cohort, c), ways[c], c) if sizes_C[c] else {}
             for c, x_P in enumerate(x_CP)
         ]
         _report(cohort, model, part, found)
 
 
-def _client(cohort: Cohort, c: int, function: OwnEvaluation) -> Client:
-    """Return the block's client c, with a copy of its state."""
-    client = Client(int(cohort.ids_C[c]), cohort.round, 0, cohort.device)
-    if function.takes_client and cohort.local.is_own and cohort.local.remembers:
-        kept = states.load(cohort.state, c, cohort.device) or {}
-        client.state.update(kept.get("client", {}))
-    return client
+def _client(cohort: Cohort, c: int) -> Client:
+    """Return the block's client c, without its state."""
+    return Client(int(cohort.ids_C[c]), cohort.round, 0, cohort.device)
 
 
 def _call(
@@ -71,8 +69,11 @@ def _call(
     part: str,
     client: Client,
     prediction: Prediction | None = None,
+    c: int | None = None,
 ) -> dict[str, float]:
     """Return the function's numbers for a new module with the values of a whole row.
+
+    If the client is the block's client c, the function gets a copy of its state.
 
     Raises:
         ClientError: the function failed.
@@ -80,26 +81,37 @@ def _call(
     host = cohort.host
     owner = client.id - cohort.total if part == UNSEEN else client.id
     draws = streams.key(host.seed, client.round, "evaluation", part, owner or 0)
-    model = separate_module(host.modules, x_P)
-    if prediction is not None:
-        prediction.attach(model)
-    with (
-        global_generators.seeded(draws),
-        generators.seeded(generators.found_in(function.code()), draws, "function"),
-        host.loaders.opened(part, owner, draws) as loader,
-    ):
-        try:
-            with torch.enable_grad():
-                returned = function.bound()(model, loader, client=client, device=host.device)
-        except Exception as error:
-            if isinstance(error, ConfigError) or out_of_memory(error):
-                raise
-            where = f"on the {part} data" if owner is None else f"for client {client.id}"
+    has_state = function.takes_client and cohort.local.is_own and cohort.local.remembers
+    why = ""
+
+    def attempt(devices: Devices) -> Any:
+        nonlocal why
+        model = separate_module(host.modules, x_P, devices.model)
+        if prediction is not None:
+            prediction.attach(model)
+        kept = (
+            states.load(cohort.state, c, host.device, devices.model) if has_state and c is not None else None
+        )
+        given = replace(client, device=devices.model, state=(kept or {}).get("client", {}))
+        with (
+            global_generators.seeded(draws),
+            generators.seeded(generators.found_in(function.code()), draws, "function"),
+            host.loaders.opened(part, owner, draws, devices.items) as loader,
+            torch.enable_grad(),
+        ):
             why = " (its loader is None, since there are no test data)" if loader is None else ""
-            raise ClientError(
-                f"{type(error).__name__} in Evaluation.function {where} after round {client.round}{why}: {error}"
-                f"\n\n{traceback.format_exc().rstrip()}"
-            ) from None
+            return function.bound()(model, loader, client=given, device=devices.model)
+
+    try:
+        returned = host.evaluation_device.call(attempt)
+    except Exception as error:
+        if isinstance(error, ConfigError) or out_of_memory(error):
+            raise
+        where = f"on the {part} data" if owner is None else f"for client {client.id}"
+        raise ClientError(
+            f"{type(error).__name__} in Evaluation.function {where} after round {client.round}{why}: {error}"
+            f"\n\n{traceback.format_exc().rstrip()}"
+        ) from None
     return numbers_of(returned)
 
 

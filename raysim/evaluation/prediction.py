@@ -6,6 +6,7 @@ import contextlib
 from dataclasses import dataclass
 from typing import Any
 
+import torch
 from torch import Tensor, nn
 from torch.utils import _pytree
 
@@ -24,11 +25,13 @@ class Prediction:
         rule: a rule that predicts.
         server: the server, with its state.
         kept: reads the client's rows.
+        device: of these rows and the server. An evaluation function may have its network on another.
     """
 
     rule: Rule
     server: Server
     kept: Kept
+    device: torch.device | str = "cpu"
     _head: tuple[Tensor, Tensor] | None = None  # inputs and outputs of the last linear layer so far
 
     def attach(self, module: nn.Module) -> contextlib.ExitStack:
@@ -51,12 +54,14 @@ class Prediction:
         parts, structure = _pytree.tree_flatten(returned)
         place = _place_of_scores(parts, z_BD, head_BK)
         out_BK = parts[place]
-        parts[place] = self.rule.predict(z_BD.float(), out_BK.float(), self.server, self.kept)
-        if not isinstance(parts[place], Tensor) or parts[place].shape != out_BK.shape:
+        here = lambda tensor: tensor.to(self.device, torch.float32)
+        scores_BK = self.rule.predict(here(z_BD), here(out_BK), self.server, self.kept)
+        if not isinstance(scores_BK, Tensor) or scores_BK.shape != out_BK.shape:
             raise ConfigError(
                 f"{type(self.rule).__name__}.predict must return scores in the shape of the model's, "
                 f"{list(out_BK.shape)}."
             )
+        parts[place] = scores_BK.to(out_BK.device)
         return _pytree.tree_unflatten(parts, structure)
 
 
@@ -81,4 +86,4 @@ def predictions(cohort: Cohort, model: str, rule: Rule, server: Server) -> list[
     def kept_by(c: int) -> Kept:
         return lambda name, first: cohort.state.rows(name, first)[c]
 
-    return [Prediction(rule, server, kept_by(c)) for c in range(len(cohort))]
+    return [Prediction(rule, server, kept_by(c), cohort.device) for c in range(len(cohort))]

@@ -82,7 +82,9 @@ def build(model: Model, data: Dataset, lazy: bool = False) -> nn.Module:
 def _with_shapes(module: nn.Module, data: Dataset) -> nn.Module:
     """Return a copy after its first call, or the network itself if that fails: ``copy_network`` then has advice."""
     with contextlib.suppress(Exception):  # the network may take other inputs
-        few = torch.from_numpy(np.array(data.x_train[:2]))
+        few = torch.from_numpy(np.array(data.x_train[:2])).to(
+            next(module.parameters(), torch.empty(0)).device
+        )
         args, named = arguments(unpack(few, data.inputs) if data.inputs else {"": few})
         called = deep_copy(module)
         modes = {layer: layer.training for layer in called.modules()}

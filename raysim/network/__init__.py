@@ -26,6 +26,7 @@ Calling the network:
     batch.py                 one batch for each client of a stack
     packed_inputs.py         packs several inputs into one row per example
     torch_functions.py       replaces some of torch's functions during a call
+    without_gpu.py           computes on the CPU what names a GPU
     random_functions.py      dropout and torch.rand, drawn from the client's key
     running_statistics.py    batch normalisation; masked_normalisation.py makes it ignore padding
     shared_state.py          buffers and frozen parameters that the user's training code changes

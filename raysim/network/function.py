@@ -50,6 +50,7 @@ from raysim.network.shared_state import UNSET, SharedState, as_real, converted, 
 from raysim.network.stacked_attention import leave_masks_unread
 from raysim.network.stacked_functions import in_half, stackable
 from raysim.network.torch_functions import ReplacedFunctions
+from raysim.network.without_gpu import WithoutGpu
 
 T = TypeVar("T")
 HALF = (torch.bfloat16, torch.float16)
@@ -339,10 +340,10 @@ class NetworkFunction:
                     f"{name_of(self.loss)} takes a batch as a whole, but here its examples have weights. Set "
                     "Execution.form to 'loop' or 'auto', which do not pad batches, and leave Local.objective out."
                 )
-            return self._on_device(self.loss.whole_batch, outputs, unwritten(self.loss, y_B)).sum()
+            return self.on_device(self.loss.whole_batch, outputs, unwritten(self.loss, y_B)).sum()
         if weight_B is None and self.on_cpu.takes_mean(self.loss, outputs, y_B):
             return F.cross_entropy(outputs, y_B)
-        loss_B = self._on_device(self.loss.per_example, outputs, unwritten(self.loss, y_B))
+        loss_B = self.on_device(self.loss.per_example, outputs, unwritten(self.loss, y_B))
         require_per_example(self.loss, loss_B, len(x_B))
         if by_example:
             return loss_B.mean() if weight_B is None else (loss_B * weight_B).sum()
@@ -417,18 +418,22 @@ class NetworkFunction:
             real_B: which examples are real and count in statistics of the batch; None if all are.
         """
         self.require_calls("A rule, selection, attack or probe that computes losses or gradients")
-        return self._on_device(self._returned, state, x_B, key, real_B)
+        return self.on_device(self._returned, state, x_B, key, real_B)
 
-    def _on_device(self, function: Callable[..., T], *args: Any) -> T:
-        """Call the network or its loss so that tensors which they create without naming a device are on this one."""
+    def on_device(self, function: Callable[..., T], *args: Any) -> T:
+        """Call the network or its loss so that the tensors which they create are on this device.
+
+        On a GPU these are the tensors without a device, and on the CPU those for which they name a GPU.
+        """
         if not self._needs_default_device:
             try:
                 return function(*args)
             except RuntimeError as error:
-                if self.device.type == "cpu" or not ON_TWO_DEVICES.search(str(error)):
+                has_gpu = self.device.type != "cpu" or "cuda" in str(error)
+                if not (has_gpu and ON_TWO_DEVICES.search(str(error))):
                     raise
             self._needs_default_device = True  # only now, since it adds a call of Python to every operation
-        with self.device:
+        with WithoutGpu() if self.device.type == "cpu" else self.device:
             return function(*args)
 
     def _returned(
@@ -581,8 +586,8 @@ class NetworkFunction:
 
     def judged(self, out_n: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor | None]:
         """Return each example's loss, [n], and whether its output is right (None if accuracy is undefined)."""
-        hits_n = self._on_device(self.loss.hits, unwritten(self.loss, out_n), unwritten(self.loss, y_n))
-        return self._on_device(self.loss.per_example, out_n, unwritten(self.loss, y_n)), hits_n
+        hits_n = self.on_device(self.loss.hits, unwritten(self.loss, out_n), unwritten(self.loss, y_n))
+        return self.on_device(self.loss.per_example, out_n, unwritten(self.loss, y_n)), hits_n
 
 
 class ClientParameters:

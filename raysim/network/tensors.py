@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from typing import Any
 
 import numpy as np
 import torch
@@ -17,3 +18,12 @@ def as_tensor(array: np.ndarray, device: torch.device | str = "cpu") -> Tensor:
         # Torch warns that writing to the tensor would be undefined:
         warnings.simplefilter("ignore", UserWarning)
         return torch.from_numpy(array).to(device)
+
+
+def moved(value: Any, device: torch.device) -> Any:
+    """Return a value with its tensors on a device, also those in tuples, lists and dictionaries."""
+    if isinstance(value, dict):
+        return {name: moved(part, device) for name, part in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(moved(part, device) for part in value)
+    return value.to(device) if isinstance(value, Tensor) else value

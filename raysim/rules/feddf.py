@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -12,10 +13,13 @@ from torch.nn import functional as F
 
 from raysim.channel.clients import Clients
 from raysim.channel.server_model import ServerModel
+from raysim.channel.server_side import ServerSide
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim.core.server import Server
+from raysim.engine.global_generators import has_own_code
 from raysim.network.scores import is_single
+from raysim.network.tensors import moved
 from raysim.rule import Rule
 from raysim.rules.averaging import Weighting, local_update
 
@@ -31,7 +35,8 @@ class FedDF(Rule):
 
     As in the authors' code, the step size follows a cosine to 0 and gradients are clipped to the length 5. If the
     targets are not one class for each example or token, the loss is the squared error of the outputs. The server's
-    passes take simulated time, at ``Devices.server_speed``. All clients need the same network.
+    passes take simulated time, at ``Devices.server_speed``, and are computed on the run's GPU if it has one. All
+    clients need the same network.
 
     The authors' code takes up to 10,000 steps in a round. It validates every 100, and stops after 1,000 without a gain.
     The default here is 100 steps without validation, so that a round stays short; set ``steps=10_000`` and
@@ -69,9 +74,11 @@ class FedDF(Rule):
         """One exchange: clients receive x and send their update, and the server sees all of them."""
         delta_CP = clients.rows(local_update, server.x_P)
         mean_P = server.x_P + mean_of_rows(clients, delta_CP, self.weighting)
-        return server.at(self.distilled(clients, mean_P, server.x_P + delta_CP) if self.steps else mean_P)
+        if not self.steps:
+            return server.at(mean_P)
+        return server.at(trained_by(self, clients, self.distilled, mean_P, server.x_P + delta_CP))
 
-    def distilled(self, clients: Clients, start_P: Tensor, teachers_CP: Tensor) -> Tensor:
+    def distilled(self, clients: Clients | ServerSide, start_P: Tensor, teachers_CP: Tensor) -> Tensor:
         """Return the student after its training."""
         x_N, held_x, held_y = self.divided(clients)
         size = min(self.batch_size, len(x_N))
@@ -79,7 +86,8 @@ class FedDF(Rule):
             [streams.choice(clients.key(f"step {s}"), len(x_N), size) for s in range(self.steps)]
         )
         used_M, batch_SB = batch_SB.unique(return_inverse=True)  # teachers see each example once
-        x_M = x_N[used_M]
+        device = device_of(clients)
+        x_M, batch_SB, held_x, held_y = moved((x_N[used_M], batch_SB, held_x, held_y), device)
         teachers = map(clients.server_model, teachers_CP)
         target_M = torch.as_tensor(
             sum(comparable_outputs(teacher, teacher.outputs(x_M)) for teacher in teachers)
@@ -105,7 +113,7 @@ class FedDF(Rule):
                 best_P = student.row()
         return student.row()
 
-    def divided(self, clients: Clients) -> tuple[Tensor, Tensor, Tensor]:
+    def divided(self, clients: Clients | ServerSide) -> tuple[Tensor, Tensor, Tensor]:
         """Return the public inputs to distil on, and the inputs and labels for early stopping."""
         x_N, y_N = clients.public
         if not self.validation:
@@ -117,6 +125,16 @@ class FedDF(Rule):
             )
         held_N = streams.permutation(streams.key("FedDF.validation"), len(x_N)) < self.validation
         return x_N[~held_N], x_N[held_N], y_N[held_N]
+
+
+def trained_by(rule: Rule, clients: Clients, method: Callable[..., Any], *values: Any) -> Any:
+    """Return ``method(side, *values)`` on the run's GPU. A user's subclass may need the clients and the CPU."""
+    return method(clients, *values) if has_own_code(rule) else clients.on_gpu(method, *values)
+
+
+def device_of(side: Clients | ServerSide) -> torch.device:
+    """Return the device of the server's networks."""
+    return side.device if isinstance(side, ServerSide) else torch.device("cpu")
 
 
 def mean_of_rows(clients: Clients, rows_CP: Tensor, weighting: Weighting) -> Tensor:

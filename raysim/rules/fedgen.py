@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Annotated, Any, ClassVar
 
@@ -12,6 +13,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim.channel.clients import Clients
+from raysim.channel.server_side import ServerSide
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, Count, NonNegative, Positive, Probability
 from raysim.core.server import Server
@@ -20,10 +22,11 @@ from raysim.engine.rule_loss import loss
 from raysim.engine.work import FORWARD
 from raysim.network import torch_generator
 from raysim.network.scores import Scores, labels_of
+from raysim.network.tensors import moved
 from raysim.network.view import Net
 from raysim.rule import Rule
 from raysim.rules.averaging import Weighting
-from raysim.rules.feddf import mean_of_rows
+from raysim.rules.feddf import device_of, mean_of_rows, trained_by
 
 WEIGHT_DECAY = 0.01  # of the generator, as in the authors' code
 
@@ -38,7 +41,8 @@ class FedGen(Rule):
     softmax(output)) with a fixed target. With α = β = 0 the model is that of FedAvg. It needs no public data.
 
     G has a hidden layer with batch normalisation and ReLU. Clients receive it with the model, and send their numbers of
-    examples by class with their update. Its passes take simulated time by their floating-point operations.
+    examples by class with their update. Its passes take simulated time by their floating-point operations. It
+    trains on the run's GPU if it has one.
 
     Paper: Zhu, Hong, Zhou, Data-Free Knowledge Distillation for Heterogeneous Federated Learning, 2021,
     https://arxiv.org/abs/2105.10056.
@@ -115,24 +119,49 @@ class FedGen(Rule):
         first = server.state.get("generator") or self.initial(
             clients.key("generator"), K, heads[0].in_features
         )
-        weights = {name: value.clone() for name, value in first.items()}
+        lr = self.lr * self.decay**server.round
+        values = first, server.state.get("moments", []), lr, heads, count_CK
+        if all(
+            type(head) is nn.Linear and not (head._forward_hooks or head._forward_pre_hooks) for head in heads
+        ):
+            state = trained_by(self, clients, self.after_steps, *values)
+        else:  # such a head may compute more than its weights say
+            state = self.after_steps(clients, *values)
+        cost = _cost(clients, first, len(heads) * heads[0].weight.numel())
+        clients.server_computes(self.steps * self.batch_size * cost)
+        return state
+
+    def after_steps(
+        self,
+        side: Clients | ServerSide,
+        first: dict[str, Tensor],
+        moments: list[dict[str, Tensor]],
+        lr: float,
+        heads: list[nn.Linear],
+        count_CK: Tensor,
+    ) -> dict[str, Any]:
+        """Return the generator and Adam's moments after the steps of a round, from those before them."""
+        device = device_of(side)
+        weights = {name: value.to(device, copy=True) for name, value in first.items()}
         trained = [weights[name].requires_grad_() for name in ("first", "scale", "shift", "last", "bias")]
-        adam = torch.optim.Adam(trained, self.lr * self.decay**server.round, weight_decay=WEIGHT_DECAY)
-        adam.state.update(zip(trained, copy.deepcopy(server.state.get("moments", [])), strict=False))
+        adam = torch.optim.Adam(trained, lr, weight_decay=WEIGHT_DECAY)
+        for weight, of_weight in zip(trained, copy.deepcopy(moments), strict=False):
+            adam.state[weight] = moved(of_weight, device) | {
+                "step": of_weight["step"]
+            }  # torch counts on the CPU
         present_L = count_CK.sum(0).nonzero()[:, 0]
-        y_SB = present_L[streams.integers(clients.key("labels"), len(present_L), self.steps, self.batch_size)]
-        noise_SB = streams.uniform(clients.key("noise"), self.steps, self.batch_size, self.noise)
+        y_SB = present_L[streams.integers(side.key("labels"), len(present_L), self.steps, self.batch_size)]
+        noise_SB = streams.uniform(side.key("noise"), self.steps, self.batch_size, self.noise)
+        y_SB, noise_SB, count_CK = moved((y_SB, noise_SB, count_CK), device)
+        errors = _errors_of(heads, device)
         for y_B, noise_B in zip(y_SB, noise_SB, strict=True):
             z_BD = generated(weights, y_B, noise_B, training=True)
-            error_CB = torch.stack(
-                [F.cross_entropy(_by_class(head.float()(z_BD)), y_B, reduction="none") for head in heads]
-            )
+            error_CB = errors(z_BD, y_B)
             share_CB = count_CK[:, y_B] / count_CK[:, y_B].sum(0)
             apart_BB = (noise_B[:, None] - noise_B).square().mean(2) * (z_BD[:, None] - z_BD).abs().mean(2)
             adam.zero_grad()
             ((share_CB * error_CB).sum(0).mean() + torch.exp(-apart_BB.mean())).backward()
             adam.step()
-        clients.server_computes(y_SB.numel() * _cost(clients, weights, len(heads) * heads[0].weight.numel()))
         generator = {name: value.detach() for name, value in weights.items()}
         return {"generator": generator, "moments": [adam.state[value] for value in trained]}
 
@@ -174,6 +203,24 @@ def guided_loss(
     target_BK = _by_class(net.head(generated(weights, labels_of(y_B), noise_B))).detach().log_softmax(1)
     divergence_B = (target_BK.exp() * (target_BK - logit_BK.log_softmax(1))).sum(1)
     return net.loss(out_B, y_B) + alpha * other_loss_B + beta * divergence_B
+
+
+def _errors_of(heads: list[nn.Linear], device: torch.device) -> Callable[[Tensor, Tensor], Tensor]:
+    """Return a function of features [B, D] and labels [B] for each head's cross-entropy, [C, B]."""
+    if device.type == "cpu":
+        error = lambda head, z_BD, y_B: F.cross_entropy(_by_class(head.float()(z_BD)), y_B, reduction="none")
+        return lambda z_BD, y_B: torch.stack([error(head, z_BD, y_B) for head in heads])
+    # A GPU takes all heads in one product.
+    weight_CKD = torch.stack([head.weight for head in heads]).to(device, torch.float32)
+    biases = [torch.zeros(head.out_features) if head.bias is None else head.bias for head in heads]
+    bias_C1K = torch.stack(biases)[:, None].to(device, torch.float32)
+
+    def errors(z_BD: Tensor, y_B: Tensor) -> Tensor:
+        out_CBK = z_BD @ weight_CKD.mT + bias_C1K
+        error_N = F.cross_entropy(_by_class(out_CBK.flatten(0, 1)), y_B.repeat(len(heads)), reduction="none")
+        return error_N.view(len(heads), -1)
+
+    return errors
 
 
 def _by_class(head_B: Tensor) -> Tensor:

@@ -13,6 +13,7 @@ from typing import Any
 from raysim.core import vectors
 from raysim.engine.allocator import give_back, reusing_memory
 from raysim.engine.fused.cache import is_filled
+from raysim.engine.gpu_memory import emptying_cache
 from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.network.shared_state import NeedsPlainCopies, SharedState, StateChanged
@@ -39,6 +40,7 @@ LATE = (
 AUDITED = "An audit by plain PyTorch has failed after round {}, so the run begins again."
 
 
+@emptying_cache()
 @torch_defaults()
 def conduct(
     simulation: Simulation,

@@ -13,12 +13,15 @@ import torch
 from torch import nn
 
 from raysim.core import portable
+from raysim.core.arguments import DEVICE
 from raysim.core.interfaces import Dataset
+from raysim.core.own_code import FIELDS
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine import gpu_memory
 from raysim.engine.agreement import failure_on
 from raysim.engine.gpu_choice import worth_gpu
+from raysim.engine.own.named_gpu import names_gpu
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 from raysim.report.units import data_size
@@ -27,7 +30,7 @@ if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
 TRIED = ("data", "partition", "model", "loss", "evaluation", "stop", "loggers", "public")
-"""Fields of an experiment whose custom code is tested on the GPU before a run, or never runs on it."""
+"""Fields whose custom code is tested on the GPU before a run, finds its device, or never runs there."""
 MPS = ("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvidia-mps")
 """Environment variable and default folder of NVIDIA's Multi-Process Service."""
 
@@ -57,6 +60,7 @@ def choose_device(
     dataset: Dataset,
     shards: Shards,
     known: Mapping[str, Any],
+    given: nn.Module | None = None,
 ) -> tuple[str, str]:
     """Choose between this process's GPU and its CPUs, as ``Placement.device`` describes.
 
@@ -67,6 +71,7 @@ def choose_device(
         dataset: the experiment's data.
         shards: each client's examples.
         known: manifest of the checkpoint that a run continues from; {} for a new run.
+        given: the network as the model has built it.
 
     Returns:
         "cpu" or "cuda", and advice if a GPU would be worth using but is not used.
@@ -76,15 +81,37 @@ def choose_device(
     if known:
         return ("cuda" if began_on_gpu(known) else "cpu"), ""
     cohort = simulation.cohort_size(shards.number)
-    if not worth_gpu(network, dataset, shards, simulation.local, cohort, simulation.execution):
+    is_meant = written_for_gpu(simulation, given)
+    if not (is_meant or worth_gpu(network, dataset, shards, simulation.local, cohort, simulation.execution)):
         return "cpu", ""
-    reason = _own_code(simulation) or _occupied() or failure_on("cuda", module, network, dataset, shards)
+    reason = (
+        _own_code(simulation, is_meant) or _occupied() or failure_on("cuda", module, network, dataset, shards)
+    )
     if not reason:
         return "cuda", ""
     return (
         "cpu",
         f"The GPU is not used: {reason.rstrip('.')}. Set placement.device=cuda to use it anyway.",
     )
+
+
+def written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> bool:
+    """Return whether the user's training would take a GPU in plain PyTorch, however little work it has.
+
+    That is so if the network, the loss or the training function names one, or if the function asks for a device.
+
+    Args:
+        simulation: the experiment.
+        given: the network as the model has built it; None to judge by the model's code.
+    """
+    if simulation.execution.form == "fused":
+        return False
+    code: list[Any] = [simulation.model if given is None else given, simulation.loss]
+    if train := simulation.local.train:
+        if DEVICE in train.filled_parameters().needed:
+            return True
+        code += [train.code(), simulation.data]  # a ClientApp of Flower is among the data
+    return any(map(names_gpu, code))
 
 
 def began_on_gpu(known: Mapping[str, Any]) -> bool:
@@ -105,18 +132,32 @@ def own_gpu() -> bool:
     return torch.cuda.is_available()
 
 
-def _own_code(simulation: Simulation) -> str:
-    """Return a reason to avoid the GPU if a custom part may create tensors on the CPU."""
+def _own_code(simulation: Simulation, is_meant: bool) -> str:
+    """Return a reason to avoid the GPU if a custom part may create tensors on the CPU.
+
+    If the script ``is_meant`` for a GPU, so is its training code.
+    """
     from raysim import spec
 
-    own = (part.where for part in spec.own_parts(simulation) if part.where.split(".")[0] not in TRIED)
+    safe = list(TRIED)
+    if is_meant:
+        safe += [
+            f"local.{name}"
+            for kind, name in FIELDS.items()
+            if isinstance(getattr(simulation.local, name), kind)
+        ]
+    is_safe = lambda where: any(f"{where}.".startswith(f"{field}.") for field in safe)
+    own = (part.where for part in spec.own_parts(simulation) if not is_safe(part.where))
     return next((f"{where} has code of your own, which may need the CPU" for where in own), "")
 
 
 def _occupied() -> str:
     """Return a reason to avoid the GPU if other programs use its memory."""
     try:
-        free, total = torch.cuda.mem_get_info()
+        free, total = gpu_memory.available()
+        if 2 * free < total:  # an earlier run may not have been collected yet
+            gpu_memory.empty_cache()
+            free, total = gpu_memory.available()
     except RuntimeError:  # another process uses it exclusively
         return "another process reserves it"
     return f"only {data_size(8 * free)} of its {data_size(8 * total)} are free" if 2 * free < total else ""

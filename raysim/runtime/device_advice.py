@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from raysim.engine.blocks import without_work
 from raysim.engine.gpu_choice import worth_gpu
 from raysim.rules.asynchronous import in_a_round
-from raysim.runtime.device import gpus_around, own_gpu, shared_gpus
+from raysim.runtime.device import gpus_around, own_gpu, shared_gpus, written_for_gpu
 from raysim.runtime.prepare import Prepared
 
 
@@ -41,7 +41,8 @@ def advice(ready: Prepared, resumed: bool = False) -> Iterator[str]:
     if ready.unused:
         yield ready.unused
     elif ready.device == "cpu" and gpus and place.device == "auto" and (place.actors or not own_gpu()):
-        if worth_gpu(ready.network, setup.dataset, setup.shards, sim.local, cohort, sim.execution):
+        work = ready.network, setup.dataset, setup.shards, sim.local, cohort, sim.execution
+        if written_for_gpu(sim) or worth_gpu(*work):
             field = "placement.gpus_per_actor=1" if place.actors else "placement.device=cuda"
             yield f"The clients are trained on CPUs; to use the {_gpus(gpus)} here, set {field}."
     elif ready.device == "cuda" and not place.actors and min(gpus, cohort) > 1:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import ray
+import torch
 from ray.exceptions import OutOfMemoryError, RayActorError, RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulingStrategy
 
@@ -29,6 +30,7 @@ from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.actors.transport import carried
 from raysim.runtime.actors.waiting_actors import Started
 from raysim.runtime.cluster import placement_groups, reserving
+from raysim.runtime.cluster.survey import SEEING
 from raysim.runtime.coordinator import RETRIES
 from raysim.runtime.events import STOP, Watch, interruptible
 from raysim.runtime.folder import abandoned
@@ -199,19 +201,19 @@ def _require_shared(place: Path | str | None) -> None:
 
 def _options(placement: Placement, reserved: placement_groups.Reserved) -> dict[str, Any]:
     """Return the coordinator's Ray options, with one thread that runs and one that answers."""
+    options: dict[str, Any] = {"max_concurrency": 2}
+    if (
+        torch.cuda.is_available()
+    ):  # the script may build its network on a GPU, which older versions of Ray would hide
+        options["runtime_env"] = SEEING
     if placement.actors:
         here = ray.get_runtime_context().get_node_id()
         strategy: Any = NodeAffinitySchedulingStrategy(here, soft=False)
-        return {"num_cpus": 0, "max_concurrency": 2, "scheduling_strategy": strategy}
+        return options | {"num_cpus": 0, "scheduling_strategy": strategy}
     assert reserved.group is not None
     strategy = PlacementGroupSchedulingStrategy(reserved.group, placement_group_bundle_index=0)
     gpus = 1 if placement.device == "cuda" else 0
-    return {
-        "num_cpus": placement.process_cpus,
-        "num_gpus": gpus,
-        "max_concurrency": 2,
-        "scheduling_strategy": strategy,
-    }
+    return options | {"num_cpus": placement.process_cpus, "num_gpus": gpus, "scheduling_strategy": strategy}
 
 
 def _events(coordinator: Any, ended: Any) -> Iterator[Event]:

@@ -262,7 +262,7 @@ def _prepare_on(sim: Simulation, dataset: Dataset, shards: Shards, known: Mappin
     unused = ""
     cohort = sim.cohort_size(shards.number)
     if device == "auto":
-        device, unused = choose_device(sim, module, network, dataset, shards, known)
+        device, unused = choose_device(sim, module, network, dataset, shards, known, given)
     # Earlier releases recorded no device; only CPUs run the form "fused".
     before = known.get("device") or ("cpu" if known.get("form") == "fused" else device)
     kept = known if before == device else {}

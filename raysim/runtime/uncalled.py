@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+import torch
 from torch import nn
 
 from raysim.core.interfaces import Dataset
@@ -13,11 +15,13 @@ from raysim.core.kinds import ModelWithKinds
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
 from raysim.core.unread import why_unread
+from raysim.engine.own.named_gpu import names_gpu
 from raysim.engine.own.plain_network import function_of
 from raysim.models.custom import is_users
 from raysim.network.function import NetworkFacts, NetworkFunction
 from raysim.network.proof import prove_network
 from raysim.network.shared_state import SharedState
+from raysim.network.without_gpu import WithoutGpu
 from raysim.runtime.network_choice import or_plain_copies, require_keyed_draws
 
 if TYPE_CHECKING:
@@ -42,7 +46,8 @@ def network_of(
 
     def proved(facts: Mapping[str, Any] | None) -> NetworkFunction:
         trains = not sim.local.is_own
-        with or_plain_copies(sim, state, facts):
+        is_for_gpu = torch.cuda.is_available() and names_gpu((module, dataset.loss))  # checks are on the CPU
+        with or_plain_copies(sim, state, facts), WithoutGpu() if is_for_gpu else contextlib.nullcontext():
             return prove_network(
                 module, dataset, facts, sim.model.output, trains, state, function_of, require_keyed_draws
             )

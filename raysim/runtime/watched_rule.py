@@ -34,7 +34,7 @@ _SETTINGS = {
 _METRICS = {"note", "ignore_diverged_clients", "withstand"}
 _COHORT = {"ids", "weights", "plan"}
 _SIZE = {"number", "participation"}
-_AT_SERVER = {"public", "server_model", "server_computes"}
+_AT_SERVER = {"public", "server_model", "server_computes", "on_gpu"}
 _HARMLESS = {*_AT_SERVER, *_EXCHANGES, *_SETTINGS, *_METRICS, *_COHORT, *_SIZE}
 """What a rule may use of ``Clients`` if whole clients are protected. Anything else counts as data without noise."""
 

@@ -13,6 +13,7 @@ import raysim as rs
 from raysim.doctor import machine
 from raysim.engine.kernels import kernels, unlike
 from raysim.runtime import device, device_advice
+from raysim.runtime.incremental import IncrementalRun
 from raysim.runtime.prepare import prepare
 from tests.commands import call
 from tests.experiments import digits, same
@@ -226,3 +227,26 @@ def test_a_default_device_in_the_users_program_changes_nothing(way, tmp_path):
         torch.set_default_device(None)
     for one, other in zip(found, expected, strict=True):
         np.testing.assert_array_equal(one, other)
+
+
+# ---- torch's cache ---------------------------------------------------------------------------------------------------
+
+
+def test_torchs_own_cache_is_no_other_programs_memory(gpu):
+    gpu.memory = 3 << 30
+    torch.empty(2 << 30, dtype=torch.uint8, device="cuda")
+    assert torch.cuda.mem_get_info()[0] < gpu.memory / 4
+    assert prepare(digits(**LARGE)).device == "cuda"
+
+
+@pytest.mark.parametrize("in_steps", [False, True])
+def test_a_run_leaves_nothing_in_the_cache(gpu, in_steps):
+    sim, before = digits(rounds=1, placement=CUDA), torch.cuda.memory_allocated()
+    if in_steps:
+        trial = IncrementalRun(sim)
+        trial.advance(1)
+        trial.close()
+    else:
+        sim.run(None)
+        assert torch.cuda.memory_allocated() <= before + 10_000  # constants may stay
+    assert torch.cuda.memory_reserved() == torch.cuda.memory_allocated()

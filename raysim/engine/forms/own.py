@@ -14,6 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from raysim.core.arguments import OPTIMIZER, SCHEDULER
+from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.core.local import Local
 from raysim.core.own_code import NOT_ON_ROWS, OwnOptimizer
 from raysim.core.plugin import ConfigError, Schedule
@@ -26,6 +27,7 @@ from raysim.engine.own.additions import Additions
 from raysim.engine.own.calling import Caller
 from raysim.engine.own.client import Client
 from raysim.engine.own.client_loaders import ClientLoaders
+from raysim.engine.own.function_device import Devices, FunctionDevice
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.received import Received
 from raysim.engine.own.stepping import Stepper
@@ -60,6 +62,7 @@ class Own(Loop):
         module: the network as the user made it.
         local: local training.
         loaders: the data of a training function.
+        arithmetic: how GPUs compute.
     """
 
     fast_features = frozenset(
@@ -72,11 +75,13 @@ class Own(Loop):
         module: nn.Module,
         local: Local,
         loaders: ClientLoaders,
+        arithmetic: Arithmetic = Arithmetic(),  # noqa: B008 (it is frozen)
     ) -> None:
         super().__init__(network)
         self._local = local
         self._modules = Modules(module, network)
         self._caller = Caller(local, loaders) if local.train else None
+        self._devices = FunctionDevice(network.device, arithmetic, loaders.has_arrays, trains=True)
         self._trains_copies = False
         self._stepper = Stepper(local, network) if isinstance(local.optimizer, OwnOptimizer) else None
         self._has_moved = False
@@ -128,13 +133,28 @@ class Own(Loop):
         key: Tensor,
         steps: Iterator[tuple[Tensor, Tensor, Any]],
         watched: bool = False,
-        repeated: bool = False,
     ) -> tuple[nn.Module, dict[str, Any], dict[str, float]]:
         """Train the block's client c. Return its model, what it keeps, and its metrics; see ``Caller.call``."""
-        model, tensors = self._modules.new(begin_P)
+        attempt = functools.partial(self._train_on, training, c, begin_P, key, steps, watched)
+        if self._caller is None:
+            return attempt(Devices(self.network.device, self.network.device))
+        return self._devices.call(attempt)
+
+    def _train_on(
+        self,
+        training: LocalTraining,
+        c: int,
+        begin_P: Tensor,
+        key: Tensor,
+        steps: Iterator[tuple[Tensor, Tensor, Any]],
+        watched: bool,
+        devices: Devices,
+        repeated: bool = False,
+    ) -> tuple[nn.Module, dict[str, Any], dict[str, float]]:
+        model, tensors = self._modules.new(begin_P, devices.model)
         step = training.step.rows(c, c + 1)
-        received = Received(self._modules, step.loss, by_function=self._caller is not None)
-        client, kept = self._client(training, c, received)
+        received = Received(self._modules, step.loss, self._caller is not None, devices.model)
+        client, kept = self._client(training, c, received, devices.model)
         frozen = self._freeze(tensors, step)
         additions = Additions(self._modules, tensors, step.term, step.pull)
         global_generators.seed(key)
@@ -150,16 +170,17 @@ class Own(Loop):
                 torch.enable_grad(),
                 seeded,
                 hooks.hooked(),
+                additions.forgotten_on_error(),
                 self._lend_optimizer(model, client, step, kept) as made,
             ):
-                numbers = self._caller.call(training, c, client, model, initial, made, watched)
+                numbers = self._caller.call(training, c, client, model, initial, made, watched, devices.items)
             self._modules.unmerge(model)
             self._modules.check_rest(model)
             # Only the end of a call shows whether it trains a copy in the model's place. The last call is the guess.
             if hooks.misplaced and not repeated:
                 self._trains_copies = not self._trains_copies
                 additions.forget()
-                return self._train(training, c, begin_P, key, steps, watched, repeated=True)
+                return self._train_on(training, c, begin_P, key, steps, watched, devices, repeated=True)
             received.require_used()
             additions.require_applied(hooks, model, begin_P)
             if watched and not self._caller.has_left_traces:  # another call follows
@@ -213,12 +234,13 @@ class Own(Loop):
                     "alone whose requires_grad is False."
                 )
 
-    def _client(self, training: LocalTraining, c: int, received: Received) -> tuple[Client, dict[str, Any]]:
+    def _client(
+        self, training: LocalTraining, c: int, received: Received, device: torch.device
+    ) -> tuple[Client, dict[str, Any]]:
         """Return the block's client c, and all that it has kept."""
         clients = training.clients
         assert clients is not None
-        device = self.network.device
-        kept = (states.load(clients.state, c, device) if self._keeps else None) or {}
+        kept = (states.load(clients.state, c, self.network.device, device) if self._keeps else None) or {}
         round_C = clients.tasks.round_C
         round = clients.round if round_C is None else int(round_C[c])
         client = Client(int(clients.ids_C[c]), round, int(training.batches.steps_C[c]), device, {}, received)

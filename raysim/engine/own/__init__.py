@@ -9,6 +9,8 @@ client.py     who the client is, and the state that it keeps
 client_loaders.py  which loader a function gets: the user's own, or one of loader.py
 subsets.py    some examples of a user's data set, with its attributes
 reach.py      the objects that a user's loader or function can reach
+named_gpu.py  whether these were written for a GPU
+function_device.py  the device on which a function gets its model and items
 generators.py seeds the generators among them
 additions.py  a rule's term and pull, on a module's parameters
 received.py   a rule's loss and its values, on a module

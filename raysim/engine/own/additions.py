@@ -93,6 +93,15 @@ class Additions:
         if isinstance(self.pull, Shift) and self._shifted:
             self.pull.strength.fill_(1)
 
+    @contextlib.contextmanager
+    def forgotten_on_error(self) -> Iterator[None]:
+        """Forget a training that fails inside the context, since it may be repeated on another device."""
+        try:
+            yield
+        except Exception:
+            self.forget()
+            raise
+
     def in_steps(self, of_copies: bool) -> Steps:
         """Return the hooks for a training function, which trains the model's own parameters or copies of them."""
         return Steps(self, self._trained, of_copies)

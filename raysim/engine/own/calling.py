@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+import torch
 from torch import Tensor, nn
 from torch.utils.data import DataLoader
 
@@ -96,6 +97,7 @@ class Caller:
         initial: Callable[[], Mapping[str, Tensor]],
         made: Mapping[str, Any],
         watched: bool,
+        items: torch.device,
     ) -> dict[str, float]:
         """Train the block's client c, and return its metrics.
 
@@ -107,15 +109,18 @@ class Caller:
             initial: returns the weights that it began with.
             made: its optimiser and scheduler, if ``Local`` has them.
             watched: set ``has_left_traces``.
+            items: where items of raysim's arrays go.
         """
         loaders = self._loaders
         key = training.batches.key_C[c]
         size = loaders.size(TRAIN, client.id)
         with contextlib.ExitStack() as stack:
             stack.enter_context(generators.seeded(self._generators, key, "function"))
-            loader = stack.enter_context(loaders.opened(TRAIN, client.id, key, training.batches.examples))
+            loader = stack.enter_context(
+                loaders.opened(TRAIN, client.id, key, items, training.batches.examples)
+            )
             held = {
-                argument: stack.enter_context(loaders.opened(part, client.id, streams.key(key, part)))
+                argument: stack.enter_context(loaders.opened(part, client.id, streams.key(key, part), items))
                 for argument, part in self._held.items()
             }
             batch = loaders.batch(loader, client.id)

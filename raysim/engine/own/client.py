@@ -66,14 +66,21 @@ class Client:
         return self._received.loss(model, x_B, y_B)
 
 
-def load(rows: ClientState, c: int, device: torch.device) -> Any:
-    """Return what the block's client c has stored; None if nothing."""
+def load(rows: ClientState, c: int, device: torch.device, to: torch.device | None = None) -> Any:
+    """Return what the block's client c has stored; None if nothing.
+
+    Args:
+        rows: of the block.
+        c: the client's place in it.
+        device: the host's.
+        to: the model's, for tensors that were on a GPU; None for the host's.
+    """
     length = int(_lengths(rows, device)[c, 0])
     if not length:
         return None
     data = _words(rows, length, device)[c].cpu().numpy().view(np.uint8)[:length]
     tensors = safetensors.torch.load(data.tobytes())
-    return _value(json.loads(tensors[TREE].numpy().tobytes()), tensors, device)
+    return _value(json.loads(tensors[TREE].numpy().tobytes()), tensors, to or device)
 
 
 def store(rows: ClientState, c: int, value: Any, device: torch.device) -> None:

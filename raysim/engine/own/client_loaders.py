@@ -16,8 +16,10 @@ from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.unread import why_unread
 from raysim.engine.batches import Examples
+from raysim.engine.examples_on_disk import examples_of
 from raysim.engine.measured_sets import CHUNK, TEST, named_sets
 from raysim.engine.own import generators
+from raysim.engine.own.function_device import CPU
 from raysim.engine.own.loader import TRAIN, StoredItems, loader_of
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
@@ -38,7 +40,6 @@ class ClientLoaders:
         shards: each client's examples.
         local: has the size and order of batches, for data that are not in a loader yet.
         inputs: returns a batch's inputs by name, as ``NetworkFunction.inputs``.
-        device: where batches of arrays go.
     """
 
     def __init__(
@@ -47,19 +48,24 @@ class ClientLoaders:
         shards: Shards,
         local: Local,
         inputs: Callable[[Tensor], dict[str, Tensor]],
-        device: torch.device,
     ) -> None:
         self._dataset = dataset
         self._shards = {TRAIN: shards, **shards.held}
         self._local = local
         self._inputs = inputs
-        self._device = device
+        self._on_cpu: Examples | None = None
         self._unread = bool(why_unread(dataset))
         self._has_own_items = dataset.items is not None or dataset.test_items is not None
 
     def use(self, dataset: Dataset) -> None:
         """Switch to the data of another period (see ``Dataset.from_round``)."""
         self._dataset = dataset
+        self._on_cpu = None
+
+    @property
+    def has_arrays(self) -> bool:
+        """Whether some items may come from raysim's arrays."""
+        return not self._unread
 
     @property
     def are_given(self) -> bool:
@@ -86,7 +92,12 @@ class ClientLoaders:
 
     @contextlib.contextmanager
     def opened(
-        self, part: str, client: int | None, key: Tensor, examples: Examples | None = None
+        self,
+        part: str,
+        client: int | None,
+        key: Tensor,
+        device: torch.device = CPU,
+        examples: Examples | None = None,
     ) -> Iterator[Any]:
         """Yield the loader for one call of a function; None if there are no such examples.
 
@@ -94,9 +105,10 @@ class ClientLoaders:
             part: ``TRAIN``, or a set of ``measured_sets.py``.
             client: whose examples; None for a test set.
             key: decides the order, and seeds the loader's own generators.
-            examples: the training arrays on the device, for ``TRAIN``.
+            device: where items of arrays go.
+            examples: the training arrays on the host's device, for ``TRAIN``.
         """
-        loader = self._data(part, client, key, examples) if self.has(part) else None
+        loader = self._data(part, client, key, device, examples) if self.has(part) else None
         drops = isinstance(loader, WholeBatches)
         if isinstance(loader, WholeBatches):
             loader = loader.data
@@ -119,15 +131,17 @@ class ClientLoaders:
         indexed = hasattr(data, "__getitem__") and not isinstance(data, (tuple, Mapping))
         return indexed and self._local.batch_size is not None
 
-    def _data(self, part: str, client: int | None, key: Tensor, examples: Examples | None) -> Any:
+    def _data(
+        self, part: str, client: int | None, key: Tensor, device: torch.device, examples: Examples | None
+    ) -> Any:
         dataset = self._dataset
         if part == TEST:
             if dataset.test_items is not None:
                 return dataset.test_items()
-            return self._rows(dataset.x_test, dataset.y_test, range(len(dataset.y_test)))
+            return self._rows(dataset.x_test, dataset.y_test, range(len(dataset.y_test)), device)
         if part not in self._shards:
             named = named_sets(dataset)[part]
-            return self._rows(named.x, named.y, range(len(named.y)))
+            return self._rows(named.x, named.y, range(len(named.y)), device)
         assert client is not None
         rows = range(*self._shards[part].start_N[client : client + 2].tolist())
         if not rows:
@@ -135,13 +149,16 @@ class ClientLoaders:
         if dataset.items is not None and (part == TRAIN or dataset.augment is None):
             return dataset.items(rows.start, rows.stop)
         if part != TRAIN:
-            return self._rows(dataset.x_train, dataset.y_train, rows)
+            return self._rows(dataset.x_train, dataset.y_train, rows, device)
         assert examples is not None
-        return self._training_rows(examples, rows, key)
+        if device.type == examples.device.type:
+            return self._training_rows(examples, rows, key)
+        self._on_cpu = self._on_cpu or examples_of(dataset, self._shards[TRAIN])
+        return self._training_rows(self._on_cpu, rows, key.cpu())
 
-    def _rows(self, x: Any, y: Any, rows: range) -> StoredItems:
+    def _rows(self, x: Any, y: Any, rows: range, device: torch.device) -> StoredItems:
         def take(at: list[int], _: int) -> tuple[Tensor, Tensor]:
-            return as_tensor(x[at], self._device), as_tensor(y[at], self._device)
+            return as_tensor(x[at], device), as_tensor(y[at], device)
 
         return StoredItems(take, rows, self._inputs)
 

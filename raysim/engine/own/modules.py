@@ -63,11 +63,21 @@ class Modules:
         self._known = {name for name, _ in self.original.named_buffers(remove_duplicate=False)}
         self._state = network.facts.state or SharedState()
 
-    def new(self, x_P: Tensor) -> tuple[nn.Module, list[Tensor]]:
-        """Return a module in training mode with the values of a row, and its tensors in the order of the row."""
+    def new(self, x_P: Tensor, device: torch.device | None = None) -> tuple[nn.Module, list[Tensor]]:
+        """Return a module in training mode with the values of a row, and its tensors in the order of the row.
+
+        Args:
+            x_P: the row.
+            device: of the module; None for the network's.
+        """
         module = self.blank()
         tensors = self.tensors(module)
         self.write(x_P, tensors)
+        if device is not None and device != self.network.device:
+            return module, self.tensors(move(module, device))
+        for layer in module.modules() if self.network.recurrent else ():
+            if isinstance(layer, nn.RNNBase):
+                layer.flatten_parameters()  # or cuDNN would warn, and copy the weights in every call
         return module, tensors
 
     def blank(self) -> nn.Module:

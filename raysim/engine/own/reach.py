@@ -38,7 +38,7 @@ def reached_from(root: Any) -> Iterator[tuple[str, Any]]:
     while waiting:
         path, value = waiting.popleft()
         yield path, value
-        for name, part in _parts_of(value):
+        for name, part in parts_of(value):
             is_bare = type(part) in _PLAIN or (type(part) in _OF_HOOKS and not part)
             if not is_bare and id(part) not in seen and len(seen) < _MOST:
                 seen[id(part)] = part
@@ -56,7 +56,7 @@ def visible_state(root: Any) -> list[Any]:
             state.append(zlib.crc32(value.tobytes()) if value.nbytes <= _SMALL else None)
         elif isinstance(value, (*_CONTAINERS, set)):
             state.append(len(value))
-        state += [part if type(part) in _PLAIN else _identity(part) for _, part in _parts_of(value)]
+        state += [part if type(part) in _PLAIN else _identity(part) for _, part in parts_of(value)]
     return state
 
 
@@ -64,7 +64,8 @@ def _identity(value: Any) -> int | None:
     return id(value) if isinstance(value, (Tensor, np.ndarray, np.generic, *_CONTAINERS)) else None
 
 
-def _parts_of(value: Any) -> Named:
+def parts_of(value: Any) -> Named:
+    """Yield what an object refers to directly, by name or position."""
     if isinstance(value, _CLOSED):
         return
     if isinstance(value, type):

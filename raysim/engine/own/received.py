@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
+import torch
 from torch import Tensor, nn
 
 from raysim.core.plugin import ConfigError
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.passes import MARK
 from raysim.engine.rule_loss import BlockLoss
+from raysim.network.tensors import moved
 from raysim.network.view import ModuleNet
 
 IGNORED = (
@@ -25,9 +27,13 @@ class Received:
         modules: makes the frozen models.
         loss: the rule's loss for this client alone; None for the experiment's.
         by_function: a training function calls it, whose passes ``Passes`` counts.
+        device: of the client's model.
     """
 
-    def __init__(self, modules: Modules, loss: BlockLoss | None, by_function: bool) -> None:
+    def __init__(
+        self, modules: Modules, loss: BlockLoss | None, by_function: bool, device: torch.device
+    ) -> None:
+        self._device = device
         self._modules = modules
         self._loss = loss
         self._by_function = by_function
@@ -35,10 +41,11 @@ class Received:
         self._values: list[Any] = []
         if loss is not None:
             entries = loss.values.entries(int(loss.place_C[0]))
-            self._values = loss.values.filled(entries, lambda _, x_P: self._frozen(x_P))
+            values = loss.values.filled(entries, lambda _, x_P: self._frozen(x_P))
+            self._values = values if device == modules.network.device else moved(values, device)
 
     def _frozen(self, x_P: Tensor) -> ModuleNet:
-        module, _ = self._modules.new(x_P)
+        module, _ = self._modules.new(x_P, self._device)
         vars(module)[MARK] = True
         module.eval()
         return ModuleNet(self._modules.network, module.requires_grad_(False))
@@ -58,8 +65,8 @@ class Received:
                 "client.loss needs the inputs and the targets as one tensor each. For other batches, compute the loss "
                 "yourself, with the rule's values in client.received."
             )
-        x_B = x_B.to(network.device)
-        y_B = y_B.to(network.device)
+        x_B = x_B.to(self._device)
+        y_B = y_B.to(self._device)
         if self._loss is None:
             return network.loss_of(model, x_B, y_B)
         counted = not self._by_function and not self._loss.place_C[0]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import gc
 import operator
 import os
 import threading
@@ -20,6 +19,7 @@ import torch
 
 from raysim.channel.answer import answer
 from raysim.channel.exchange import Node, Partial
+from raysim.channel.server_side import work_on
 from raysim.core import vectors
 from raysim.core.plugin import ConfigError
 from raysim.engine import gpu_memory
@@ -108,7 +108,7 @@ class ClientActor:
                     f"Ray gave a client actor a GPU of {os.uname().nodename}, but {gpu_memory.why_none()}. Leave "
                     "placement.gpus_per_actor at 0 to use CPUs."
                 )
-            gc.collect()  # GPU memory left over from the last experiment
+            gpu_memory.empty_cache()  # GPU memory left over from the last experiment
             gpu_memory.limit(fraction)
         for array in arrays:
             if not isinstance(array, FileArray):
@@ -126,6 +126,7 @@ class ClientActor:
         """Free the memory of the experiment, to wait for another."""
         self.host = None
         vectors.reuse(False)
+        gpu_memory.empty_cache()
         give_back()
 
     def pid(self) -> int:
@@ -182,6 +183,12 @@ class ClientActor:
     def find_fault(self, audit: Audit, x: np.ndarray) -> str:
         """Run an audit on this host."""
         return find_fault(self.host, audit, x)
+
+    @with_warnings
+    @one_at_a_time
+    def on_gpu(self, call: bytes) -> Any:
+        """Do some of the server's work; ``call`` has the arguments of ``work_on``, pickled."""
+        return work_on(self.host, *ray.cloudpickle.loads(call))
 
     @one_at_a_time
     def save_rows(self, file: Path) -> int:

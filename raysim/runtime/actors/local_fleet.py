@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 import numpy as np
 from torch import Tensor
@@ -13,6 +13,8 @@ from torch import Tensor
 from raysim.channel.answer import answer
 from raysim.channel.by_kind import by_kind
 from raysim.channel.exchange import Exchange, Fleet, Partial
+from raysim.channel.server_side import work_on
+from raysim.engine import gpu_memory
 from raysim.engine.host import Host, Setup
 from raysim.engine.kernels import kernels
 from raysim.engine.measured_sets import TEST, Scores, chunks
@@ -121,6 +123,15 @@ class LocalFleet:
         """See ``RunFleet``."""
         return find_fault(self.host, audit, x_P)
 
+    @property
+    def has_gpu(self) -> bool:
+        """Whether ``on_gpu`` may be called."""
+        return self.host.device.type != "cpu"
+
+    def on_gpu(self, *arguments: Any) -> Any:
+        """Do some of the server's work on a host's GPU; see ``channel/server_side.py``."""
+        return work_on(self.host, *arguments)
+
     def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:
         """Switch to the form that trains the plan's first block fastest; return the seconds of each."""
         seconds = {form: self.host.time_form(form, plan) for form in forms}
@@ -136,9 +147,12 @@ class LocalFleet:
         checkpoint.load_rows(self.host.rows, files, self.setup.shards.number)
 
     def close(self) -> None:
-        """See ``RunFleet``. The host lives in this process; only the server's state must leave its GPU."""
+        """See ``RunFleet``. The host lives in this process; the server's state and the stacks leave its GPU."""
         with contextlib.suppress(RuntimeError):  # a GPU that has failed must not hide the run's own error
             self.host.server.clear()
+        if self.has_gpu:
+            self.host.release()
+            gpu_memory.empty_cache(collect=False)
 
 
 def pooled(parts: list[tuple[float, float | None, int]]) -> tuple[float, float | None]:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 import numpy as np
 import ray
+import ray.cloudpickle
 import torch
 from torch import Tensor
 
@@ -215,6 +216,19 @@ class RayFleet:
         x = self.pool.evaluated = sent(x_P, self.pool.evaluated)
         call = lambda: self.pool.get(self.actors[self.pool.present[0]].find_fault.remote(audit, x))
         return self._despite_losses(call)
+
+    @property
+    def has_gpu(self) -> bool:
+        """See ``LocalFleet``."""
+        return self.pool.placement.gpus_per_actor > 0
+
+    def on_gpu(self, *arguments: Any) -> Any:
+        """See ``LocalFleet``. The first actor does the work, since the coordinator has no GPU."""
+        pickled = ray.cloudpickle.dumps(arguments)
+        call = lambda: self.pool.get(self.actors[self.pool.present[0]].on_gpu.remote(pickled))
+        result, texts = self._despite_losses(call)
+        warn_of(texts)
+        return result
 
     def _despite_losses(self, call: Callable[[], T]) -> T:
         """Return the result of a call that changes nothing on the actors; repeat it if some die without rows."""

@@ -22,6 +22,7 @@ from raysim.network.function import NetworkFunction, trial_parameters
 from raysim.network.own_loss import check_single_examples
 from raysim.network.plain_steps import PlainSteps, Step
 from raysim.network.tensors import as_tensor
+from raysim.network.without_gpu import WithoutGpu
 
 EXAMPLES = 4
 SAME = 1e-4
@@ -45,7 +46,8 @@ def require_faithful_copy(given: nn.Module, network: NetworkFunction, dataset: D
     step = Step(as_tensor(dataset.x_train[at]), as_tensor(dataset.y_train[at]), streams.key(0, "torch check"))
     copy = PlainSteps(copy_network(given, share_frozen=not network.facts.plain), network)
     if network.loss.of_network and not network.loss.of_batch and not network.facts.plain:
-        check_single_examples(copy, dataset, step.x_B)
+        with WithoutGpu():
+            check_single_examples(copy, dataset, step.x_B)
     if any(t.device.type != "cpu" for t in (*given.parameters(), *given.buffers())):
         return
     own = PlainSteps(given, network)
