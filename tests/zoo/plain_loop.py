@@ -14,12 +14,13 @@ from tests.zoo.catalogue import SIZES
 class PlainLoop:
     """Trains a program from the weights ``start``. The context ``seeded(part, round, client)`` surrounds each call."""
 
-    def __init__(self, program, start, seeded, mu=0.0, keep=""):
+    def __init__(self, program, start, seeded, mu=0.0, keep="", device="cpu"):
+        self.device = torch.device(device)
         self.program = program
         self.seeded = seeded
         self.mu = mu
         self.loaders = program.loaders()
-        self.shared = dict(start)
+        self.shared = {name: tensor.cpu() for name, tensor in start.items()}
         self.kept = [name for name in start if fnmatchcase(name, keep)]
         self.personal = [{} for _ in SIZES]
         self.states = [{} for _ in SIZES]
@@ -50,7 +51,7 @@ class PlainLoop:
     def model(self, weights):
         model = self.program.code.Net()
         model.load_state_dict(weights)
-        return model
+        return model.to(self.device)
 
     def loader(self, part, client):
         found = self.loaders.get(part)
@@ -63,17 +64,23 @@ class PlainLoop:
             "model": model,
             "loader": self.loader("train", client),
             "validation": self.loader("validation", client),
+            "device": self.device,
             "client": SimpleNamespace(id=client, round=self.round, state=self.states[client]),
         }
         with self.seeded("train", self.round, client), proximal(model, self.weights(client), self.mu):
             results = call(program.code.train, program.train_takes, program.train_returns, given)
         if "averaged" in results:
             model = results["averaged"].module
-        return results.get("weights", model.state_dict()), numbers_in(results)
+        weights = results.get("weights", model.state_dict())
+        return {name: tensor.cpu() for name, tensor in weights.items()}, numbers_in(results)
 
     def test(self, weights, part, client):
         program = self.program
-        given = {"model": self.model(weights).eval(), "loader": self.loader(part, client)}
+        given = {
+            "model": self.model(weights).eval(),
+            "loader": self.loader(part, client),
+            "device": self.device,
+        }
         with self.seeded(part, self.round, client):
             return numbers_in(call(program.code.test, program.test_takes, program.test_returns, given))
 
@@ -89,7 +96,6 @@ class PlainLoop:
 
 
 def call(function, takes, returns, given):
-    given = given | {"device": torch.device("cpu")}
     results = function(*(given[name] for name in takes.split()))
     if not isinstance(results, (tuple, list)):
         results = [results]

@@ -81,7 +81,7 @@ def assert_weights(found, expected, mu):
         # Softmax ignores this bias, so its gradient is rounding error, which Adam and the term blow up to whole steps.
         left_out += ("attention.self.key.bias",)
     states = [
-        {name: tensor for name, tensor in model.state_dict().items() if not name.endswith(left_out)}
+        {name: tensor.cpu() for name, tensor in model.state_dict().items() if not name.endswith(left_out)}
         for model in (found, expected)
     ]
     torch.testing.assert_close(*states, rtol=0, atol=TOLERANCE)
