@@ -429,8 +429,7 @@ class NetworkFunction:
             try:
                 return function(*args)
             except RuntimeError as error:
-                has_gpu = self.device.type != "cpu" or "cuda" in str(error)
-                if not (has_gpu and ON_TWO_DEVICES.search(str(error))):
+                if not (torch.cuda.is_initialized() and ON_TWO_DEVICES.search(str(error))):
                     raise
             self._needs_default_device = True  # only now, since it adds a call of Python to every operation
         with WithoutGpu() if self.device.type == "cpu" else self.device:

@@ -305,10 +305,9 @@ def test_a_loss_that_names_no_device():
     agree(experiment(lambda: nn.Linear(6, 3), data()).replaced(loss=loss), "stacked")
 
 
-def test_a_network_that_names_the_gpu_is_told_not_to():
+def test_a_network_that_names_the_gpu():
     build = lambda: Calling(lambda layers, x: layers[0](x.cuda()), nn.Linear(6, 3))
-    with pytest.raises(rs.ConfigError, match=r"remove \.cuda\(\)"):
-        run(experiment(build, data()))
+    agree(experiment(build, data()), "stacked")
 
 
 @pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU])

@@ -279,7 +279,9 @@ NAMING = {
     "lazy layer": lambda device: {"model": lambda: nn.LazyLinear(3, bias=False).to(device)},
     "forward": lambda device: {"model": lambda: Recurrent(device)},
     "loss function": lambda device: {"loss": weighted(device)},
-    "loss module": lambda device: {"loss": nn.CrossEntropyLoss(torch.tensor([1.0, 2.0, 3.0], device=device))},
+    "loss module": lambda device: {
+        "loss": nn.CrossEntropyLoss(torch.tensor([1.0, 2.0, 3.0], device=device), reduction="none")
+    },
 }
 
 

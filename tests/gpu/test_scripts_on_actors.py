@@ -25,7 +25,12 @@ def cluster():
 
 
 def test_the_tutorial_layout_under_a_server_that_distils():
-    changes = {"rule": rs.rules.FedDF(steps=2, batch_size=4, eps=1e-3), "public": 0.25, **usual.ARRAYS}
+    changes = {
+        "rule": rs.rules.FedDF(steps=2, batch_size=4, eps=1e-3),
+        "public": 0.25,
+        "loss": rs.losses.CrossEntropy(),
+        **usual.ARRAYS,
+    }
     model = usual.network()
     here = run(usual.script(model=model, **changes), CPU)[0]
     close(run(usual.script(usual.on_global, model=model.to(usual.DEVICE), **changes), WITH_GPU)[0], here)

@@ -69,6 +69,8 @@ def recurrent(op, x, *rest):
     if not torch.backends.cudnn.enabled:
         return composite(op, x, *rest)
     weights, train = (rest[2], rest[-2]) if op._overloadname == "data" else (rest[1], rest[-3])
+    if not (x.is_cuda and weights[0].is_cuda):
+        raise RuntimeError("Input and parameter tensors are not at the same device")
     if not hasattr(weights[0].untyped_storage(), "flattened"):  # this raises within torch.func's transforms
         warnings.warn("RNN module weights are not part of single contiguous chunk of memory.", stacklevel=1)
     if torch.is_autocast_enabled("cuda"):  # float16, whichever precision was asked for
