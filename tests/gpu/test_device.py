@@ -39,7 +39,7 @@ def several(gpu, count):
 def test_a_gpu_is_taken_for_large_rounds():
     large = digits(**LARGE, rounds=1)
     there, ready, _ = run(large, rs.Placement())
-    assert (ready.device, ready.form) == (f"on the GPU ({torch.cuda.get_device_name()})", "stacked")
+    assert (ready.device, ready.form) == (f"on the GPU ({torch.cuda.get_device_name()})", "inplace")
     close(there, run(large.replaced(execution=rs.Execution(form="inplace")), CPU)[0], 1e-2)
     assert prepare(digits()).device == "cpu"  # some milliseconds
     assert prepare(large.replaced(execution=rs.Execution(form="fused"))).device == "cpu"  # runs on CPUs alone
@@ -63,7 +63,7 @@ def test_a_resumed_run_stays_on_its_kind_of_device(gpu):
     ready = prepare(sim, on_cpu)  # an earlier release recorded no GPU
     assert (ready.device, ready.form, ready.block) == ("cpu", "fused", 3)
     ready = prepare(sim, began | on_cpu | {"device": "cpu"})  # and went on on a laptop
-    assert (ready.device, ready.form) == ("cuda", "stacked")
+    assert (ready.device, ready.form) == ("cuda", "inplace")
     several(gpu, 0)
     ready = prepare(sim, began | {"form": "stacked", "block": 30, "device": "cuda"})
     assert ready.device == "cpu"

@@ -81,5 +81,6 @@ def test_the_server_leaves_a_full_gpu(gpu):
 )
 def test_a_large_client_that_is_alone_on_its_gpu_trains_in_a_loop(width, cohort, actors, form):
     placement = rs.Placement(actors=actors, gpus_per_actor=1) if actors else CUDA
-    simulation = digits(model=rs.models.MLP(hidden=(width,)), cohort=cohort, placement=placement)
+    model = rs.models.MLP(hidden=(width,), dropout=0.1)  # a plain chain trains in place
+    simulation = digits(model=model, cohort=cohort, placement=placement)
     assert prepare(simulation.replaced(execution=rs.Execution())).form == form
