@@ -43,7 +43,7 @@ def choose_computing(
     device = device_of(sim.placement)
     unused = ""
     if device == "auto":
-        device, unused = choose_device(sim, module, network, dataset, shards, resumed)
+        device, unused = choose_device(sim, module, network, dataset, shards, resumed, given)
     kept = (resumed or ResumeChoices()).for_device(device)
     choose_form = functools.partial(_choose_form, sim, dataset, shards, device, resumed is not None)
     if kinds := built_kinds(sim, dataset, module, network, choose_form, kept.kinds):

@@ -14,6 +14,7 @@ from raysim.doctor import machine
 from raysim.engine.kernels import kernels, unlike
 from raysim.runtime import device, device_advice
 from raysim.runtime.folder.checkpoint_choices import read_choices
+from raysim.runtime.incremental import IncrementalRun
 from raysim.runtime.prepare import prepare
 from tests.commands import call
 from tests.experiments import digits, same
@@ -39,7 +40,7 @@ def several(gpu, count):
 def test_a_gpu_is_taken_for_large_rounds():
     large = digits(**LARGE, rounds=1)
     there, ready, _ = run(large, rs.Placement())
-    assert (ready.device, ready.form) == (f"on the GPU ({torch.cuda.get_device_name()})", "stacked")
+    assert (ready.device, ready.form) == (f"on the GPU ({torch.cuda.get_device_name()})", "inplace")
     close(there, run(large.replaced(execution=rs.Execution(form="inplace")), CPU)[0], 1e-2)
     assert prepare(digits()).device == "cpu"  # some milliseconds
     assert prepare(large.replaced(execution=rs.Execution(form="fused"))).device == "cpu"  # runs on CPUs alone
@@ -63,7 +64,7 @@ def test_a_resumed_run_stays_on_its_kind_of_device(gpu):
     ready = prepare(sim, read_choices(on_cpu))  # an earlier release recorded no GPU
     assert (ready.device, ready.form, ready.block) == ("cpu", "fused", 3)
     ready = prepare(sim, read_choices(began | on_cpu | {"device": "cpu"}))  # and went on on a laptop
-    assert (ready.device, ready.form) == ("cuda", "stacked")
+    assert (ready.device, ready.form) == ("cuda", "inplace")
     several(gpu, 0)
     ready = prepare(sim, read_choices(began | {"form": "stacked", "block": 30, "device": "cuda"}))
     assert ready.device == "cpu"
@@ -227,3 +228,26 @@ def test_a_default_device_in_the_users_program_changes_nothing(way, tmp_path):
         torch.set_default_device(None)
     for one, other in zip(found, expected, strict=True):
         np.testing.assert_array_equal(one, other)
+
+
+# ---- torch's cache ---------------------------------------------------------------------------------------------------
+
+
+def test_torchs_own_cache_is_no_other_programs_memory(gpu):
+    gpu.memory = 3 << 30
+    torch.empty(2 << 30, dtype=torch.uint8, device="cuda")
+    assert torch.cuda.mem_get_info()[0] < gpu.memory / 4
+    assert prepare(digits(**LARGE)).device == "cuda"
+
+
+@pytest.mark.parametrize("in_steps", [False, True])
+def test_a_run_leaves_nothing_in_the_cache(gpu, in_steps):
+    sim, before = digits(rounds=1, placement=CUDA), torch.cuda.memory_allocated()
+    if in_steps:
+        trial = IncrementalRun(sim)
+        trial.advance(1)
+        trial.close()
+    else:
+        sim.run(None)
+        assert torch.cuda.memory_allocated() <= before + 10_000  # constants may stay
+    assert torch.cuda.memory_reserved() == torch.cuda.memory_allocated()
