@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 import pytest
 import torch
+from torch import nn
 
 import raysim as rs
 from raysim.bench.server import copies
@@ -81,6 +82,6 @@ def test_the_server_leaves_a_full_gpu(gpu):
 )
 def test_a_large_client_that_is_alone_on_its_gpu_trains_in_a_loop(width, cohort, actors, form):
     placement = rs.Placement(actors=actors, gpus_per_actor=1) if actors else CUDA
-    model = rs.models.MLP(hidden=(width,), dropout=0.1)  # a plain chain trains in place
+    model = nn.Sequential(nn.Flatten(), nn.Linear(64, width), nn.GELU(), nn.Linear(width, 10))  # no chain
     simulation = digits(model=model, cohort=cohort, placement=placement)
     assert prepare(simulation.replaced(execution=rs.Execution())).form == form
