@@ -22,8 +22,8 @@ from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
 from raysim.simulation import Simulation
 
 from .definition import SweepDefinition
+from .population import stackable
 from .population.merging import same
-from .population.population import stackable
 from .records import UNRECORDED, Run
 
 

@@ -16,7 +16,7 @@ from raysim.simulation import Simulation
 
 from .definition import SweepDefinition
 from .earlier_runs import warn_of_earlier
-from .population import population
+from .population import grouped, population
 from .processes import on_workers, processes
 from .progress import Watch
 from .ranking import budget_of
@@ -101,7 +101,7 @@ def _remaining(definition: SweepDefinition, kept: list[Run], watch: Watch) -> It
 
 def _stacks(jobs: list[Job], size: int, watch: Watch) -> Iterator[list[Job]]:
     """Jobs that can train together, in groups of at most ``size``, so that results are stored between them."""
-    for group, reason in population.grouped([simulation for _, _, simulation in jobs]):
+    for group, reason in grouped([simulation for _, _, simulation in jobs]):
         if reason and len(group) == 1:
             watch.once(f"Not every run trains in a stack with others: {reason}.")
         yield from ([jobs[k] for k in group[i : i + size]] for i in range(0, len(group), size))
@@ -112,29 +112,32 @@ def _ran_elsewhere(definition: SweepDefinition, jobs: list[Job]) -> list[Run]:
 
 
 def _ran(definition: SweepDefinition, jobs: list[Job], watch: Watch) -> Iterator[Run]:
-    """Run a stack; if any of its runs fails, run each one separately."""
-    name = ",".join(f"{i}/{seed}" for i, seed, _ in jobs)
-    watch.running(name, 0.0, len(jobs))
-    begin = time.monotonic()
-    try:
-        share = lambda part: watch.running(name, part, len(jobs))
-        tables = population.run_all([simulation for _, _, simulation in jobs], watch.once, share)
-    except Exception as error:
+    """Yield the runs of a stack as they end."""
+    name, waiting = ",".join(f"{i}/{seed}" for i, seed, _ in jobs), iter(jobs)
+    left, begin = len(jobs), time.monotonic()
+    # Those that have ended are counted by the display itself.
+    progress = lambda share: watch.running(name, 1 - (1 - share) * len(jobs) / left, left)
+    progress(0.0)
+    for outcomes in population.run_group([simulation for _, _, simulation in jobs], watch.once, progress):
         watch.gone(name)
-        if len(jobs) > 1:
-            for job in jobs:
-                yield from _ran(definition, [job], watch)
-            return
-        i, seed, _ = jobs[0]
-        readable = isinstance(error, (ConfigError, DataError))
-        text, seconds = str(error) if readable else traceback.format_exc(), time.monotonic() - begin
-        yield Run(i, seed, definition.points[i], "failed", seconds=seconds, error=text)
-        return
-    watch.gone(name)
-    each = (time.monotonic() - begin) / len(jobs)
-    for (i, seed, _), table in zip(jobs, tables, strict=True):
-        rows = rows_of(table)
-        yield Run(i, seed, definition.points[i], status_of(rows), rows, each)
+        left -= len(outcomes)
+        seconds = (time.monotonic() - begin) / len(outcomes)
+        for outcome, (i, seed, _) in zip(outcomes, waiting, strict=False):
+            if isinstance(outcome, Exception):
+                yield Run(
+                    i, seed, definition.points[i], "failed", seconds=seconds, error=_error_text(outcome)
+                )
+            else:
+                rows = rows_of(outcome)
+                yield Run(i, seed, definition.points[i], status_of(rows), rows, seconds)
+        begin = time.monotonic()
+
+
+def _error_text(error: Exception) -> str:
+    """Return an error's traceback, or only its message if that is written for users."""
+    if isinstance(error, (ConfigError, DataError)):
+        return str(error)
+    return "".join(traceback.format_exception(error))
 
 
 def _columns(rows: list[dict[str, Any]]) -> list[str]:

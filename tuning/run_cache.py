@@ -29,7 +29,8 @@ from raysim.stored.moved_files import followed
 from raysim.user_code.header import without_folders
 
 from .earlier_runs import EarlierRuns
-from .population.population import grouped, run_all
+from .population.limits import grouped
+from .population.population import metrics_of_group
 from .processes import Each, here
 from .released_fields import OF_0A81547, OF_D55AAED, written_then
 from .sweep_folder import IN_DATA_LINE, OWNERS
@@ -207,7 +208,7 @@ class RunCache:
 def _in_stacks(simulations: Sequence[Simulation], each: Each) -> Iterator[tuple[int, pd.DataFrame]]:
     """Yield the position and the metrics of each experiment, as soon as its stack has run."""
     groups = [group for group, _ in grouped(simulations)]
-    calls = [functools.partial(run_all, [simulations[i] for i in group]) for group in groups]
+    calls = [functools.partial(metrics_of_group, [simulations[i] for i in group]) for group in groups]
     for k, tables in each(calls):
         yield from zip(groups[k], tables, strict=True)
 

@@ -38,14 +38,13 @@ def old(request, tmp_path, monkeypatch):
 @pytest.fixture
 def ran(monkeypatch):
     """Every experiment that trains, of sweeps and probes."""
-    run_all, ran = population.run_all, []
+    run_group, ran = population.run_group, []
 
     def noted(simulations, *given):
         ran.extend(simulations)
-        return run_all(simulations, *given)
+        return run_group(simulations, *given)
 
-    monkeypatch.setattr(population, "run_all", noted)
-    monkeypatch.setattr(run_cache, "run_all", noted)
+    monkeypatch.setattr(population, "run_group", noted)
     return ran
 
 

@@ -41,5 +41,5 @@ def laws(monkeypatch, needed):
         asked.append([s.local.optimizer.lr for s in simulations])
         return [curve(needed(s), s.rounds) for s in simulations]
 
-    monkeypatch.setattr(run_cache, "run_all", run_all)
+    monkeypatch.setattr(run_cache, "metrics_of_group", run_all)
     return asked

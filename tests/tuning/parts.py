@@ -63,15 +63,15 @@ def refused(said):
 
 def interrupt(monkeypatch, call):
     """Let Ctrl-C come in this call for a stack of runs; the stacks that were called for."""
-    run_all, stacks = population.run_all, []
+    run_group, stacks = population.run_group, []
 
     def interrupted(simulations, tell=None, watch=None):
         stacks.append(simulations)
         if len(stacks) == call:
             raise KeyboardInterrupt
-        return run_all(simulations, tell)
+        return run_group(simulations, tell)
 
-    monkeypatch.setattr(population, "run_all", interrupted)
+    monkeypatch.setattr(population, "run_group", interrupted)
     return stacks
 
 

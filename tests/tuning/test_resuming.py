@@ -24,13 +24,13 @@ BATCH = "local.batch_size"
 @pytest.fixture
 def ran(monkeypatch):
     """(step size, seed) of every run that trains."""
-    run_all, ran = population.run_all, []
+    run_group, ran = population.run_group, []
 
     def noted(simulations, *given):
         ran.extend((s.local.optimizer.lr, s.seed) for s in simulations)
-        return run_all(simulations, *given)
+        return run_group(simulations, *given)
 
-    monkeypatch.setattr(population, "run_all", noted)
+    monkeypatch.setattr(population, "run_group", noted)
     return ran
 
 

@@ -48,7 +48,7 @@ def test_nothing_is_run_twice_and_the_findings_are_the_same(asked, tmp_path):
 @pytest.mark.parametrize("after", [1, 2, 4])
 def test_cut_off_anywhere_it_takes_the_same_way(asked, monkeypatch, tmp_path, after):
     whole = probe(tmp_path / "whole")
-    number, ran = len(asked), run_cache.run_all
+    number, ran = len(asked), run_cache.metrics_of_group
 
     def interrupted(simulations):
         if len(asked) == number + after:
@@ -56,7 +56,7 @@ def test_cut_off_anywhere_it_takes_the_same_way(asked, monkeypatch, tmp_path, af
         return ran(simulations)
 
     with monkeypatch.context() as patch:
-        patch.setattr(run_cache, "run_all", interrupted)
+        patch.setattr(run_cache, "metrics_of_group", interrupted)
         with pytest.raises(KeyboardInterrupt):
             probe(tmp_path / "cut")
     pd.testing.assert_frame_equal(probe(tmp_path / "cut").table(), whole.table())
@@ -94,7 +94,7 @@ def ran(monkeypatch):
         ran.extend(simulations)
         return population.run_all(simulations)
 
-    monkeypatch.setattr(run_cache, "run_all", run_all)
+    monkeypatch.setattr(run_cache, "metrics_of_group", run_all)
     return ran
 
 
@@ -170,7 +170,7 @@ def run_all(simulations, left=[2]):
     os.kill(os.getpid(), signal.SIGKILL) if left[0] < 0 else None
     return population.run_all(simulations)
 
-run_cache.run_all = run_all
+run_cache.metrics_of_group = run_all
 local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2, batch_size=8)
 run_cache.RunCache(Path(sys.argv[1])).run_all([digits(local=local, rounds=2, seed=seed) for seed in range(4)])
 """

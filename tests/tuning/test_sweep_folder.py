@@ -149,7 +149,7 @@ def test_only_where_there_is_no_best_its_file_goes(s, once, monkeypatch):
 
 def test_a_refused_metric_is_noticed_first_and_blocks_nothing(s, monkeypatch):
     stacks = []
-    monkeypatch.setattr(population, "run_all", lambda simulations, tell: stacks.append(simulations))
+    monkeypatch.setattr(population, "run_group", lambda simulations, tell: stacks.append(simulations))
     with refused(r"sweep.metric .*'acuracy'.*loss, accuracy"):
         swept(s, metric="acuracy")
     assert stacks == []
@@ -158,18 +158,18 @@ def test_a_refused_metric_is_noticed_first_and_blocks_nothing(s, monkeypatch):
 
 
 def test_a_full_disk_is_named_with_the_way_on(s, monkeypatch):
-    run_all, full = population.run_all, []
+    run_group, full = population.run_group, []
 
     def fill(simulations, tell=None, watch=None):
         if len(full) == 1:
             monkeypatch.setattr("os.fsync", refuse)
         full.append(1)
-        return run_all(simulations, tell)
+        return run_group(simulations, tell)
 
     def refuse(*_):
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(population, "run_all", fill)
+    monkeypatch.setattr(population, "run_group", fill)
     monkeypatch.setattr(Sweep, "figure", refuse)
     said = f"{log(s)} cannot be written: [Errno 28] No space left"  # not the figure's error
     advice = f"Free some space, then: raysim sweep --resume '{s}'"

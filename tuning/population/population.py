@@ -8,6 +8,7 @@ clients is stacked. Results are those of separate runs, up to rounding.
 from __future__ import annotations
 
 import functools
+import itertools
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
@@ -18,12 +19,8 @@ import pandas as pd
 import torch
 
 from raysim.channel.exchange import Exchange
-from raysim.channel.transforms import ALL_ROUNDS, Transform
 from raysim.core.equality import same
-from raysim.core.kinds import ModelWithKinds
-from raysim.core.plugin import Plugin, Schedule, fields_of, shown
 from raysim.core.server import Server
-from raysim.core.traits import trait
 from raysim.engine import global_generators
 from raysim.engine.blocks import largest_block
 from raysim.engine.execution import suits_a_stack, usual_batch
@@ -34,18 +31,15 @@ from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
 from raysim.network.shared_state import NeedsPlainCopies
 from raysim.result import Result
-from raysim.rule import Rule
 from raysim.rule_fit import warn_of_unread
 from raysim.runtime.actors.local_fleet import pooled
 from raysim.runtime.audit.on_host import find_fault
 from raysim.runtime.audit.schedule import Auditor
-from raysim.runtime.evaluating import means
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.sizes import state_width
-from raysim.selection import Uniform
 from raysim.simulation import Simulation
-from raysim.stored.effects import Effect, fields_without
 
+from .limits import differences, grouped, stackable
 from .merging import NotStackable
 from .stack import StackedHost
 from .trial import Request, Trial
@@ -77,53 +71,68 @@ def run_all(
     tell = tell or (lambda line: None)
     metrics: dict[int, pd.DataFrame] = {}
     for group, reason in grouped(simulations):
+        if reason and len(group) == 1:
+            tell(f"1 experiment runs by itself: {reason}.")
         part = part_of(watch, len(metrics), len(group), len(simulations))
-        metrics |= zip(group, _run([simulations[i] for i in group], reason, tell, part), strict=True)
+        metrics |= zip(group, metrics_of_group([simulations[i] for i in group], tell, part), strict=True)
     return [metrics[i] for i in range(len(simulations))]
 
 
-def grouped(simulations: Sequence[Simulation]) -> list[tuple[list[int], str | None]]:
-    """Return groups of positions that can train as one stack, each with the reason why it joins no earlier group."""
-    groups: list[list[int]] = []
-    reasons: list[str | None] = []
-    for i, simulation in enumerate(simulations):
-        reason = None
-        for group in reversed(groups):
-            why = stackable([simulations[group[0]], simulation])
-            if why is None:
-                group.append(i)
-                break
-            reason = reason or why
-        else:
-            groups.append([i])
-            reasons.append(reason)
-    return list(zip(groups, reasons, strict=True))
-
-
-def _run(
-    simulations: list[Simulation], reason: str | None, tell: Tell, watch: Callable[[float], object]
+def metrics_of_group(
+    simulations: Sequence[Simulation],
+    tell: Tell | None = None,
+    watch: Callable[[float], object] | None = None,
 ) -> list[pd.DataFrame]:
-    number = len(simulations)
+    """Return the metrics of ``run_group``, or raise the first error."""
+    tables = []
+    for outcome in itertools.chain.from_iterable(run_group(simulations, tell, watch)):
+        if isinstance(outcome, Exception):
+            raise outcome
+        tables.append(outcome)
+    return tables
+
+
+def run_group(
+    simulations: Sequence[Simulation],
+    tell: Tell | None = None,
+    watch: Callable[[float], object] | None = None,
+) -> Iterator[list[pd.DataFrame | Exception]]:
+    """Run a group of ``grouped`` as one stack, or one by one if that fails; arguments as for ``run_all``.
+
+    Yields:
+        The metrics or the error of each experiment, in order, in a list for those that end together.
+    """
+    tell, number = tell or (lambda line: None), len(simulations)
     if number > 1:
         try:
             results = Population(simulations).run(watch)
-        except NotStackable as error:
-            reason = str(error)
-        except Exception as error:
-            # An error in one experiment: run separately, it does not affect the others.
-            reason = f"their stack failed ({type(error).__name__}: {error})"
+        except Exception as error:  # run alone, an experiment's error does not affect the others
+            tell(describe_failure(number, error))
         else:
-            paths = ", ".join(differences(simulations)) or "nothing"
-            tell(f"{number} experiments trained as one stack: they differ in {paths} alone.")
-            return [result.metrics for result in results]
-    if reason:
-        alone = f"{number} experiments run one by one" if number > 1 else "1 experiment runs by itself"
-        tell(f"{alone}: {reason}.")
-    tables = []
-    for simulation in simulations:
-        tables.append(simulation.replaced(loggers=()).run(None).uninterrupted().metrics)
-        watch(len(tables) / number)
-    return tables
+            tell(describe_stack(simulations))
+            yield [result.metrics for result in results]
+            return
+    for done, simulation in enumerate(simulations, 1):
+        try:
+            outcome = simulation.replaced(loggers=()).run(None).uninterrupted().metrics
+        except Exception as error:
+            outcome = error
+        if watch:
+            watch(done / number)
+        yield [outcome]
+
+
+def describe_stack(simulations: Sequence[Simulation]) -> str:
+    """Return a line about experiments that have trained together."""
+    paths = ", ".join(differences(simulations)) or "nothing"
+    return f"{len(simulations)} experiments trained as one stack: they differ in {paths} alone."
+
+
+def describe_failure(number: int, error: Exception) -> str:
+    """Return a line about experiments whose stack has raised an error."""
+    is_refusal = isinstance(error, NotStackable)
+    reason = str(error) if is_refusal else f"their stack failed ({type(error).__name__}: {error})"
+    return f"{number} experiments run one by one: {reason}."
 
 
 def part_of(
@@ -131,117 +140,6 @@ def part_of(
 ) -> Callable[[float], object]:
     """Return a function that maps the progress of some experiments to overall progress."""
     return lambda share: watch and watch((first + share * number) / total)
-
-
-# ---- which experiments can be stacked --------------------------------------------------------------------------
-
-
-def stackable(simulations: Sequence[Simulation]) -> str | None:
-    """Return the reason why experiments cannot train as one stack; None if none is known before they run."""
-    first = simulations[0]
-    reason = _unfit(first)
-    if reason:
-        return reason
-    for other in simulations[1:]:
-        for path in _paths(first, other):
-            reason = _no_number(path, *(_at(s, path) for s in (first, other)))
-            if reason:
-                return reason
-        if first.local.keep_state and not _begin_alike(first, other):
-            return "local.optimizer: the state that clients keep begins differently"
-    return None
-
-
-def differences(simulations: Sequence[Simulation]) -> list[str]:
-    """Return the dotted paths of fields in which experiments differ."""
-    paths = [path for other in simulations[1:] for path in _paths(simulations[0], other)]
-    return list(dict.fromkeys(paths))
-
-
-def _unfit(simulation: Simulation) -> str | None:
-    """Return the reason why an experiment cannot join any stack."""
-    evaluation = simulation.evaluation
-    if simulation.placement.actors:
-        return f"placement.actors is {simulation.placement.actors}: a stack lives in one process"
-    shared = [name for name, form in FORMS.items() if form.shared_by_trials]
-    if simulation.execution.form not in ("auto", *shared):
-        return f"execution.form is {simulation.execution.form}"
-    if not _stacks(simulation.rule):
-        return f"rule.{type(simulation.rule).__name__} is not known to work on a stack of trials"
-    apart = {
-        "its clients have different networks": isinstance(simulation.model, ModelWithKinds),
-        "your own code trains one client after the other": simulation.local.is_own,
-        "evaluation.function measures one model after the other": evaluation.function,
-        "local.privacy counts the gradients of each experiment by itself": simulation.local.privacy,
-        "its clients' devices take simulated time, separately for each experiment": simulation.devices,
-        "evaluation measures more than loss and accuracy, or each client by itself": evaluation.test
-        or evaluation.unseen
-        or evaluation.metrics,
-        "keep leaves layers with the clients, separately for each experiment": simulation.keep,
-        "selection chooses clients separately for each experiment": type(simulation.selection) is not Uniform,
-        "local.layers has settings by layer, separately for each experiment": simulation.local.layers,
-        "running statistics are estimated again for each experiment": evaluation.statistics == "reestimated",
-        "stop.seconds is the time that an experiment takes by itself": any(
-            r.seconds for r in simulation.stop
-        ),
-    }
-    for reason, part in apart.items():
-        if part:
-            return reason
-    if simulation.probes:
-        return f"probe {type(simulation.probes[0]).__name__} looks at one experiment at a time"
-    for transform in simulation.uplink:
-        if trait(transform, "active_rounds") != ALL_ROUNDS or trait(transform, "joins_cohort"):
-            return f"uplink.{type(transform).__name__} changes the clients from round to round"
-        if transform.watches or type(transform).told is not Transform.told:
-            return f"uplink.{type(transform).__name__} receives facts about each experiment"
-    return None
-
-
-def _stacks(rule: Rule) -> bool:
-    """Return whether the rule's own class declares that it works on a stack; a subclass must declare it again."""
-    says = next(c for c in type(rule).__mro__ if "stacks" in vars(c))
-    return rule.stacks and (says is type(rule) or says.__module__.partition(".")[0] != "raysim")
-
-
-def _paths(a: Simulation, b: Simulation) -> Iterator[str]:
-    """Paths at which two experiments differ, as deep as there are fields."""
-    for name, value in fields_without(a, Effect.OUTPUT).items():
-        if name not in ("local", "rule") and not same(value, getattr(b, name)):
-            yield name
-    yield from _below("local", a.local, b.local)
-    yield from _below("rule", a.rule, b.rule)
-
-
-def _below(path: str, a: object, b: object) -> Iterator[str]:
-    if same(a, b):
-        return
-    own = fields_of(type(a)) if type(a) is type(b) and isinstance(a, Plugin) else ()
-    if own and not isinstance(a, (Transform, Schedule)):
-        for f in own:
-            yield from _below(f"{path}.{f.name}", getattr(a, f.name), getattr(b, f.name))
-    else:
-        yield path
-
-
-def _at(simulation: Simulation, path: str) -> object:
-    value: object = simulation
-    for name in path.split("."):
-        value = getattr(value, name)
-    return value
-
-
-def _no_number(path: str, a: object, b: object) -> str | None:
-    if all(isinstance(v, (float, Schedule)) for v in (a, b)) and path.startswith(
-        ("local.optimizer.", "rule.")
-    ):
-        return None
-    return f"{path} differs ({shown(a)} and {shown(b)}), and cannot differ within a stack"
-
-
-def _begin_alike(a: Simulation, b: Simulation) -> bool:
-    states = [s.local.optimizer.init(torch.zeros(1, 2)) for s in (a, b)]
-    return all(torch.equal(states[0][name], states[1][name]) for name in states[0].keys() & states[1].keys())
 
 
 # ---- a stack ---------------------------------------------------------------------------------------------------
@@ -386,17 +284,11 @@ class Population:
         if not trials:
             return
         x_TP = torch.stack([t.server.x_P for t in trials])
-        rows = [{} for _ in trials]
-        for part, prefix in ((TEST, ""), (VALIDATION, "val_")):
-            if part == TEST or part in self.ready.shards.held:
-                for row, sums in zip(rows, host.evaluate_all(x_TP, part), strict=True):
-                    row |= {f"{prefix}{name}": value for name, value in means(*pooled(sums)).items()}
-        data = self.ready.setup.dataset
-        for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
-            for row, sums in zip(rows, host.evaluate_all(x_TP, part), strict=True):
-                row |= named.columns(name, means(*pooled(sums)))
-        for trial, row in zip(trials, rows, strict=True):
-            trial.evaluated(row)
+        held = [VALIDATION] if VALIDATION in self.ready.shards.held else []
+        parts = (TEST, *held, *named_sets(self.ready.setup.dataset))
+        sums = {part: host.evaluate_all(x_TP, part) for part in parts}
+        for i, trial in enumerate(trials):
+            trial.evaluated({part: pooled(sums[part][i]) for part in parts})
 
 
 def _audit(auditor: Auditor, host: StackedHost, trials: list[Trial]) -> None:

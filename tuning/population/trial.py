@@ -59,6 +59,8 @@ class Fetch:
 
 
 Request = Exchange | Mix | Fetch
+Measured = tuple[float, float | None]
+"""Loss and accuracy on a set."""
 
 
 class TrialFleet:
@@ -70,6 +72,7 @@ class TrialFleet:
         self.requests: SimpleQueue[Request | None] = SimpleQueue()
         self.answers: SimpleQueue[Any] = SimpleQueue()
         self.closed = False
+        self.measured: dict[str, Measured] = {}  # of the server's model, while its row of metrics is made
 
     @property
     def kernels(self) -> list[dict[str, str]]:
@@ -96,12 +99,14 @@ class TrialFleet:
         """Return rows of some clients."""
         return self._ask(Fetch(name, ids))
 
-    def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
-        """Refuse: the models of all trials are evaluated together."""
-        raise NotStackable("the rule evaluates models")
+    def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> Measured:
+        """Return what the stack has measured for all trials together; refuse during a round."""
+        if part not in self.measured:
+            raise NotStackable("the rule evaluates models")
+        return self.measured[part]
 
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:
-        """Refuse, as ``evaluate`` does."""
+        """Refuse: the models of all trials are evaluated together."""
         raise NotStackable("the rule evaluates models")
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
@@ -187,8 +192,11 @@ class Trial:
             return self.coordinator.rows[-1]["round"] < self.server.round
         return self.coordinator.is_evaluated(after.round)
 
-    def evaluated(self, numbers: dict[str, float]) -> None:
-        """Record an evaluation of the model."""
+    def evaluated(self, measured: dict[str, Measured]) -> None:
+        """Record an evaluation of the model, from its loss and accuracy on each set."""
+        self.fleet.measured = measured
+        numbers, _ = self.coordinator.evaluator.measure(self.server, lambda _: False)
+        self.fleet.measured = {}
         self.coordinator.evaluated(numbers, self._clients)
 
     def result(self) -> Result:

@@ -1,5 +1,6 @@
 """Which experiments can be a stack, and what is said where they cannot."""
 
+import dataclasses
 from dataclasses import dataclass
 
 import pytest
@@ -10,7 +11,7 @@ from raysim.optimizers import SGD, Adam, Cosine
 from raysim.rules import Averaging, FedNova, FedProx
 from tests.experiments import arrays
 from tests.tuning.stacks import every, experiment, rates, rules, together
-from tuning.population import Population, differences, stackable
+from tuning.population import Population, differences, run_all, stackable
 from tuning.population.merging import NotStackable
 
 
@@ -146,3 +147,32 @@ def test_differences_are_told_by_path():
 def test_a_stack_of_two_must_fit_into_memory():
     with pytest.raises(NotStackable, match=r"more than 0\.0 GB"):
         Population(every(rates()), memory=1000).run()
+
+
+@pytest.mark.parametrize("part", ["", "evaluation", "local", "execution"])
+def test_trials_run_alone_if_they_set_a_field_that_stacks_do_not_know(part):
+    def with_field(plugin, value):
+        fields = {field.name: getattr(plugin, field.name) for field in dataclasses.fields(plugin)}
+        return LATER[type(plugin)](**fields, novel=value)
+
+    def trials(value):
+        usual = every(rates(), rounds=1)
+        if not part:
+            return [with_field(each, value) for each in usual]
+        return [dataclasses.replace(each, **{part: with_field(getattr(each, part), value)}) for each in usual]
+
+    assert stackable(trials(0)) is None
+    lines = []
+    tables = run_all(trials(1), lines.append)
+    path = f"{part}.novel".lstrip(".")
+    assert set(lines) == {f"1 experiment runs by itself: {path} is not known to work on a stack of trials."}
+    assert all(a["loss"].equals(b.run(None).metrics["loss"]) for a, b in zip(tables, trials(0), strict=True))
+
+
+LATER = {
+    kind: dataclasses.make_dataclass(
+        f"Later{kind.__name__}", [("novel", int, 0)], bases=(kind,), frozen=True, kw_only=True
+    )
+    for kind in (rs.Simulation, rs.Evaluation, rs.Local, rs.Execution)
+}
+"""The same classes with one more field."""

@@ -190,7 +190,7 @@ def test_another_probe_in_that_folder_takes_its_place_and_a_cut_off_one_does_not
     probe(folder, fresh=True)
     assert left(folder).keys() == before.keys()
     with monkeypatch.context() as patch:
-        patch.setattr(run_cache, "run_all", lambda _: (_ for _ in ()).throw(KeyboardInterrupt))
+        patch.setattr(run_cache, "metrics_of_group", lambda _: (_ for _ in ()).throw(KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             probe(folder, "regimes.seeds=3")
     assert json.loads((folder / "regimes.json").read_text())["regimes"]["seeds"] == 2

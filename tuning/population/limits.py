@@ -1,0 +1,178 @@
+"""Which experiments can train as one stack. A field that is not listed here keeps its default in a stack."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import torch
+
+from raysim import spec
+from raysim.channel.transforms import ALL_ROUNDS, Transform
+from raysim.core.equality import same
+from raysim.core.kinds import ModelWithKinds
+from raysim.core.plugin import Plugin, Schedule, fields_of, shown
+from raysim.core.traits import trait
+from raysim.engine.forms import FORMS
+from raysim.rule import Rule
+from raysim.selection import Uniform
+from raysim.simulation import Simulation
+from raysim.stored.effects import NO_NUMBER, Effect, fields_without, has_effect
+
+_SUPPORTED = {
+    "": "data partition public model loss local rule uplink downlink cohort selection rounds stop seed "
+    "evaluate_every evaluation execution",
+    "local.": "optimizer steps epochs batch_size shuffle keep_state head_steps objective work scheduler clip_norm "
+    "accumulate",
+    "evaluation.": "validation models clients every test_sets better",
+    "execution.": "form block precision deterministic",
+}
+"""The fields that a stack follows, besides those that change no number."""
+
+_BY_CLIENT = "evaluation measures more than loss and accuracy, or each client by itself"
+_REASONS = {
+    "keep": "keep leaves layers with the clients, separately for each experiment",
+    "devices": "its clients' devices take simulated time, separately for each experiment",
+    "local.privacy": "local.privacy counts the gradients of each experiment by itself",
+    "local.layers": "local.layers has settings by layer, separately for each experiment",
+    "evaluation.function": "evaluation.function measures one model after the other",
+    "evaluation.statistics": "running statistics are estimated again for each experiment",
+    "evaluation.test": _BY_CLIENT,
+    "evaluation.unseen": _BY_CLIENT,
+    "evaluation.metrics": _BY_CLIENT,
+}
+"""Why a stack does not follow other fields."""
+
+
+def grouped(simulations: Sequence[Simulation]) -> list[tuple[list[int], str | None]]:
+    """Return groups of positions that can train as one stack, each with the reason why it joins no earlier group."""
+    groups: list[tuple[list[int], str | None]] = []
+    joinable: list[list[int]] = []
+    for i, simulation in enumerate(simulations):
+        if reason := _unfit(simulation):
+            groups.append(([i], reason if groups else None))
+            continue
+        for group in reversed(joinable):
+            why = _difference(simulations[group[0]], simulation)
+            if why is None:
+                group.append(i)
+                break
+            reason = reason or why
+        else:
+            joinable.append([i])
+            groups.append((joinable[-1], reason))
+    return groups
+
+
+def stackable(simulations: Sequence[Simulation]) -> str | None:
+    """Return the reason why experiments cannot train as one stack; None if none is known before they run."""
+    first, *others = simulations
+    return _unfit(first) or next(filter(None, (_difference(first, other) for other in others)), None)
+
+
+def _difference(a: Simulation, b: Simulation) -> str | None:
+    """Return a difference of two experiments that a stack cannot have."""
+    for path in _paths(a, b):
+        if reason := _no_number(path, _at(a, path), _at(b, path)):
+            return reason
+    if a.local.keep_state and not _begin_alike(a, b):
+        return "local.optimizer: the state that clients keep begins differently"
+    return None
+
+
+def differences(simulations: Sequence[Simulation]) -> list[str]:
+    """Return the dotted paths of fields in which experiments differ."""
+    paths = [path for other in simulations[1:] for path in _paths(simulations[0], other)]
+    return list(dict.fromkeys(paths))
+
+
+def _unfit(simulation: Simulation) -> str | None:
+    """Return the reason why an experiment cannot join any stack."""
+    return next(_unsupported_values(simulation), None) or next(_unsupported_fields(simulation), None)
+
+
+def _unsupported_fields(simulation: Simulation) -> Iterator[str]:
+    """Yield a reason for each field that is set, and that a stack does not follow."""
+    for prefix, supported in _SUPPORTED.items():
+        part = getattr(simulation, prefix.rstrip(".")) if prefix else simulation
+        for name, default in spec.defaults(part).items():
+            path = prefix + name
+            if not (
+                name in supported.split() or has_effect(path, NO_NUMBER) or same(getattr(part, name), default)
+            ):
+                yield _REASONS.get(path, f"{path} is not known to work on a stack of trials")
+
+
+def _unsupported_values(simulation: Simulation) -> Iterator[str]:
+    """Yield a reason for each part that a stack cannot have."""
+    if simulation.placement.actors:
+        yield f"placement.actors is {simulation.placement.actors}: a stack lives in one process"
+    shared = [name for name, form in FORMS.items() if form.shared_by_trials]
+    if simulation.execution.form not in ("auto", *shared):
+        yield f"execution.form is {simulation.execution.form}"
+    if not _stacks(simulation.rule):
+        yield f"rule.{type(simulation.rule).__name__} is not known to work on a stack of trials"
+    if isinstance(simulation.model, ModelWithKinds):
+        yield "its clients have different networks"
+    if simulation.local.is_own:
+        yield "your own code trains one client after the other"
+    if type(simulation.selection) is not Uniform:
+        yield "selection chooses clients separately for each experiment"
+    if any(rule.seconds for rule in simulation.stop):
+        yield "stop.seconds is the time that an experiment takes by itself"
+    for probe in simulation.probes:
+        yield f"probe {type(probe).__name__} looks at one experiment at a time"
+    yield from _unsupported_transforms(simulation.uplink)
+
+
+def _unsupported_transforms(uplink: Sequence[Transform]) -> Iterator[str]:
+    for transform in uplink:
+        if trait(transform, "active_rounds") != ALL_ROUNDS or trait(transform, "joins_cohort"):
+            yield f"uplink.{type(transform).__name__} changes the clients from round to round"
+        if transform.watches or type(transform).told is not Transform.told:
+            yield f"uplink.{type(transform).__name__} receives facts about each experiment"
+
+
+def _stacks(rule: Rule) -> bool:
+    """Return whether the rule's own class declares that it works on a stack; a subclass must declare it again."""
+    says = next(c for c in type(rule).__mro__ if "stacks" in vars(c))
+    return rule.stacks and (says is type(rule) or says.__module__.partition(".")[0] != "raysim")
+
+
+def _paths(a: Simulation, b: Simulation) -> Iterator[str]:
+    """Paths at which two experiments differ, as deep as there are fields."""
+    for name, value in fields_without(a, Effect.OUTPUT).items():
+        if name not in ("local", "rule") and not same(value, getattr(b, name)):
+            yield name
+    yield from _below("local", a.local, b.local)
+    yield from _below("rule", a.rule, b.rule)
+
+
+def _below(path: str, a: object, b: object) -> Iterator[str]:
+    if same(a, b):
+        return
+    own = fields_of(type(a)) if type(a) is type(b) and isinstance(a, Plugin) else ()
+    if own and not isinstance(a, (Transform, Schedule)):
+        for f in own:
+            yield from _below(f"{path}.{f.name}", getattr(a, f.name), getattr(b, f.name))
+    else:
+        yield path
+
+
+def _at(simulation: Simulation, path: str) -> object:
+    value: object = simulation
+    for name in path.split("."):
+        value = getattr(value, name)
+    return value
+
+
+def _no_number(path: str, a: object, b: object) -> str | None:
+    if all(isinstance(v, (float, Schedule)) for v in (a, b)) and path.startswith(
+        ("local.optimizer.", "rule.")
+    ):
+        return None
+    return f"{path} differs ({shown(a)} and {shown(b)}), and cannot differ within a stack"
+
+
+def _begin_alike(a: Simulation, b: Simulation) -> bool:
+    states = [s.local.optimizer.init(torch.zeros(1, 2)) for s in (a, b)]
+    return all(torch.equal(states[0][name], states[1][name]) for name in states[0].keys() & states[1].keys())
