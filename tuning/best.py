@@ -80,7 +80,9 @@ class Best:
         first, last = self._rows[0]["round"], self._rows[-1]["round"]
         rounds = f"in round {last}" if first == last else f"as the mean of rounds {first} to {last}"
         said = f"This file has seed {run.seed}, and gives {ranking.mean_of(self._rows, metric):.6g} {rounds}"
-        if self._definition.how == "tune":
+        if run.device == "cuda":
+            return [f"{said}, but for the rounding of a GPU, which training can amplify."]
+        if run.history:  # only a trial of Ray Tune that trains alone has one
             return [f"{said}."]
         return [f"{said}, but for the rounding of a stack of runs, which training can amplify."]
 

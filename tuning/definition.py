@@ -1,21 +1,4 @@
-"""The definition of a sweep, validated against its experiment.
-
-The block ``sweep`` of an experiment's YAML:
-
-    sweep:
-      over:                                        # see spaces.py
-        local.optimizer.lr: {log_uniform: [1e-3, 1]}
-        local.batch_size: {grid: [8, 32]}
-      metric: accuracy        # a column of the metrics; loss if not given
-      mode: max               # min or max; only needed for metrics that raysim does not know
-      at: last                # the value after the last round, the best one, that within a budget, or at a target:
-                              # metric: sim_seconds, at: {accuracy: 0.9} finds the fastest way there
-      seeds: 3                # runs of every configuration
-      samples: 16             # draws for each combination of the grids
-      scheduler: asha         # none, asha, median, pbt, or a mapping: {name: asha, grace: 5}
-      search: random          # or optuna
-      how: auto               # population (in this process), tune (Ray Tune)
-"""
+"""The definition of a sweep, validated against its experiment."""
 
 from __future__ import annotations
 
@@ -24,23 +7,24 @@ import functools
 import importlib.util
 import math
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 from raysim import spec
 from raysim.core.equality import same
 from raysim.core.interfaces import DataError
 from raysim.core.placement import Placement
-from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
+from raysim.core.plugin import ConfigError, Plugin
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.metric import Metric
 from raysim.files.file_paths import absolute, anchored
 from raysim.report.headline import caution, is_personal, meant, tests_clients
 from raysim.report.units import Mode, better, direction, is_cost
 from raysim.runtime.guessed_loss import is_guessed
+from raysim.runtime.processes import on_workers
 from raysim.simulation import Simulation
-from raysim.spec.dotted_paths import change, is_number, merged, require_apart
+from raysim.spec.dotted_paths import merged
 from raysim.stopping import why_over
 from raysim.stored import origin
 from raysim.stored.digests import Digests
@@ -52,15 +36,14 @@ from raysim.user_code.import_paths import looked_for_in
 
 from . import comparable, ranking, spaces
 from .field_spaces import read_spaces, with_changes
-from .processes import on_workers
 from .records import Run, by_validation
-from .spaces import KINDS, Listed, Range, label
+from .spaces import Listed, Range, label
+from .sweep_block import SweepConfig as SweepConfig, read_block as read_block, read_tree as read_tree
 from .sweep_folder import DATA, IN_DATA_LINE, OWNERS
 from .tune import schedulers
 from .tune.schedulers import PBT, Scheduler
 
 SAMPLES = 16  # default number of draws
-_OVER = "sweep.over."
 _RECENT = 32  # kinds of runs that another is compared with; a repeated kind only costs time
 _FIXED = {
     "seed": "Every configuration runs with the same seeds: set their number with sweep.seeds.",
@@ -68,132 +51,6 @@ _FIXED = {
     "placement": "Placement does not affect results.",
     "loggers": "Loggers change no number.",
 }
-
-# ---- the block `sweep` -----------------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True)
-class SweepConfig(Plugin):
-    """The block ``sweep`` of a file, which names the fields to vary and how to rank the runs.
-
-    Args:
-        over: search spaces by dotted field path.
-        metric: column of the metrics to rank by. If ``evaluation.validation`` holds examples out, metrics such as loss
-            and accuracy are measured on them (``val_loss``), and the test set is kept for the end. Where clients use
-            models of their own, they are measured on those (``client_loss``). If the sweep varies the loss, a metric
-            that all configurations share takes its place.
-        mode: "min" or "max"; needed only if the metric is not a built-in loss, accuracy, cost or distance.
-        at: the "last" or the "best" value of a run; {last: 5} for the mean of its last five evaluations; a budget such
-            as {bits_up: 1e9}, {rounds: 50} or {epsilon: 2}, for the last measurement within it; or a target such as
-            {accuracy: 0.9}, for the value when a run first reaches it.
-        seeds: runs of each configuration, with seeds that count up from the experiment's.
-        samples: draws for each combination of the grids, or configurations that Optuna tries; 16 if not given.
-        seed: seed of the draws.
-        scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
-            such a ``name`` and the scheduler's fields.
-        search: values are drawn at "random", or chosen by "optuna" from the results so far.
-        concurrent: maximum concurrent trials in Ray Tune; by default as many as fit.
-        how: "population" as stacks of trials, "tune" through Ray Tune. "auto" takes stacks where it can, and Ray Tune
-            on a cluster.
-        chunk: number of trials that train together in this process.
-        reports: maximum number of reports from a trial to Ray Tune.
-        gpus: GPUs, or a fraction of one, for each Ray Tune trial that computes in its own process.
-    """
-
-    over: dict[str, Any]
-    metric: str = "loss"
-    mode: Literal["min", "max"] | None = None
-    at: Literal["last", "best"] | dict[str, float] = "last"
-    seeds: Count = 1
-    samples: Count | None = None
-    seed: CountOrZero = 0
-    scheduler: Any = "none"
-    search: Literal["random", "optuna"] = "random"
-    concurrent: Count | None = None
-    how: Literal["auto", "population", "tune"] = "auto"
-    chunk: Count = 32
-    reports: Count = 20
-    gpus: NonNegative = 0.0
-
-    @property
-    def which(self) -> str:
-        """The qualifier to put before the metric's name, such as "final", "best" or the target."""
-        return ranking.qualifier(self.at)
-
-    @property
-    def columns(self) -> tuple[str, ...]:
-        """The metric, and that of the target or the budget if there is one."""
-        budget = ranking.budget_of(self.at)
-        return (self.metric, *(ranking.target_of(self.at) or ()), *(budget[:1] if budget else ()))
-
-    def check(self) -> None:
-        """Refuse a block that varies nothing, and targets and budgets with a scheduler."""
-        if not self.over:
-            raise ConfigError(
-                "over is empty. Name a field: over: {local.optimizer.lr: {log_uniform: [1e-3, 1]}}."
-            )
-        if not isinstance(self.at, dict):
-            return
-        ranking.require_at(self.at)
-        if self.scheduler not in ("none", None) and not ranking.window_of(self.at):
-            kind = "target" if ranking.target_of(self.at) else "budget"
-            raise ConfigError(
-                f"sweep.at is a {kind}, which trials that a scheduler stops may not have reached. Write "
-                "scheduler: none."
-            )
-
-
-def read_block(tree: Any) -> SweepConfig:
-    """Build the block ``sweep`` from YAML's data."""
-    if not isinstance(tree, dict):
-        raise ConfigError(f"sweep must be a mapping with over, got {shown(tree)}.")
-    try:
-        built = spec.build(SweepConfig, tree, "sweep", named=False)
-    except ConfigError as error:
-        raise ConfigError(str(error).replace("sweep: SweepConfig", "sweep")) from None
-    assert isinstance(built, SweepConfig)
-    return built
-
-
-def read_tree(text: str, overrides: list[str]) -> dict[str, Any]:
-    """Read YAML and apply overrides ``dotted.path=value``; in ``sweep.over`` a whole path is one key.
-
-    Raises:
-        ConfigError: the text is not YAML, or an override has an invalid path.
-    """
-    tree = spec.read(text, [])
-    require_apart(overrides)
-    for override in overrides:
-        path, equals, value = override.partition("=")
-        over = _spaces_in(tree) if path.strip().startswith(_OVER) else None
-        if not isinstance(over, dict):
-            change(tree, override)
-            continue
-        field = path.strip().removeprefix(_OVER)
-        key = next((key for key in map(str, over) if _inside(key, field)), field)
-        name = key.replace(".", "/")
-        holder = {name: over.get(key)}
-        change(holder, f"{name}{field[len(key) :]}{equals}{value}")
-        over[key] = holder[name]
-    return tree
-
-
-def _spaces_in(tree: dict[str, Any]) -> Any:
-    """Return what a file has under ``sweep.over``, which is added if it is missing."""
-    node: Any = tree
-    for name in ("sweep", "over"):
-        if not isinstance(node, dict):
-            return None
-        if node.get(name) is None:
-            node[name] = {}
-        node = node[name]
-    return node
-
-
-def _inside(key: str, field: str) -> bool:
-    """Return True if a path points inside a field's space, such as ``local.optimizer.lr.log_uniform.0``."""
-    first = field.removeprefix(f"{key}.").partition(".")[0]
-    return field.startswith(f"{key}.") and (first in KINDS or is_number(first))
 
 
 def _base_experiment(tree: dict[str, Any], block: SweepConfig) -> Simulation:
@@ -480,8 +337,12 @@ class SweepDefinition:
         """Number of runs in the whole sweep."""
         return (len(self.points) or int(min(self.samples, spaces.size(self.spaces)))) * len(self.seeds)
 
-    def without_effect(self) -> list[str]:
-        """Return a sentence for each field of the placement that is set, and that this sweep cannot use."""
+    def without_effect(self, on_gpus: bool = False) -> list[str]:
+        """Return a sentence for each field of the placement that is set, and that this sweep cannot use.
+
+        Args:
+            on_gpus: whether it reserves GPUs from Ray.
+        """
         place, usual = self.base.placement, Placement()
         reasons = {}
         if not place.actors:
@@ -489,7 +350,7 @@ class SweepDefinition:
             reasons["timeout"] = "there are no actors to wait for"
         elif place.gpus_per_actor and place.device == "cpu":
             reasons["device"] = "actors use the GPU that gpus_per_actor gives them"
-        if self.how == "population" and not on_workers(place):
+        if self.how == "population" and not (on_gpus or on_workers(place)):
             reasons["wait"] = "this sweep runs in one process"
         given = [name for name in reasons if getattr(place, name) != getattr(usual, name)]
         return [f"placement.{name} has no effect: {reasons[name]}." for name in given]
@@ -556,16 +417,21 @@ class SweepDefinition:
         require_few("This sweep", number, self.block.seeds)
 
     def _route(self) -> str:
-        """Return "tune" if Ray Tune is needed or requested, otherwise "population"."""
+        """Return "tune" if Ray Tune is needed or requested, otherwise "population", unless there are several GPUs."""
         needs = self._needs_tune()
         if self.block.how == "population" and needs:
             raise ConfigError(
                 f"sweep.how is population, but {needs} needs Ray Tune. Write how: tune, or leave it out."
             )
         place = self.base.placement
-        lacks_gpus = place.device == "cuda" and not self.block.gpus  # a stack takes a whole GPU
-        on_cluster = self.block.how == "auto" and place.address is not None and not lacks_gpus
-        return "tune" if needs or on_cluster or self.block.how == "tune" else "population"
+        # Earlier releases wrote gpus: 0 into every folder, and gave each stack a whole GPU.
+        as_released = place.device == "cuda" and self.block.gpus == 0
+        on_ray = self.block.gpus or (place.address is not None and not as_released)
+        return (
+            "tune"
+            if needs or self.block.how == "tune" or (self.block.how == "auto" and on_ray)
+            else "population"
+        )
 
     def _needs_tune(self) -> str:
         if self.scheduler is not None:
@@ -589,12 +455,11 @@ class SweepDefinition:
         self._require_effect()
         if block.search == "optuna" and importlib.util.find_spec("optuna") is None:
             raise ConfigError("sweep.search is optuna, which is not installed. Run: pip install optuna")
-        in_process = self.how == "tune" and place.actors == 0
-        if in_process and (place.device == "cuda") != (block.gpus > 0):
+        lacks_gpus = self.how == "tune" and place.device == "cuda" and block.gpus == 0
+        if not place.actors and (lacks_gpus or (block.gpus and place.device == "cpu")):
             raise ConfigError(
-                f"sweep.gpus is {block.gpus:g} and placement.device is {place.device}. A trial that computes on "
-                "a GPU in its own process needs both: device: cuda, and its fraction of a GPU, such as gpus: "
-                "0.25."
+                f"sweep.gpus is {block.gpus:g}, but placement.device is {place.device}. Write sweep.gpus=null to go by "
+                "the device, or placement.device=auto."
             )
         if isinstance(self.scheduler, PBT):
             self._check_pbt()
@@ -609,9 +474,10 @@ class SweepDefinition:
             )
             more = ", or write how: tune." if here else "."
             raise ConfigError(f"sweep.concurrent is {block.concurrent}, but {why}. Leave it out{more}")
-        if block.gpus and (here or self.base.placement.actors):
-            why = "runs in this process: see placement.device" if here else "has actors: see gpus_per_actor"
-            raise ConfigError(f"sweep.gpus is {block.gpus:g}, but this sweep {why}. Leave it out.")
+        if block.gpus and self.base.placement.actors:
+            raise ConfigError(
+                f"sweep.gpus is {block.gpus:g}, but this sweep has actors: see gpus_per_actor. Leave it out."
+            )
         if block.samples is not None and block.search == "random" and listed:
             raise ConfigError(
                 f"sweep.samples is {block.samples}, but nothing is drawn: every value of a grid is run. Leave it out."

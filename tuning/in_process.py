@@ -6,24 +6,24 @@ import functools
 import itertools
 import time
 import traceback
-from collections.abc import Callable, Iterator
+import warnings
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.runtime.processes import AS_PLACED, HERE, Hardware, on_workers, processes
 from raysim.runtime.reuse import Reuse
-from raysim.simulation import Simulation
+from raysim.runtime.warning_once import each_warning_once
 
 from .definition import SweepDefinition
 from .earlier_runs import warn_of_earlier
-from .population import grouped, population
-from .processes import on_workers, processes
+from .population import population
+from .population.limits import divided
 from .progress import Watch
 from .ranking import budget_of
 from .records import Run, rows_of, status_of
-
-Job = tuple[int, int, Simulation]
-"""Number of the configuration, seed, experiment."""
+from .sweep_work import Key, stacks_of
 
 _USUAL = (
     "loss",
@@ -52,7 +52,9 @@ def try_metric(definition: SweepDefinition) -> None:
         rows: list[dict[str, Any]] = []
         try:
             one = definition.simulation(point).replaced(rounds=1, evaluate_every=1, loggers=())
-            rows = rows_of(one.run(None).uninterrupted().metrics)
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore")  # the runs give their own
+                rows = rows_of(one.run(None).uninterrupted().metrics)
         except Exception:  # the runs will fail in the same way, and report it
             pass
         if status_of(rows) == "finished":
@@ -60,7 +62,13 @@ def try_metric(definition: SweepDefinition) -> None:
     definition.require_direction()
 
 
-def run(definition: SweepDefinition, kept: list[Run], keep: Callable[[Run], None], watch: Watch) -> None:
+def run(
+    definition: SweepDefinition,
+    kept: list[Run],
+    keep: Callable[[Run], None],
+    watch: Watch,
+    hardware: Hardware = AS_PLACED,
+) -> None:
     """Run the remaining runs of a sweep.
 
     Args:
@@ -68,61 +76,59 @@ def run(definition: SweepDefinition, kept: list[Run], keep: Callable[[Run], None
         kept: runs that ended earlier.
         keep: called with each run that ends.
         watch: the progress display.
+        hardware: what the runs train on.
 
     Raises:
         ConfigError: no run measures the metric.
         KeyboardInterrupt: on Ctrl-C.
     """
     warn_of_earlier(definition, kept)
-    stacks = _remaining(definition, kept, watch)
-    with processes(definition.base.placement, watch.say) as each, Reuse().active():
-        if on_workers(definition.base.placement):
-            calls = [functools.partial(_ran_elsewhere, definition, stack) for stack in stacks]
-            results = (runs for _, runs in each(calls))
+    stacks = stacks_of(definition, {run.key for run in kept if run.status != "failed"}, watch.once)
+    with (
+        processes(definition.base.placement, watch.say, hardware) as there,
+        Reuse().active(),
+        each_warning_once(watch.warn if watch.has_output else None),
+    ):
+        if there is HERE:
+            results = (_ran(definition, stack, hardware, watch) for stack in stacks)
         else:
-            results = (_ran(definition, stack, watch) for stack in stacks)
+            stacks = divided(stacks, there.room) if hardware.share else stacks
+            calls = [functools.partial(_ran_elsewhere, definition, stack, hardware) for stack in stacks]
+            results = (_told(runs, notes, watch) for _, (runs, notes) in there.each(calls))
         for finished in itertools.chain.from_iterable(results):
             if finished.status == "finished":
                 definition.require_metric(_columns(finished.rows))
             keep(finished)
 
 
-def _remaining(definition: SweepDefinition, kept: list[Run], watch: Watch) -> Iterator[list[Job]]:
-    """Stacks of the runs that have no result yet."""
-    ended = {run.key for run in kept if run.status != "failed"}
-    for seed in definition.seeds:
-        jobs = [
-            (i, seed, definition.simulation(point, seed))
-            for i, point in enumerate(definition.points)
-            if (i, seed) not in ended
-        ]
-        yield from _stacks(jobs, definition.block.chunk, watch)
+def _ran_elsewhere(
+    definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware
+) -> tuple[list[Run], list[str]]:
+    """Return the runs of a stack, and its notes."""
+    notes: list[str] = []
+    return list(_ran(definition, jobs, hardware, Watch(definition, [], tell=notes.append))), notes
 
 
-def _stacks(jobs: list[Job], size: int, watch: Watch) -> Iterator[list[Job]]:
-    """Jobs that can train together, in groups of at most ``size``, so that results are stored between them."""
-    for group, reason in grouped([simulation for _, _, simulation in jobs]):
-        if reason and len(group) == 1:
-            watch.once(f"Not every run trains in a stack with others: {reason}.")
-        yield from ([jobs[k] for k in group[i : i + size]] for i in range(0, len(group), size))
+def _told(runs: list[Run], notes: list[str], watch: Watch) -> list[Run]:
+    """Show the notes of runs, and return the runs."""
+    for line in notes:
+        watch.once(line)
+    return runs
 
 
-def _ran_elsewhere(definition: SweepDefinition, jobs: list[Job]) -> list[Run]:
-    return list(_ran(definition, jobs, Watch(definition, [])))
-
-
-def _ran(definition: SweepDefinition, jobs: list[Job], watch: Watch) -> Iterator[Run]:
+def _ran(definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware, watch: Watch) -> Iterator[Run]:
     """Yield the runs of a stack as they end."""
-    name, waiting = ",".join(f"{i}/{seed}" for i, seed, _ in jobs), iter(jobs)
+    name, waiting = ",".join(f"{i}/{seed}" for i, seed in jobs), iter(jobs)
+    simulations = [hardware.placed(definition.simulation(definition.points[i], seed)) for i, seed in jobs]
     left, begin = len(jobs), time.monotonic()
     # Those that have ended are counted by the display itself.
     progress = lambda share: watch.running(name, 1 - (1 - share) * len(jobs) / left, left)
     progress(0.0)
-    for outcomes in population.run_group([simulation for _, _, simulation in jobs], watch.once, progress):
+    for outcomes in population.run_group(simulations, watch.once, progress):
         watch.gone(name)
         left -= len(outcomes)
         seconds = (time.monotonic() - begin) / len(outcomes)
-        for outcome, (i, seed, _) in zip(outcomes, waiting, strict=False):
+        for outcome, (i, seed) in zip(outcomes, waiting, strict=False):
             if isinstance(outcome, Exception):
                 yield Run(
                     i, seed, definition.points[i], "failed", seconds=seconds, error=_error_text(outcome)

@@ -100,11 +100,17 @@ class Watch:
             self.say(text)
 
     def warn(self, text: str) -> None:
-        """Print a warning, or issue a Python warning if output is off."""
-        if self.tell is None and not self.shown:
+        """Print a warning once, or issue a Python warning if output is off."""
+        if self.has_output:
+            self.once(f"warning: {text}")
+        elif text not in self._said:
+            self._said.add(text)
             warnings.warn(text, stacklevel=2)
-        else:
-            self.say(f"warning: {text}")
+
+    @property
+    def has_output(self) -> bool:
+        """True if lines reach the user."""
+        return self.tell is not None or self.shown
 
     def running(self, name: str, share: float, runs: int = 1) -> None:
         """Report the progress of a trial, from 0 to 1."""

@@ -37,6 +37,7 @@ class Run:
         data: digest of its data files, if a release up to 0.5.0 made it in a sweep that varies the data.
         format: identifies the release that made the run: see ``manifest.FORMAT``.
         record: its whole experiment but for the seed, as ``ExperimentRecord.to_json``; None up to 0.5.0.
+        device: "cpu" or "cuda"; "" in sweeps that an earlier release began, whose runs each chose their own.
     """
 
     trial: int
@@ -50,6 +51,7 @@ class Run:
     data: str | None = None
     format: int = FORMAT
     record: dict[str, Any] | None = None
+    device: str = ""
 
     @property
     def key(self) -> tuple[int, int]:

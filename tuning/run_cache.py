@@ -20,6 +20,7 @@ from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
 from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
 from raysim.runtime.folder.run_folder import storable
+from raysim.runtime.processes import AS_PLACED, HERE, Hardware, Processes
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, storage
 from raysim.stored.digests import READ_BY, Digests
@@ -29,9 +30,8 @@ from raysim.stored.moved_files import followed
 from raysim.user_code.header import without_folders
 
 from .earlier_runs import EarlierRuns
-from .population.limits import grouped
+from .population.limits import divided, grouped
 from .population.population import metrics_of_group
-from .processes import Each, here
 from .released_fields import OF_0A81547, OF_D55AAED, written_then
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
@@ -92,18 +92,21 @@ class RunCache:
         except OSError as error:
             raise self._refused(error) from None
 
-    def run_all(self, simulations: Sequence[Simulation], each: Each = here) -> list[pd.DataFrame]:
+    def run_all(
+        self, simulations: Sequence[Simulation], there: Processes = HERE, hardware: Hardware = AS_PLACED
+    ) -> list[pd.DataFrame]:
         """Return the metrics of experiments, in order; see ``raysim.tuning.population.run_all``.
 
         Args:
             simulations: the experiments.
-            each: runs the stacks.
+            there: the processes that run the stacks.
+            hardware: what they train on.
 
         Raises:
             ConfigError: an experiment exists only in Python and cannot be stored, or the disk is full.
         """
         if self.folder is None:
-            ran = dict(_in_stacks(simulations, each))
+            ran = dict(_in_stacks(simulations, there, hardware))
             return [ran[i] for i in range(len(simulations))]
         texts = [self._text(simulation) for simulation in simulations]
         kept = self._kept()
@@ -116,7 +119,7 @@ class RunCache:
             self._tell(f"Some runs are taken from {self._shown}; --fresh repeats them.")
         self.found += len(tables)
         left = [i for i in range(len(simulations)) if i not in tables]
-        for j, table in _in_stacks([simulations[i] for i in left], each):
+        for j, table in _in_stacks([simulations[i] for i in left], there, hardware):
             self._write(texts[left[j]], table)
             tables[left[j]] = table
         return [tables[i] for i in range(len(simulations))]
@@ -205,11 +208,14 @@ class RunCache:
         )
 
 
-def _in_stacks(simulations: Sequence[Simulation], each: Each) -> Iterator[tuple[int, pd.DataFrame]]:
+def _in_stacks(
+    simulations: Sequence[Simulation], there: Processes, hardware: Hardware
+) -> Iterator[tuple[int, pd.DataFrame]]:
     """Yield the position and the metrics of each experiment, as soon as its stack has run."""
     groups = [group for group, _ in grouped(simulations)]
-    calls = [functools.partial(metrics_of_group, [simulations[i] for i in group]) for group in groups]
-    for k, tables in each(calls):
+    groups = divided(groups, there.room) if hardware.share else groups
+    stacks = [[hardware.placed(simulations[i]) for i in group] for group in groups]
+    for k, tables in there.each([functools.partial(metrics_of_group, stack) for stack in stacks]):
         yield from zip(groups[k], tables, strict=True)
 
 

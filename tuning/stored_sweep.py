@@ -67,7 +67,8 @@ class StoredSweep:
             was, now = vars(self.new.resolved(self.written)), vars(_block_in(self.text))
         else:
             return [spec.Difference("over", None, sorted(self.new.spaces))]
-        return [spec.Difference(name, was[name], now[name]) for name in now if was[name] != now[name]]
+        names = [name for name in now if name != "gpus"]  # which, like the placement, changes no result
+        return [spec.Difference(name, was[name], now[name]) for name in names if was[name] != now[name]]
 
     def ranks_alike(self) -> bool:
         """Return whether a scheduler judges trials as it did."""

@@ -43,6 +43,7 @@ from .progress import Watch, logged
 from .records import Run, tested
 from .sweep_folder import Folder
 from .sweep_outline import SweepOutline, WithoutExperiment
+from .sweep_work import device_of_runs, hardware_of, is_released
 from .verdict import Verdict
 
 if TYPE_CHECKING:
@@ -206,19 +207,24 @@ class Sweep:
         from . import in_process
 
         digest = self._records.digest() if self._records else ""
+        definition = self.definition
         if not self.runs:
-            in_process.try_metric(self.definition)
-        watch = Watch(self.definition, self.runs, progress, tell)
-        with watch, logged(watch, self.folder, lambda run: self._keep(run, watch, there)) as keep:
-            cautions = (*self.definition.without_effect(), *self.definition.cautions())
-            for text in filter(None, (*cautions, self.definition.substitution())):
-                watch.warn(text)
-            if self.definition.how == "tune":
-                from .tune import runner
+            in_process.try_metric(definition)
+        watch = Watch(definition, self.runs, progress, tell)
+        with watch:
+            hardware = hardware_of(definition, self.runs, watch.say)
+            device = "" if is_released(self.runs) else device_of_runs(definition, hardware)
+            store = lambda run: self._keep(replace(run, device=device), watch, there)
+            with logged(watch, self.folder, store) as keep:
+                cautions = (*definition.without_effect(hardware.share > 0), *definition.cautions())
+                for text in filter(None, (*cautions, definition.substitution())):
+                    watch.warn(text)
+                if definition.how == "tune" or (hardware.share and definition.block.how == "auto"):
+                    from .tune import runner
 
-                runner.run(self.definition, there.path, self.runs, keep, watch, digest)
-            else:
-                in_process.run(self.definition, list(self.runs), keep, watch)
+                    runner.run(definition, there.path, self.runs, keep, watch, digest, hardware)
+                else:
+                    in_process.run(definition, list(self.runs), keep, watch, hardware)
 
     # ---- results -----------------------------------------------------------------------------------------------
 

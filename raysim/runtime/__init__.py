@@ -11,6 +11,7 @@ client_kinds.py   prepares a network for each kind of client, if they have diffe
 sizes.py          counts the memory of a client, the server and the data
 footprint.py      estimates the memory of a run with a large model; least_memory.py refuses before the checks
 device.py         chooses CPU or GPU; device_advice.py says what a run uses, and what it could
+job_hardware.py   chooses it once for all runs of a sweep or study; processes.py has the processes that train them
 coordinator.py    round after round, from the start or from a checkpoint
 timed_round.py    decides which clients are late, where time is simulated
 ring_rounds.py    lets workers fail, leave and join, where there is no server

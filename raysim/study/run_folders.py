@@ -8,11 +8,13 @@ from pathlib import Path
 
 import pandas as pd
 
+from raysim.core.equality import same
 from raysim.core.plugin import ConfigError
 from raysim.files import file_paths
 from raysim.files.folder_names import command
 from raysim.report.headline import is_personal, metrics_table
 from raysim.runtime import launch
+from raysim.runtime.events import Watch
 from raysim.runtime.folder import resuming
 from raysim.runtime.folder.reused_runs import FOURTH, warn_of_reused
 from raysim.runtime.logged_runs import Loggers
@@ -141,14 +143,15 @@ def metrics(
     fresh: bool,
     known: resuming.FingerprintCache,
     loggers: Loggers,
+    watch: Watch | None = None,
 ) -> pd.DataFrame:
     """Return the metrics of a run: read them if it has finished, else resume or start it."""
     if place is None:
-        return launch.drive(simulation, None, group=loggers).uninterrupted().metrics
+        return launch.drive(simulation, None, watch=watch, group=loggers).uninterrupted().metrics
     if fresh and begun(place):  # other files stay
         _remove(place)
     if not begun(place):
-        result = launch.drive(simulation, place, group=loggers)
+        result = launch.drive(simulation, place, watch=watch, group=loggers)
     else:
         status = reading.read_status(place)["status"]
         if status in ENDED:
@@ -159,16 +162,23 @@ def metrics(
                 f"{place} is running or was interrupted. If a cluster runs it, compare the finished runs with --ended; "
                 f"otherwise resume it first: {command('resume', place)}"
             )
-        result = launch.resume(place, simulation if _needed(simulation, place) else None, group=loggers)
+        result = launch.resume(
+            place, simulation if _needed(simulation, place) else None, watch=watch, group=loggers
+        )
     return result.uninterrupted().metrics
 
 
 def _needed(simulation: Simulation, place: Path | str) -> bool:
-    """Return True if resuming needs the given experiment, because its file is incomplete or its data have moved."""
+    """Return True if resuming needs the given experiment, because its file is incomplete or its data have moved.
+
+    So it does if the study had chosen the device, which this machine may lack, or had kept the loggers to itself.
+    """
     text = reading.read_experiment(place)
     if missing(text):
         return True
     stored = origin.parse_experiment(text, place)
+    if stored.placement.device != simulation.placement.device or not same(stored.loggers, simulation.loggers):
+        return True
     return file_paths.paths(stored) != file_paths.paths(launch.placed(simulation))
 
 

@@ -27,10 +27,12 @@ from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
 from raysim.runtime.events import like_ctrl_c
 from raysim.runtime.logged_runs import grouped
+from raysim.runtime.warning_once import each_warning_once
 from raysim.simulation import Simulation
 from raysim.stored.storage import located
-from raysim.study import colours, run_folders, shipped, summary, variants as written
+from raysim.study import colours, run_folders, shipped, study_runs, summary, variants as written
 from raysim.study.differences import Comparison
+from raysim.study.study_runs import StudyRun
 from raysim.study.summary import Grid
 from raysim.study.variants import Panel
 
@@ -196,7 +198,7 @@ class Study:
             folder: a path or a URL for the runs, each in ``<variant>-<seed>``; "auto" is ``runs/<name>``, None writes
                 nothing.
             fresh: remove earlier runs of the study first.
-            tell: called with a line for each run that has ended.
+            tell: called with a line for each run that has ended, and first with one on the GPUs, if there are any.
 
         Returns:
             The study itself, with its runs.
@@ -205,31 +207,45 @@ class Study:
             ConfigError: a variant cannot run, or a folder holds another experiment or other files.
             KeyboardInterrupt: on Ctrl-C; the next call resumes.
         """
-        root, runs, known = self._root(folder), {label: [] for label in self.variants}, {}
+        root, say = self._root(folder), tell or (lambda _: None)
         if root is not None:
             self._go_on_as_begun(root, fresh, tell)
-            run_folders.require_room(root, {name: simulation for _, name, simulation in self.experiments()})
+        named = {name: self._study_run(root, label, name, each) for label, name, each in self.experiments()}
+        runs = list(named.values())
+        hardware = study_runs.hardware_of(runs, root, fresh, say)
+        if root is not None:
+            run_folders.require_room(
+                root, {name: hardware.placed(run.simulation) for name, run in named.items()}
+            )
             if not fresh:
                 run_folders.warn_of_earlier(root, self.experiments())
         self._warn_of_server()
         configuration = {"study.variants": ", ".join(self.variants), "study.seeds": self.seeds}
-        with like_ctrl_c(), grouped(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers:
-            for label, name, simulation in self.experiments():
-                place = None if root is None else run_folders.inside(root, name)
-                one = simulation if place else simulation.replaced(name=name)
-                try:
-                    table = run_folders.metrics(one, place, fresh, known, loggers)
-                except ConfigError as error:
-                    raise ConfigError(f"Variant {label!r}: {error}") from None
-                table.attrs["seed"] = simulation.seed
-                runs[label].append(table)
+        with (
+            like_ctrl_c(),
+            each_warning_once(),
+            grouped(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers,
+            contextlib.closing(study_runs.run_each(runs, root, fresh, hardware, loggers, say)) as ending,
+        ):
+            tables = {}
+            for i, table in ending:
+                label, simulation, place = runs[i]
+                table.attrs["seed"], tables[i] = simulation.seed, table
                 if place:
                     colours.record(place, self.name, list(self.variants).index(label))
-                if tell:
-                    tell(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
-            self.runs = runs
+                say(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
+            self.runs = {
+                label: [tables[i] for i, run in enumerate(runs) if run.label == label]
+                for label in self.variants
+            }
             loggers.draw(self.name, self.figure)
         return self
+
+    @staticmethod
+    def _study_run(root: Path | str | None, label: str, name: str, simulation: Simulation) -> StudyRun:
+        if root is None:
+            return StudyRun(label, simulation.replaced(name=name), None)
+        return StudyRun(label, simulation, run_folders.inside(root, name))
 
     def read(self, folder: str | Path = "auto", *, tell: Callable[[str], Any] | None = None) -> Study:
         """Read the finished runs, and run nothing.

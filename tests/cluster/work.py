@@ -28,7 +28,8 @@ WORK = {
     "run": ("run", {}),
     "actors": ("run", {"placement": {"actors": 2}}),
     "study": ("compare", {"study": {"variants": {"slow": {}, "fast": {LR: 0.3}}, "seeds": 1}}),
-    "grid": ("sweep", {"sweep": ONE_BY_ONE | {"how": "tune"}}),
+    "grid": ("sweep", {"sweep": ONE_BY_ONE | {"how": "tune", "chunk": 1}}),
+    "stack_in_tune": ("sweep", {"sweep": ONE_BY_ONE | {"how": "tune"}}),
     "asha": ("sweep", {"sweep": ONE_BY_ONE | {"scheduler": "asha"}}),
     "median": ("sweep", {"sweep": ONE_BY_ONE | {"scheduler": "median"}}),
     "pbt": ("sweep", {"sweep": OVER | {"scheduler": {"name": "pbt", "every": 12}}}),
@@ -114,7 +115,7 @@ class Work:
                 assert (run.status, self.name in ("asha", "median")) == ("stopped", True)
                 alone = alone[: len(got)]
             # Only a stack rounds otherwise than a single run.
-            pd.testing.assert_frame_equal(got, alone, check_exact=self.name != "stacks")
+            pd.testing.assert_frame_equal(got, alone, check_exact="stack" not in self.name)
         best = storage.text(self.folder, "best.yaml")
         assert yaml.safe_load(best)["local"]["optimizer"]["lr"] == final[min(final)]
         assert ("Incomplete" in best) == bool(failed)

@@ -115,11 +115,16 @@ def fits(path, own, measuring):
 @st.composite
 def sweeps(draw, in_tune):
     """An experiment with its block ``sweep``, as a file has them."""
-    own, measuring = draw(st.sampled_from(list(OWN))), draw(st.sampled_from(list(MEASURING)))
+    owns, measurings = list(OWN), list(MEASURING)
+    if in_tune == "as stacks":
+        owns, measurings = ["nothing", "network", "data"], ["plain", "rarely", "validation"]
+    own, measuring = draw(st.sampled_from(owns)), draw(st.sampled_from(measurings))
     tree = copy.deepcopy(BASE | OWN[own] | MEASURING[measuring] | {"stop": draw(st.sampled_from(STOPS))})
     options = [(path, values[:2]) for path, values in LISTS.items()] + list(RANGES.items())
     options = [option for option in options if fits(option[0], own, measuring)]
     over = dict(draw(st.lists(st.sampled_from(options), min_size=1, max_size=2, unique_by=lambda o: o[0])))
+    if in_tune == "as stacks":
+        over = {LR: LISTS[LR][:3]} | dict([entry for entry in over.items() if OPTIMIZER not in entry[0]][:1])
     if "rule" in over:  # a field that only the varied parts have
         over["rule.server.lr"] = [0.1]
     if "loss.gamma" in over:
@@ -127,7 +132,13 @@ def sweeps(draw, in_tune):
     metric, at = draw(st.sampled_from(RANKINGS))
     block = {"over": copy.deepcopy(over), "metric": metric, "at": at, "seeds": draw(st.integers(1, 2))}
     block["chunk"] = draw(st.sampled_from([1, 32]))
-    if in_tune:
+    if in_tune == "as stacks":  # one or two processes, so that stacks stay whole or are divided
+        block |= {
+            "how": "tune",
+            "chunk": draw(st.sampled_from([32, 2])),
+            "concurrent": draw(st.integers(1, 2)),
+        }
+    elif in_tune:
         may_stop = isinstance(at, str) or "last" in at
         block["scheduler"] = draw(
             st.sampled_from(["asha", "median", "none", "asha"] if may_stop else ["none"])
@@ -270,6 +281,7 @@ class History(RuleBasedStateMachine):
         files, ended = files_of("out"), []
 
         def tell(line):
+            SEEN["stacks"] += "trained as one stack" in line
             ended.extend([line] if line[0].isdigit() and "/" in line.split()[0] else [])
             if len(ended) == lines:
                 ended.append("")
@@ -440,3 +452,9 @@ class HistoryInTune(History):
     """The same through Ray Tune, with schedulers and Optuna."""
 
     in_tune = True
+
+
+class HistoryOfStacksInTune(History):
+    """The same through Ray Tune, whose trials are stacks of step sizes."""
+
+    in_tune = "as stacks"

@@ -3,6 +3,7 @@
 import io
 import os
 import time
+import warnings
 from dataclasses import dataclass
 
 import pytest
@@ -92,6 +93,15 @@ class Brittle(SGD):
 
     def accumulates(self, x_CP, state, lr):
         """Not in one pass with the gradient: update is to be called."""
+
+
+@dataclass(frozen=True)
+class Wary(Brittle):
+    """The same, and it warns in every step."""
+
+    def update(self, x_CP, grad_CP, state, lr):
+        warnings.warn("beware", stacklevel=1)
+        super().update(x_CP, grad_CP, state, lr)
 
 
 @dataclass(frozen=True)

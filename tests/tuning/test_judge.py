@@ -47,6 +47,17 @@ def test_sweeps_in_ray_tune(ray_session, histories):
     assert judge.SEEN["rows"]
 
 
+@pytest.mark.ray
+@pytest.mark.slow
+@pytest.mark.parametrize("histories", [1, many(30)])
+def test_stacks_in_ray_tune(ray_session, histories):
+    judge.SEEN.clear()
+    run_state_machine_as_test(judge.HistoryOfStacksInTune, settings=sized(histories, 3))
+    print(dict(judge.SEEN))
+    assert judge.SEEN["rows"]
+    assert judge.SEEN["stacks"]
+
+
 # ---- regimes ---------------------------------------------------------------------------------------------------------
 
 AXES = {"batch_size": [2, 8, 32], "clients": [1, 2, 4], "local_steps": [1, 2, 4]}

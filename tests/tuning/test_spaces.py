@@ -156,8 +156,6 @@ MISTAKES = [
     ({LR: [1]}, {"scheduler": {"name": "asha", "grce": 1}}, "Did you mean 'grace'?"),
     ({LR: [1]}, {"scheduler": "asha", "how": "population"}, "the scheduler asha needs Ray Tune"),
     ({LR: [1]}, {"concurrent": 2}, "this sweep runs in one process"),
-    ({LR: [1]}, {"how": "tune", "gpus": 0.5}, "needs both: device: cuda"),
-    ({LR: [1]}, {"gpus": 0.5}, "sweep.gpus is 0.5, but this sweep runs in this process"),
     ({LR: [1]}, {"samples": 4}, "sweep.samples is 4, but nothing is drawn"),
     ({LR: [1, 2]}, {"scheduler": "pbt", "concurrent": 1}, "but in pbt all trials wait for each other"),
     ({"rounds": [4, 12], LR: [1]}, {"scheduler": "asha"}, "sweep.over.rounds cannot be varied with a sched"),
@@ -172,6 +170,13 @@ MISTAKES = [
 def test_mistakes_are_named_before_anything_runs(over, options, said):
     with refused(re.escape(said)):
         defined(over, **options)
+
+
+@pytest.mark.parametrize(("gpus", "device"), [(1, "cpu"), (0, "cuda")])
+def test_gpus_that_contradict_the_device(gpus, device):
+    with refused(f"sweep.gpus is {gpus}, but placement.device is {device}"):
+        defined({LR: [1]}, tiny(placement=rs.Placement(device=device)), gpus=gpus, how="tune")
+    assert defined({LR: [1]}, gpus=gpus).how == ("tune" if gpus else "population")
 
 
 def test_shares_of_a_gpu_with_actors():

@@ -124,7 +124,7 @@ def test_how_far_it_is_and_how_long_it_takes(monkeypatch):
 def test_through_ray_tune(tmp_path, ray_session):
     from ray import tune
 
-    folder, before = killed(tmp_path, 5, "sweep.how=tune", "sweep.concurrent=1")
+    folder, before = killed(tmp_path, 5, "sweep.how=tune", "sweep.concurrent=1", "sweep.chunk=1")
     found = resumed(folder, before, 5)
     assert len([p for p in (folder / "tune").iterdir() if p.is_dir()]) == 5  # taken up where it was
     from tuning.tune import runner

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TypeVar
 
 import torch
 
@@ -17,6 +18,8 @@ from raysim.rule import Rule
 from raysim.selection import Uniform
 from raysim.simulation import Simulation
 from raysim.stored.effects import NO_NUMBER, Effect, fields_without, has_effect
+
+T = TypeVar("T")
 
 _SUPPORTED = {
     "": "data partition public model loss local rule uplink downlink cohort selection rounds stop seed "
@@ -61,6 +64,19 @@ def grouped(simulations: Sequence[Simulation]) -> list[tuple[list[int], str | No
             joinable.append([i])
             groups.append((joinable[-1], reason))
     return groups
+
+
+def divided(stacks: Iterable[Sequence[T]], processes: float) -> list[Sequence[T]]:
+    """Cut the largest stacks into even pieces, until there is one for each process or each trial is alone."""
+    stacks = list(stacks)
+    pieces = [1] * len(stacks)
+    for _ in range(int(min(processes, sum(map(len, stacks)))) - len(stacks)):
+        pieces[max(range(len(stacks)), key=lambda i: len(stacks[i]) / pieces[i])] += 1
+    return [
+        stack[i * len(stack) // number : (i + 1) * len(stack) // number]
+        for stack, number in zip(stacks, pieces, strict=True)
+        for i in range(number)
+    ]
 
 
 def stackable(simulations: Sequence[Simulation]) -> str | None:

@@ -9,40 +9,26 @@ from __future__ import annotations
 
 import functools
 import itertools
-import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import replace
 
-import numpy as np
 import pandas as pd
-import torch
 
-from raysim.channel.exchange import Exchange
-from raysim.core.equality import same
-from raysim.core.server import Server
-from raysim.engine import global_generators
 from raysim.engine.blocks import largest_block
 from raysim.engine.execution import suits_a_stack, usual_batch
 from raysim.engine.forms import FORMS
-from raysim.engine.measured_sets import TEST, VALIDATION, named_sets
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
-from raysim.network.shared_state import NeedsPlainCopies
 from raysim.result import Result
-from raysim.rule_fit import warn_of_unread
-from raysim.runtime.actors.local_fleet import pooled
-from raysim.runtime.audit.on_host import find_fault
-from raysim.runtime.audit.schedule import Auditor
+from raysim.runtime.job_hardware import advice_in
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.sizes import state_width
 from raysim.simulation import Simulation
 
 from .limits import differences, grouped, stackable
+from .lockstep import Lockstep
 from .merging import NotStackable
-from .stack import StackedHost
-from .trial import Request, Trial
 
 MEMORY = 1 << 30  # maximum bytes of rows that a population keeps
 
@@ -105,16 +91,19 @@ def run_group(
     tell, number = tell or (lambda line: None), len(simulations)
     if number > 1:
         try:
-            results = Population(simulations).run(watch)
+            population = Population(simulations)
+            results = population.run(watch)
         except Exception as error:  # run alone, an experiment's error does not affect the others
             tell(describe_failure(number, error))
         else:
-            tell(describe_stack(simulations))
+            for line in filter(None, (population.ready.unused, describe_stack(simulations))):
+                tell(line)
             yield [result.metrics for result in results]
             return
+    advise = lambda event: [tell(line) for line in advice_in(event)]
     for done, simulation in enumerate(simulations, 1):
         try:
-            outcome = simulation.replaced(loggers=()).run(None).uninterrupted().metrics
+            outcome = simulation.replaced(loggers=()).run(None, on_event=advise).uninterrupted().metrics
         except Exception as error:
             outcome = error
         if watch:
@@ -177,17 +166,25 @@ class Population:
         Raises:
             NotStackable: a client function cannot be run on a stack.
         """
+        results: list[Result] = []
+        number = len(self.simulations)
         with threads(self.simulations[0].placement.threads):
-            self.ready = self._prepare()
-            size = self._most()
-            number = len(self.simulations)
-            results = []
-            for a in range(0, number, size):
-                stack = self.simulations[a : a + size]
-                results += self._run(stack, part_of(watch, a, len(stack), number))
-            return results
+            while len(results) < number:
+                stack = self.begin(len(results))
+                stack.advance(
+                    self.simulations[0].rounds, part_of(watch, len(results), len(stack.trials), number)
+                )
+                results += [trial.result() for trial in stack.trials]
+        return results
 
-    def _prepare(self) -> Prepared:
+    @torch_defaults()
+    def begin(self, first: int) -> Lockstep:
+        """Return the stack of as many trials from this one on as fit into memory."""
+        return Lockstep(self.ready, self.simulations[first : first + self._most()], self._block(), self._plan)
+
+    @functools.cached_property
+    def ready(self) -> Prepared:
+        """The first experiment, prepared in a form that stacks."""
         sim = self.simulations[0]
         ready = prepare(sim)
         ready.require_step()
@@ -239,101 +236,3 @@ class Population:
         if self._planned is None or self._planned.round != round:
             self._planned = replace(self.ready, block=self.ready.cohort).plan(round)
         return self._planned
-
-    def _run(self, simulations: list[Simulation], tell: Callable[[float], object]) -> list[Result]:
-        ready = self.ready
-        optimizers = [s.local.optimizer for s in simulations]
-        host = StackedHost(ready.setup, ready.device, optimizers, self._block())
-        if not host.host.form.stacks:
-            raise NotStackable("its network trains one client after the other on this device")
-        ready, start = replace(ready, block=host.block), Server(ready.initial())
-        trials = [
-            Trial(replace(ready, simulation=s), i, start, self._plan) for i, s in enumerate(simulations)
-        ]
-        for simulation in simulations:
-            warn_of_unread(simulation)
-        audit = functools.partial(_audit, Auditor(ready, len(trials)), host)
-        audit(trials)
-        self._evaluate(host, trials)
-        own = global_generators.has_own_code(simulations)
-        undrawn = global_generators.state()
-        torch_threads = torch.get_num_threads()  # a per-thread setting
-        with ThreadPoolExecutor(len(trials), "trial", torch.set_num_threads, (torch_threads,)) as pool:
-            try:
-                for round in range(simulations[0].rounds):
-                    live = [t for t in trials if not t.over]
-                    if not live:
-                        break
-                    begin = time.perf_counter()
-                    _run_round(host, live, pool)
-                    if own and global_generators.state() != undrawn:
-                        raise NotStackable(
-                            "a part draws from a global random generator, which each run seeds"
-                        )
-                    seconds = (time.perf_counter() - begin) / len(live)
-                    due = [t for t in live if t.end_round(seconds)]
-                    audit(live)
-                    self._evaluate(host, due)
-                    tell((round + 1) / simulations[0].rounds)
-            finally:
-                for trial in trials:
-                    trial.fleet.close()
-        return [trial.result() for trial in trials]
-
-    def _evaluate(self, host: StackedHost, trials: list[Trial]) -> None:
-        if not trials:
-            return
-        x_TP = torch.stack([t.server.x_P for t in trials])
-        held = [VALIDATION] if VALIDATION in self.ready.shards.held else []
-        parts = (TEST, *held, *named_sets(self.ready.setup.dataset))
-        sums = {part: host.evaluate_all(x_TP, part) for part in parts}
-        for i, trial in enumerate(trials):
-            trial.evaluated({part: pooled(sums[part][i]) for part in parts})
-
-
-def _audit(auditor: Auditor, host: StackedHost, trials: list[Trial]) -> None:
-    """Audit the model of one of the trials that have come furthest, if that is due.
-
-    Raises:
-        NotStackable: the audit has found a fault.
-    """
-    server = max((trial.server for trial in trials), key=lambda server: server.round)
-    try:
-        auditor.check(server, functools.partial(find_fault, host.host), all(trial.over for trial in trials))
-    except NeedsPlainCopies as error:
-        raise NotStackable(f"an audit has failed ({error.state.plain.rstrip('.')})") from None
-
-
-def _run_round(host: StackedHost, live: list[Trial], pool: Executor) -> None:
-    """Run a round of every trial, computing requests of the same kind together."""
-    pending = [(trial, trial.begin_round(pool)) for trial in live]
-    while groups := _alike([(trial, request) for trial, request in pending if request is not None]):
-        pending = []
-        for group in groups:
-            requests = [request for _, request in group]
-            numbers = [trial.number for trial, _ in group]
-            answers = host.answers(requests, numbers)
-            pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, answers, strict=True)]
-
-
-def _alike(asked: list[tuple[Trial, Request]]) -> list[list[tuple[Trial, Request]]]:
-    """Group requests that can be computed as one stack."""
-    groups: list[list[tuple[Trial, Request]]] = []
-    for trial, request in asked:
-        group = next((g for g in groups if _stack(g[0][1], request)), None)
-        if group is None:
-            groups.append([(trial, request)])
-        else:
-            group.append((trial, request))
-    return groups
-
-
-def _stack(a: Request, b: Request) -> bool:
-    """Return whether two requests form a stack, if their shared values can be merged."""
-    if isinstance(a, Exchange) and isinstance(b, Exchange):
-        kind = lambda e: (e.function, e.reduce, e.measure, len(e.shared), e.plan.round, e.name, e.uplink)
-        same_cohort = same(a.plan.ids_C, b.plan.ids_C) and np.array_equal(a.plan.weight_C, b.plan.weight_C)
-        return same_cohort and same(kind(a), kind(b))
-    if isinstance(a, Exchange) or isinstance(b, Exchange):
-        return False
-    return type(a) is type(b) and a.name == b.name

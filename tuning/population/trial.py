@@ -6,9 +6,10 @@ answers of all trials. Only one thread runs at a time, so that nothing depends o
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
@@ -22,12 +23,15 @@ from raysim.core.server import Server
 from raysim.engine.measured_sets import TEST, Scores
 from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan, lr_of_round
+from raysim.report.events import Event, Warned
 from raysim.result import Result
+from raysim.rule_fit import warn_of_no_steps, warn_of_unread
 from raysim.runtime.audit.on_host import Audit
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.events import EventLog
-from raysim.runtime.outcome import Outcome
+from raysim.runtime.guarantee import Guarantee
 from raysim.runtime.prepare import Prepared
+from raysim.stored.checkpoint import Checkpoint
 
 from .merging import NotStackable
 
@@ -122,8 +126,7 @@ class TrialFleet:
         raise NotStackable("it writes checkpoints")
 
     def load_rows(self, files: list[Path]) -> None:
-        """Refuse: the stack holds the rows of all trials."""
-        raise NotStackable("it resumes from a checkpoint")
+        """Do nothing: the stack loads the rows of all trials."""
 
     def close(self) -> None:
         """End the thread that waits for an answer."""
@@ -143,11 +146,13 @@ class Trial:
 
     def __init__(self, ready: Prepared, number: int, start: Server, plan: Callable[[int], RoundPlan]) -> None:
         self.number, self.fleet, self._common_plan = number, TrialFleet(), plan
-        self.coordinator = Coordinator(ready, self.fleet, EventLog(lambda event: None))
+        self.coordinator = Coordinator(ready, self.fleet, EventLog(_pass_warning))
         self.coordinator.server = start
-        self.outcome: Outcome | None = None
+        self.diverged = False
         self._clients: Clients | None = None
         self._after: Future[Server] | None = None
+        warn_of_unread(ready.simulation)
+        Guarantee(ready).warn_of_measurements()
 
     @property
     def server(self) -> Server:
@@ -157,7 +162,7 @@ class Trial:
     @property
     def over(self) -> bool:
         """True if this trial has no more rounds, even if others do."""
-        return self.outcome is not None or bool(self.coordinator.ending.reason)
+        return self.diverged or bool(self.coordinator.ending.reason)
 
     def begin_round(self, threads: Executor) -> Request | None:
         """Start the next round; returns its first request to the clients, or None if the round has ended."""
@@ -183,9 +188,12 @@ class Trial:
         assert self._clients is not None
         assert self._after is not None
         after = self._after.result()
+        if not self.server.round and self._clients.passed and not self._clients.stepped:
+            warn_of_no_steps(self.coordinator.simulation, self.coordinator.ready.network.draws)
         verdict = self.coordinator.accept(after, self._clients, seconds)
         if verdict == "diverged":
-            self.outcome = self.coordinator.diverge(self._clients)
+            self.coordinator.diverge(self._clients)
+            self.diverged = True
             return False
         if verdict == "over budget":  # the round before was the last one
             self._clients = None
@@ -199,8 +207,30 @@ class Trial:
         self.fleet.measured = {}
         self.coordinator.evaluated(numbers, self._clients)
 
+    def facts(self) -> dict[str, Any]:
+        """Return what a checkpoint records besides the server."""
+        run = self.coordinator
+        facts = {"rows": list(run.rows), "tally": asdict(run.tally), "measured": run.measured}
+        return facts | {"diverged": self.diverged, "ending": run.ending.reason}
+
+    def restore(self, saved: Checkpoint) -> None:
+        """Continue from a checkpoint with ``facts``."""
+        self.coordinator.record.last = saved
+        self.coordinator.restore()
+        self.coordinator.ending.reason = saved.manifest["ending"]
+        self.diverged = saved.manifest["diverged"]
+
     def result(self) -> Result:
-        """Return the result of the trial."""
-        end = self.outcome or self.coordinator.run(0)
-        simulation = self.coordinator.simulation
-        return Result(simulation, end.status, end.rows, end.server.x_P, None, end.seconds, reason=end.reason)
+        """Return the result of a trial that has ended."""
+        run = self.coordinator
+        if self.diverged:
+            return Result(run.simulation, "diverged", run.rows, self.server.x_P, None, run.tally.seconds)
+        end = run.run(0)
+        return Result(
+            run.simulation, end.status, end.rows, end.server.x_P, None, end.seconds, reason=end.reason
+        )
+
+
+def _pass_warning(event: Event) -> None:
+    if isinstance(event, Warned):
+        warnings.warn(event.text, stacklevel=2)

@@ -30,7 +30,7 @@ import functools
 import json
 import math
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from importlib.metadata import version
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -48,6 +48,9 @@ from raysim.privacy.planned import plans_noise
 from raysim.report.headline import caution
 from raysim.report.written_table import WrittenTable, csv
 from raysim.runtime.events import like_ctrl_c
+from raysim.runtime.job_hardware import Job, choose_hardware
+from raysim.runtime.processes import AS_PLACED, Hardware, Processes, processes
+from raysim.runtime.warning_once import each_warning_once
 from raysim.simulation import Simulation
 from raysim.stored import owner, storage
 from raysim.stored.mirror import working_folder
@@ -55,7 +58,7 @@ from raysim.stored.storage import write
 from raysim.study.variants import require_few, variant
 
 from ..earlier_runs import warn_of_earlier_costs
-from ..processes import Each, processes
+from ..population import grouped
 from ..records import in_common
 from ..run_cache import RunCache
 from . import advice, fits, noise
@@ -174,7 +177,7 @@ class Regimes:
         Raises:
             ConfigError: the experiment's data do not fit the block, or the folder cannot be written.
         """
-        with like_ctrl_c():
+        with like_ctrl_c(), each_warning_once():
             if folder is None:
                 self._run(RunCache(None), tell)
                 return self
@@ -189,11 +192,32 @@ class Regimes:
     def _run(self, cache: RunCache, tell: Callable[[str], object] | None) -> None:
         findings = {label: self._ready(label, s) for label, s in self.variants.items()}
         self.result = RegimesResult(self.name, self.block)
+        hardware = self._choose_hardware(list(findings.values()), tell)
         for label, found in findings.items():
             self.findings[label] = found
-            with processes(found.simulation.placement, tell) as each:
-                self._search(label, found, functools.partial(cache.run_all, each=each), tell)
-                self._judge(found, each)
+            with processes(found.simulation.placement, tell, hardware) as there:
+                self._search(
+                    label, found, functools.partial(cache.run_all, there=there, hardware=hardware), tell
+                )
+                self._judge(found, there, hardware)
+
+    def _choose_hardware(self, findings: list[Finding], tell: Callable[[str], object] | None) -> Hardware:
+        """Return the hardware of all runs, unless variants have placements of their own."""
+        place = findings[0].simulation.placement
+        if any(found.simulation.placement != place for found in findings):
+            return AS_PLACED
+        runs = self.block.steps.log_grid[2] * self.block.seeds
+        return choose_hardware(Job(place, self._first_stacks(findings), runs), tell or (lambda _: None))
+
+    def _first_stacks(self, findings: list[Finding]) -> Iterator[list[Simulation]]:
+        """Yield the stacks with which the search begins at each value, but for their step sizes."""
+        for found in findings:
+            rates = self.block.steps.around(self._first_guess(found.simulation, found.theory))
+            for value in self.block.values:
+                runs = [
+                    self._at(found, value, lr, found.simulation.seed, self.block.max_rounds) for lr in rates
+                ]
+                yield from [[runs[i] for i in group] for group, _ in grouped(runs)] * self.block.seeds
 
     def table(self) -> pd.DataFrame:
         """Return a row per variant and value: best step size, and cost of the target as mean and ``_sd`` over seeds."""
@@ -300,7 +324,7 @@ class Regimes:
         steps = found.shortened.get(value)
         return experiment if steps is None else experiment.replaced({"local.steps": steps})
 
-    def _judge(self, found: Finding, each: Each) -> None:
+    def _judge(self, found: Finding, there: Processes, hardware: Hardware) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
         if len(found.usable_values) >= sizes + 2:
@@ -311,10 +335,10 @@ class Regimes:
         if block.noise and values and block.along != "local_steps":
             lr, rounds, _ = found.best[values[0]]
             seed = found.simulation.seed
-            run = self._at(found, values[0], lr, seed, math.ceil(rounds[0]))
+            run = hardware.placed(self._at(found, values[0], lr, seed, math.ceil(rounds[0])))
             try:
                 largest = min(block.values[-1], NOISE_BATCH) if block.along == "batch_size" else None
-                [(_, found.noise)] = each([functools.partial(noise.along, run, batch_size=largest)])
+                [(_, found.noise)] = there.each([functools.partial(noise.along, run, batch_size=largest)])
             except ConfigError as error:
                 found.no_noise = str(error)
 

@@ -18,11 +18,11 @@ from raysim.stored.owner import Superseded
 
 from ..definition import SweepDefinition
 from ..progress import Watch
-from ..records import Run
+from ..records import Run, status_of
 from ..spaces import label
 from .judging import JUDGED
 from .supervision import Supervisor
-from .trainable import identity, values_of
+from .trial_work import identity, members_of, values_of
 
 Keep = Callable[[Run], None]
 
@@ -117,27 +117,35 @@ class Sink:
         self.refused = ""
 
     def take(self, trial: Any, result: dict[str, Any]) -> None:
-        """Add evaluations of a trial."""
-        if "rows" not in result:
+        """Add evaluations of a trial, and show its warnings and notes."""
+        for text in json.loads(result.get("warnings", "[]")):
+            self.watch.warn(text)
+        for text in json.loads(result.get("notes", "[]")):
+            self.watch.once(text)
+        if members := members_of(self._point(trial)):
+            self.watch.running(
+                self._name(trial), result.get("round", 0) / self.definition.base.rounds, len(members)
+            )
+        if "rows" not in result or members:
             return
         curves = self.curves.setdefault(trial.trial_id, {})
         for seed, rows in json.loads(result["rows"]).items():
             curves[int(seed)] = rows if result["whole"] else curves.get(int(seed), []) + rows
-        for text in json.loads(result["warnings"]):
-            self.watch.once(f"warning: {text}")
         self.watch.running(self._name(trial), result["round"] / self.definition.base.rounds, len(curves))
 
     def end(self, trial: Any) -> None:
         """Keep the runs of a trial that has ended."""
         result = trial.last_result or {}
+        if "runs" in result and not self.refused:
+            self._end_stack(trial, json.loads(result["runs"]))
         if self.refused or "status" not in result:
             return
         if result["status"] == "known":
             self._close(trial)
             return
         if result["status"] == "finished" and result.get(JUDGED) == "[]":
-            self.watch.once(
-                f"warning: The scheduler gets no value of {self.definition.block.metric} before a trial's last round, "
+            self.watch.warn(
+                f"The scheduler gets no value of {self.definition.block.metric} before a trial's last round, "
                 "so it cannot act. Lower evaluate_every or evaluation.every."
             )
         history = json.loads(result["history"])
@@ -157,11 +165,20 @@ class Sink:
             )
         self._close(trial)
 
+    def _end_stack(self, trial: Any, curves: dict[str, list[dict[str, Any]]]) -> None:
+        self._close(trial)
+        seed, seconds = int(self._point(trial)["seeds"]), self._seconds(trial)
+        for number, rows in curves.items():
+            values = self.definition.points[int(number)]
+            self._keep(Run(int(number), seed, values, status_of(rows), rows, seconds / len(curves)))
+
     def continues(self, trial: Any, lost: str) -> None:
         """Say that a trial starts again."""
         if not self.supervisor.stopping:
             start = "its checkpoint" if trial.checkpoint else "round 0"
-            self.watch.say(f"{label(values_of(self._point(trial)))}: {lost}, and continues from {start}")
+            members = members_of(self._point(trial))
+            who = f"a stack of {len(members)} runs" if members else label(values_of(self._point(trial)))
+            self.watch.say(f"{who}: {lost}, and continues from {start}")
 
     def fail(self, trial: Any) -> None:
         """Keep the traceback of a trial that failed."""
@@ -170,6 +187,12 @@ class Sink:
             self.refused = error
             return
         point = self._point(trial)
+        if members := members_of(point):  # alone, each run shows whether the fault is its own
+            self.watch.once(
+                f"{len(members)} experiments run one by one: their stack failed ({error.splitlines()[-1]})."
+            )
+            self._close(trial)
+            return
         for seed in map(int, str(point["seeds"]).split(",")):
             rows = self.curves.get(trial.trial_id, {}).get(seed, [])
             values, number = values_of(point), self._number(trial)

@@ -3,135 +3,45 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import logging
 import math
 import os
 import shutil
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
-import ray
 from ray import tune
 from ray.tune.schedulers import (
     TrialScheduler,
 )
 
-from raysim.core.cores import cores
-from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
-from raysim.runtime.actors import waiting_actors
 from raysim.runtime.actors.transport import carried
-from raysim.runtime.cluster import capacity, driver_node, placement_groups, reserving
+from raysim.runtime.cluster import capacity, driver_node, reserving
+from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.stored import storage
 
 from ..definition import SweepDefinition
 from ..earlier_runs import warn_of_earlier
+from ..population.limits import divided
 from ..progress import Watch
 from ..ranking import number
 from ..records import Run, group_by_trial
 from ..spaces import Range, share
+from ..sweep_work import Key, stacks_of
 from .callbacks import Keep, Recorder, Refusal, Sink, listening
 from .judging import JUDGED, AshaByRound, MedianByRound, objective, scheduler_values, worst
 from .recovery import LastingPBT, recovering
 from .schedulers import PBT, Asha, Median, tenth
 from .supervision import Supervisor
-from .trainable import SweepTrial, identity, values_of
-
-
-def resources(definition: SweepDefinition) -> Any:
-    """Return what a trial reserves: part of this machine, or bundles for its driver, an empty one, and its actors."""
-    place = definition.base.placement
-    if place.actors == 0:
-        return tune.PlacementGroupFactory([{"CPU": float(place.process_cpus), "GPU": definition.block.gpus}])
-    seeds = 1 if definition.apart else len(definition.seeds)
-    return tune.PlacementGroupFactory([{}, *(placement_groups.bundles(place) * seeds)])
-
-
-def joined(definition: SweepDefinition) -> None:
-    """Join the sweep's cluster, or start Ray on this machine.
-
-    Raises:
-        ConfigError: no trial could ever be placed, or Ray does not start.
-    """
-    place = definition.base.placement
-    if not ray.is_initialized() and place.address is None:  # Ray would start with as many as are requested
-        require_room(definition, [{"CPU": float(cores()), "GPU": math.inf}], "this machine")
-    try:
-        placement_groups.connect(place)
-        waiting_actors.release()
-    except (RuntimeError, OSError) as error:  # includes its timeouts
-        raise ConfigError(
-            f"Ray does not start ({' '.join(str(error).split())}). See: raysim doctor"
-        ) from None
-    most = capacity.growth()
-    if most is None:
-        require_room(definition, [dict(node) for node in capacity.nodes()], "the cluster")
-        return
-    needs = f"A trial of this sweep needs {capacity.shown(_bundles(definition))} ({_needs(definition)})"
-    reserving.require_possible(
-        _bundles(definition),
-        lambda _: (
-            f"{needs}. The cluster {most}, but its types of nodes cannot hold that. Use fewer resources."
-        ),
-    )
-
-
-def _bundles(definition: SweepDefinition) -> list[capacity.Bundle]:
-    """The bundles of a trial that reserve something, the largest first."""
-    return sorted(filter(None, resources(definition).bundles), key=lambda bundle: -sum(bundle.values()))
-
-
-def require_room(definition: SweepDefinition, nodes: list[dict[str, float]], where: str) -> None:
-    """Refuse trials that could never be placed, since they would wait forever.
-
-    Args:
-        definition: the sweep.
-        nodes: resources of each node.
-        where: name of the cluster for the message.
-
-    Raises:
-        ConfigError: the message gives the numbers.
-    """
-    bundles = _bundles(definition)
-    for kind in ("GPU", "CPU"):
-        need, have = (sum(b.get(kind, 0.0) for b in some) for some in (bundles, nodes))
-        if need > have + 1e-9:
-            raise ConfigError(
-                f"A trial of this sweep needs {need:g} {kind}s ({_needs(definition)}), but {where} has {have:g}. "
-                f"{_advice(definition.base.placement, kind, have)}"
-            )
-    for bundle in bundles:
-        node = next((n for n in nodes if all(n.get(k, 0) >= v - 1e-9 for k, v in bundle.items())), None)
-        if node is None:
-            raise ConfigError(
-                f"A trial of this sweep needs {len(bundles)} bundles such as {bundle} ({_needs(definition)}), "
-                "and no node has room for the last of them. Use fewer actors, or fewer resources for each."
-            )
-        for kind, amount in bundle.items():
-            node[kind] -= amount
-
-
-def _needs(definition: SweepDefinition) -> str:
-    place = definition.base.placement
-    if not place.actors:
-        return f"placement.threads={place.process_cpus}, sweep.gpus={definition.block.gpus:g}"
-    text = f"{place.actors} actors with cpus_per_actor={place.cpus_per_actor:g}"
-    text += f" and gpus_per_actor={place.gpus_per_actor:g}" if place.gpus_per_actor else ""
-    together = "" if definition.apart else f" for each of {len(definition.seeds)} seeds, which run together"
-    return text + (together if len(definition.seeds) > 1 else "")
-
-
-def _advice(place: Placement, kind: str, have: float) -> str:
-    if not place.actors:
-        return "Use less, or join a larger cluster (placement.address)."
-    if kind == "GPU" and have == 0:
-        return "Leave gpus_per_actor at 0 to run on CPUs, or join a cluster with GPUs (placement.address)."
-    field = "cpus_per_actor" if kind == "CPU" else "gpus_per_actor"
-    return f"Use fewer actors, a smaller {field}, or 0 actors to compute in the trial's own process."
+from .trainable import SweepTrial
+from .trial_room import bundles_of, joined as joined, require_room as require_room, resources as resources
+from .trial_work import identity, values_of
 
 
 def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
@@ -194,7 +104,13 @@ _PENDING = "TUNE_MAX_PENDING_TRIALS_PG"
 
 
 def run(
-    definition: SweepDefinition, folder: Path, kept: list[Run], keep: Keep, watch: Watch, digest: str = ""
+    definition: SweepDefinition,
+    folder: Path,
+    kept: list[Run],
+    keep: Keep,
+    watch: Watch,
+    digest: str = "",
+    hardware: Hardware = AS_PLACED,
 ) -> None:
     """Run the remaining runs of a sweep.
 
@@ -208,6 +124,7 @@ def run(
         keep: called with each run that ends.
         watch: the progress display.
         digest: of the records of the sweep's configurations.
+        hardware: what the runs train on.
 
     Raises:
         ConfigError: the cluster cannot place a trial, or no run measures the metric.
@@ -216,14 +133,21 @@ def run(
     warn_of_earlier(definition, kept)
     if _is_complete(definition, kept):
         return
-    joined(definition)
+    joined(definition, hardware)
     root = folder.resolve()
     if storage.text(root / NAME, RECORDS) not in (None, digest):
         shutil.rmtree(root / NAME)
+    tried = {run.key for run in kept if run.status != "failed"}
+
+    def keep_as_tried(run: Run) -> None:
+        tried.add(run.key)
+        keep(run)
+
     with driver_node.serving() as driver:
+        fit = functools.partial(_fit, definition, root, kept, keep_as_tried, watch, driver, hardware)
         if tune.Tuner.can_restore(str(root / NAME)):
             try:
-                _fit(definition, root, kept, keep, watch, driver)
+                fit([])
             except _NotRestored as error:
                 watch.warn(
                     f"Ray Tune cannot resume from {root / NAME}: {error}. Finished runs are not repeated; others start "
@@ -234,10 +158,40 @@ def run(
                     len(kept) >= definition.total
                 ):  # else the snapshot has trials as ended that were never stored
                     return
+        for units in _passes(definition, kept, tried, hardware, watch):
             shutil.rmtree(root / NAME, ignore_errors=True)
-        (root / NAME).mkdir(exist_ok=True)
-        storage.write(root / NAME / RECORDS, digest)
-        _fit(definition, root, kept, keep, watch, driver)
+            (root / NAME).mkdir(exist_ok=True)
+            storage.write(root / NAME / RECORDS, digest)
+            fit(units)
+
+
+def _passes(
+    definition: SweepDefinition, kept: list[Run], tried: Collection[Key], hardware: Hardware, watch: Watch
+) -> Iterator[list[dict[str, Any]]]:
+    """Yield the trials of one loop of Ray Tune after the other: stacks, and then alone the runs of those that failed.
+
+    ``tried`` are the runs that need no trial; they grow with each loop. A search has no trials in advance.
+    """
+    if not definition.apart:
+        yield _units(definition, _ended(definition, kept))
+        return
+    alone = lambda i, seed: {"trial": i, "seeds": str(seed)} | definition.points[i]
+    if not definition.base.placement.actors:
+        room = capacity.room_for(hardware.bundle(definition.base.placement))
+        stacks = divided(
+            stacks_of(definition, tried, watch.once), min(room, definition.block.concurrent or room)
+        )
+        if any(len(keys) > 1 for keys in stacks):
+            yield [_stack_unit(keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
+    every = [(i, seed) for seed in definition.seeds for i in range(len(definition.points))]
+    if left := [alone(*key) for key in every if key not in tried]:
+        yield left
+
+
+def _stack_unit(keys: Sequence[Key]) -> dict[str, Any]:
+    """A stack as Ray Tune gets it."""
+    first, seed = keys[0]
+    return {"trial": first, "seeds": str(seed), "stack": ",".join(str(i) for i, _ in keys)}
 
 
 def _is_complete(definition: SweepDefinition, kept: list[Run]) -> bool:
@@ -258,13 +212,15 @@ def _fit(
     keep: Keep,
     watch: Watch,
     driver: driver_node.DriverNode,
+    hardware: Hardware,
+    units: list[dict[str, Any]],
 ) -> None:
-    """Run Ray Tune's loop, from its snapshot if there is one."""
+    """Run Ray Tune's loop, from its snapshot if there is one, and else for these trials."""
     seconds = definition.base.placement.wait
-    wait = reserving.Wait(_bundles(definition), seconds, watch.say, "A trial of this sweep")
+    wait = reserving.Wait(bundles_of(definition, hardware), seconds, watch.say, "A trial of this sweep")
     supervisor = Supervisor(wait, definition.block.concurrent)
     sink = Sink(definition, kept, keep, watch, supervisor)
-    made = trainable(definition, kept, driver)
+    made = trainable(definition, kept, driver, hardware)
     path = str(root / NAME)
     restored = tune.Tuner.can_restore(path)
     try:
@@ -278,7 +234,7 @@ def _fit(
             if restored:
                 tune.Tuner.restore(path, made, resume_unfinished=True, restart_errored=True).fit()
             else:
-                _tuner(definition, root, kept, made).fit()
+                _tuner(definition, root, kept, made, units).fit()
     except Exception as error:
         if supervisor.stopping:  # the signal has ended Ray too
             raise KeyboardInterrupt from error
@@ -296,7 +252,10 @@ def _fit(
 
 
 def trainable(
-    definition: SweepDefinition, kept: list[Run] | None = None, driver: driver_node.DriverNode | None = None
+    definition: SweepDefinition,
+    kept: list[Run] | None = None,
+    driver: driver_node.DriverNode | None = None,
+    hardware: Hardware = AS_PLACED,
 ) -> type[tune.Trainable]:
     """Return the trainable for ``tune.Tuner.restore`` with the folder ``tune`` of a sweep.
 
@@ -304,18 +263,24 @@ def trainable(
         definition: the sweep, from ``SweepDefinition.from_yaml`` of its sweep.yaml.
         kept: runs that have ended, which are not repeated.
         driver: the node with that folder and the data; None if every node has them.
+        hardware: what the runs train on.
     """
     ended = {} if definition.revives else _ended(definition, kept or [])
     parameters = {"definition": carried(definition), "ended": ended, "driver": driver}
-    parameters |= {"begun": _begun(definition, kept or []), "working_folder": os.getcwd()}
-    return tune.with_resources(tune.with_parameters(SweepTrial, **parameters), resources(definition))
+    parameters |= {
+        "begun": _begun(definition, kept or []),
+        "working_folder": os.getcwd(),
+        "hardware": hardware,
+    }
+    return tune.with_resources(
+        tune.with_parameters(SweepTrial, **parameters), resources(definition, hardware)
+    )
 
 
 def _units(definition: SweepDefinition, ended: Collection[str]) -> list[dict[str, Any]]:
-    """Configurations as Ray Tune gets them."""
-    together = ",".join(map(str, definition.seeds))
-    seeds = [str(seed) for seed in definition.seeds] if definition.apart else [together]
-    units = [{"trial": i, "seeds": s} | point for s in seeds for i, point in enumerate(definition.points)]
+    """Configurations as a scheduler of Ray Tune gets them."""
+    seeds = ",".join(map(str, definition.seeds))
+    units = [{"trial": i, "seeds": seeds} | point for i, point in enumerate(definition.points)]
     if not isinstance(definition.scheduler, (Asha, Median)):
         return units
     # A trial is stopped only if earlier ones were better, so a grid in rising order would run nearly to its end.
@@ -337,12 +302,16 @@ def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
 
 
 def _tuner(
-    definition: SweepDefinition, root: Path, kept: list[Run], made: type[tune.Trainable]
+    definition: SweepDefinition,
+    root: Path,
+    kept: list[Run],
+    made: type[tune.Trainable],
+    units: list[dict[str, Any]],
 ) -> tune.Tuner:
     """A new tuner of a trainable."""
     if definition.points:
         search, samples = None, 1
-        point = tune.grid_search(_units(definition, _ended(definition, kept)))
+        point = tune.grid_search(units)
     else:
         search, samples = _search(definition, kept)
         point = {"trial": -1, "seeds": ",".join(map(str, definition.seeds))}

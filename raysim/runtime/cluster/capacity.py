@@ -48,6 +48,10 @@ class Growth:
         added = [node for node, number in best for _ in range(int(min(number, len(bundles))))]
         return holds([self.head, *added[: int(min(self.most, len(bundles)))]], bundles)
 
+    def room_for(self, bundle: Bundle) -> float:
+        """Return how many such bundles the cluster holds at its largest."""
+        return self._sum(lambda node: each(bundle, node))
+
     def _sum(self, of: Callable[[dict[str, float]], float]) -> float:
         """The largest sum of ``of`` over the allowed number of nodes."""
         total, left = float(of(self.head)), self.most
@@ -143,6 +147,12 @@ def _kuberay_scales() -> bool:
 def each(bundle: Bundle, node: dict[str, float]) -> int:
     """Return how many such bundles an otherwise empty node holds."""
     return min(math.floor(max(0, node.get(k, 0)) / v + 1e-6) for k, v in bundle.items() if v > 0)
+
+
+def room_for(bundle: Bundle) -> float:
+    """Return how many such bundles the cluster holds, with the machines that it may add."""
+    most = growth()
+    return max(sum(each(bundle, node) for node in nodes()), most.room_for(bundle) if most else 0)
 
 
 def holds(nodes: list[dict[str, float]], bundles: list[Bundle]) -> bool:

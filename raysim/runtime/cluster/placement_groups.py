@@ -244,19 +244,29 @@ def process_bundle(placement: Placement) -> capacity.Bundle:
     return {"CPU": placement.process_cpus, **({"GPU": 1} if placement.device == "cuda" else {})}
 
 
-def reserve_process(placement: Placement, place: Path | str | None, tell: reserving.Tell) -> PlacementGroup:
+def node_for(place: Path | str | None) -> str | None:
+    """Return the id of the node that has a folder, which is this one; None if any node can write it."""
+    return ray.get_runtime_context().get_node_id() if isinstance(place, Path) else None
+
+
+def reserve_process(
+    placement: Placement,
+    place: Path | str | None,
+    tell: reserving.Tell,
+    bundle: capacity.Bundle | None = None,
+) -> PlacementGroup:
     """Reserve room for a run without client actors: its threads, and a GPU if it asks for one.
 
     Args:
         placement: the resources that the run needs.
         place: the run's folder; a path binds the run to this node.
         tell: called with progress messages.
+        bundle: what to reserve instead.
 
     Raises:
         ConfigError: the cluster can never provide it, or nothing became free in time.
     """
-    needs = process_bundle(placement)
-    here = ray.get_runtime_context().get_node_id() if isinstance(place, Path) else None
+    needs, here = bundle or process_bundle(placement), node_for(place)
 
     def refuse(growth: str) -> str:
         nodes = capacity.nodes(here)

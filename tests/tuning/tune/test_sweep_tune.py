@@ -23,7 +23,7 @@ def swept(ray_session, tmp_path_factory):
     over = {LR: [*SOUND, 1e38, 2.0]}
     lines = []
     found = tuning.sweep(
-        experiment, over, seeds=2, how="tune", concurrent=1, folder=root / "s", tell=lines.append
+        experiment, over, seeds=2, how="tune", chunk=1, concurrent=1, folder=root / "s", tell=lines.append
     )
     return found, root, lines
 

@@ -1,0 +1,294 @@
+"""Choose the hardware of a job of many runs: a sweep, a study, or a search of regimes.
+
+The choice is made once, from all of the work, so that runs which are compared train on the same kind of device.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import math
+import sys
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Literal, NamedTuple
+
+import torch
+
+from raysim import spec
+from raysim.core import portable
+from raysim.core.cores import cores
+from raysim.core.equality import same
+from raysim.core.placement import Placement
+from raysim.engine import gpu_memory
+from raysim.engine.agreement import failure_on
+from raysim.engine.gpu_choice import CORES, worth_gpu
+from raysim.engine.stack_sizes import ROOM
+from raysim.engine.threads import threads
+from raysim.files.file_systems import reason
+from raysim.report.events import Event, Ready
+from raysim.report.units import counted
+from raysim.runtime.device import _occupied, _own_code, gpus_around, own_gpu
+from raysim.runtime.prepare import Prepared, prepare
+from raysim.runtime.processes import AS_PLACED, Hardware, on_workers, processes
+from raysim.runtime.reuse import Reuse
+from raysim.simulation import Simulation
+
+MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only while it waits for their launches
+MOST_KINDS = 32  # kinds of runs that are looked at
+MEASURED = 4096  # examples whose activations a process must have room for, to evaluate
+
+Tell = Callable[[str], object]
+
+
+@dataclass(frozen=True)
+class Job:
+    """Work of many runs.
+
+    Args:
+        placement: that of every run.
+        stacks: all runs, in the groups that train together. They are read only if there is a GPU.
+        runs: the most runs that can train at once.
+        route: "ray" if the runs need Ray, "process" if they must stay in this process, else "either".
+        share: GPUs that the user gives each process; None to choose.
+        began_on: the device of runs that have ended, "cpu" or "cuda"; "" if there are none.
+        seeds: how many stacks a process holds at once.
+        folder: where the runs write themselves, if they do. A path binds them to this node.
+    """
+
+    placement: Placement
+    stacks: Iterable[Sequence[Simulation]]
+    runs: int
+    route: Literal["either", "ray", "process"] = "either"
+    share: float | None = None
+    began_on: str = ""
+    seeds: int = 1
+    folder: Path | str | None = None
+
+
+class _Gpus(NamedTuple):
+    """The GPUs that a job can use, and the fewest cores for each on any node."""
+
+    number: int
+    cores_each: float = 1.0
+
+
+class _Kind(NamedTuple):
+    """An experiment that stands for all of the same sizes and code, and the number of runs in its stack."""
+
+    simulation: Simulation
+    stacked: int
+
+
+class _Fit(NamedTuple):
+    """What a GPU has shown: why the runs should avoid it, if so, and how many of their processes it holds."""
+
+    obstacle: str = ""
+    processes: int = 1
+
+
+def choose_hardware(job: Job, tell: Tell) -> Hardware:
+    """Return the hardware for all runs of a job, and say what it is if there are GPUs."""
+    place = job.placement
+    is_asked = place.device == "cuda" or bool(job.share)
+    if place.actors or place.device == "cpu" or (portable.ACTIVE and not is_asked):
+        return AS_PLACED
+    gpus = _find_gpus(job)
+    if isinstance(job.folder, Path) and on_workers(place) and gpus_around() > gpus.number:
+        tell("The runs cannot use the GPUs of other machines. For that, give the folder as a URL.")
+    if job.share or not gpus.number:  # Ray may start machines for it, or refuses it
+        return _as_asked(job, gpus, tell) if is_asked else AS_PLACED
+    stacks = list(job.stacks)
+    kinds, total = _kinds_of(stacks), sum(map(len, stacks))
+    with Reuse().active():
+        if not (is_asked or job.began_on == "cuda" or _is_worth_gpus(kinds, total)):
+            tell("The runs train on the CPU: they have too little work for a GPU.")
+            return AS_PLACED
+        if job.began_on == "cpu" and not is_asked:
+            return _on_cpus("earlier runs trained on CPUs", tell)
+        return _on_gpus(job, gpus, kinds, math.ceil(job.runs * len(stacks) / total), tell)
+
+
+def advice_in(event: Event) -> list[str]:
+    """Return the advice in an event of one of a job's runs, but for that on more GPUs, which the job divides itself."""
+    is_advice = isinstance(event, Ready) and not event.device.startswith("on the GPU")
+    return event["advice"] if is_advice else []
+
+
+# ---- the GPUs ----------------------------------------------------------------------------------------------------
+
+
+def _find_gpus(job: Job) -> _Gpus:
+    """Return the GPUs that are there now. Machines that a cluster could add cost money, so they must be asked for."""
+    if not on_workers(job.placement):
+        ray = sys.modules.get("ray")
+        is_joined = ray is not None and ray.is_initialized()
+        # In the user's own task or trial, other GPUs belong to other work.
+        is_worker = ray is not None and is_joined and ray.get_runtime_context().worker.mode == ray.WORKER_MODE
+        if job.route == "process" or (job.route == "either" and (is_worker or not own_gpu())):
+            return _Gpus(int(own_gpu()))
+        if not is_joined:
+            number = torch.cuda.device_count() if own_gpu() else 0
+            return _Gpus(number, cores() / number) if number else _Gpus(0)
+    from raysim.runtime.cluster import capacity, placement_groups  # import Ray
+
+    placement_groups.connect(job.placement)
+    nodes = capacity.nodes(placement_groups.node_for(job.folder))
+    nodes = [node for node in nodes if node.get("GPU") and node.get("CPU")]
+    if not nodes:
+        return _Gpus(int(not _needs_ray(job)))
+    return _Gpus(int(sum(node["GPU"] for node in nodes)), min(node["CPU"] / node["GPU"] for node in nodes))
+
+
+def _needs_ray(job: Job) -> bool:
+    return job.route == "ray" or on_workers(job.placement)
+
+
+def _as_asked(job: Job, gpus: _Gpus, tell: Tell) -> Hardware:
+    """Return the share of a GPU that the user has set, or else a whole one."""
+    if job.route == "process":
+        return _in_this_process(tell) if gpus.number else Hardware("cuda")
+    if not (job.share or _needs_ray(job)):
+        return AS_PLACED  # the runs say why there is no GPU
+    return _on_ray(job, gpus, job.share or 1.0, tell)
+
+
+def _on_gpus(job: Job, gpus: _Gpus, kinds: list[_Kind], stacks: int, tell: Tell) -> Hardware:
+    """Return the hardware of a job that is worth GPUs, unless one shows that its runs should avoid it."""
+    is_asked = job.placement.device == "cuda"
+    examine = functools.partial(_examine, kinds, job.seeds)
+    if _needs_ray(job) or min(gpus.number, job.runs) > 1:
+        try:
+            with processes(job.placement, tell, _sharing(gpus, 1.0), job.folder) as there:
+                [(_, fit)] = there.each([examine])
+        except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
+            if not _needs_ray(job):
+                tell(f"The runs cannot train in other processes: {reason(error)}.")
+            elif is_asked:
+                raise
+            else:
+                return _on_cpus(reason(error), tell)
+        else:
+            if fit.obstacle:
+                return _on_cpus(fit.obstacle, tell)
+            # Ray fills one GPU before the next, so there must be work for every share.
+            wanted = min(math.ceil(stacks / gpus.number), job.runs // gpus.number)
+            by_cores = int(gpus.cores_each / job.placement.process_cpus)
+            return _on_ray(job, gpus, 1 / max(1, min(wanted, by_cores, fit.processes, MOST_SHARING)), tell)
+    obstacle = "" if is_asked else examine().obstacle
+    return _on_cpus(obstacle, tell) if obstacle else _in_this_process(tell)
+
+
+def _sharing(gpus: _Gpus, share: float) -> Hardware:
+    """Return a share of a GPU with so few CPUs that no GPU is idle for lack of them. Ray counts four decimals."""
+    cut = lambda amount: max(1, math.floor(amount * 10_000)) / 10_000
+    return Hardware("cuda", cut(share), cut(min(1.0, gpus.cores_each * share)))
+
+
+def _on_ray(job: Job, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
+    sharing = max(1, math.floor(1 / share + 1e-3))
+    used = min(gpus.number, math.ceil(job.runs * max(1.0, share) / sharing))
+    where = counted(used, "GPU") if used else "GPUs"
+    where += f" of {gpus.number}" if used < gpus.number else ""
+    tell(f"The runs train on {where}, in processes with {share:.2g} GPU each.")
+    return _sharing(gpus, share)
+
+
+def _in_this_process(tell: Tell) -> Hardware:
+    number = torch.cuda.device_count()
+    which = f"one of {number} GPUs" if number > 1 else "the GPU"
+    tell(f"The runs train on {which} ({torch.cuda.get_device_name()}), in this process.")
+    return Hardware("cuda")
+
+
+def _on_cpus(why: str, tell: Tell) -> Hardware:
+    tell(
+        f"The runs train on the CPU, and no GPU is used: {why.rstrip('.')}. Set placement.device=cuda to use GPUs."
+    )
+    return Hardware("cpu")
+
+
+# ---- the work ----------------------------------------------------------------------------------------------------
+
+
+def _kinds_of(stacks: Sequence[Sequence[Simulation]]) -> list[_Kind]:
+    """Return a stack of each size of work and each set of the user's parts; of very many, an even sample."""
+    keys: list[Any] = []
+    kinds: list[_Kind] = []
+    for stack in stacks:
+        sim, local = stack[0], stack[0].local
+        sizes = len(stack), sim.cohort, local.steps, local.epochs, local.batch_size, local.accumulate
+        own = [part.where for part in spec.own_parts(sim)]
+        key = sizes, own, type(sim.rule), sim.execution, sim.model, sim.loss, sim.partition, sim.data
+        if not any(same(key, other) for other in keys[-MOST_KINDS:]):
+            keys.append(key)
+            kinds.append(_Kind(sim, len(stack)))
+    return kinds[:: math.ceil(len(kinds) / MOST_KINDS)]
+
+
+def _prepare_each(kinds: list[_Kind]) -> Iterator[tuple[Prepared, int]]:
+    """Yield each kind that can be prepared, with the runs in its stack. The runs themselves report errors."""
+    for simulation, stacked in kinds:
+        try:
+            ready = prepare(simulation)
+        except Exception:
+            continue
+        yield ready, stacked
+
+
+@contextlib.contextmanager
+def _quietly(kinds: list[_Kind]) -> Iterator[None]:
+    """The runs give the same warnings again."""
+    with warnings.catch_warnings(), threads(kinds[0].simulation.placement.threads):
+        warnings.simplefilter("ignore")
+        yield
+
+
+def _is_worth_gpus(kinds: list[_Kind], total: int) -> bool:
+    """Return whether any stack is worth a GPU, or any runs that would otherwise train side by side on its cores."""
+
+    def is_worth(ready: Prepared, stacked: int) -> bool:
+        sim, clients = ready.simulation, ready.cohort * max(stacked, min(total, CORES))
+        is_alone = ready.device == "cuda" or bool(ready.unused)
+        return is_alone or worth_gpu(
+            ready.network, ready.setup.dataset, ready.shards, sim.local, clients, sim.execution
+        )
+
+    with _quietly(kinds):
+        return any(is_worth(*each) for each in _prepare_each(kinds))
+
+
+def _examine(kinds: list[_Kind], seeds: int) -> _Fit:
+    """Try the runs on the GPU of this process."""
+    if not own_gpu():
+        return _Fit(gpu_memory.why_none())
+    largest = 0.0
+    with _quietly(kinds), Reuse().active():
+        for ready, stacked in _prepare_each(kinds):
+            if obstacle := _obstacle(ready):
+                return _Fit(obstacle)
+            largest = max(largest, seeds * _bytes_of(ready, stacked))
+    memory = torch.cuda.get_device_properties(torch.cuda.current_device()).total_memory
+    return _Fit(processes=int(memory / (gpu_memory.CONTEXT + largest)))
+
+
+def _obstacle(ready: Prepared) -> str:
+    """Return why a run would avoid the GPU even if it had enough work; "" if it would not."""
+    if ready.device == "cuda":
+        return ""
+    setup = ready.setup
+    why = _own_code(ready.simulation) or _occupied()
+    return why or failure_on("cuda", setup.module, ready.network, setup.dataset, ready.shards)
+
+
+def _bytes_of(ready: Prepared, stacked: int) -> float:
+    """Return the memory with which a GPU holds the data, and trains a stack's whole round at once."""
+    if ready.network.facts.uncalled:  # only the user's function knows
+        return math.inf
+    sizes, rows = ready.sizes, stacked * ready.cohort
+    # Four bytes each, for the output, what its layer saves, and its gradient.
+    activations = 12 * ready.network.activations() * max(rows * ready.batch, MEASURED)
+    kept = stacked * ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
+    return 2 * sizes.data + (sizes.frozen + rows * sizes.training_client + activations + kept) / ROOM

@@ -1,0 +1,34 @@
+"""Shows each warning of a job's many runs once."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Callable, Iterator
+from typing import Any
+
+
+@contextlib.contextmanager
+def each_warning_once(show: Callable[[str], object] | None = None) -> Iterator[None]:
+    """Within the context, drop warnings for users whose text has been shown. The user's filters still apply.
+
+    Args:
+        show: called with each new text, in place of Python's own display.
+    """
+    usual, seen = warnings.showwarning, set()
+
+    def show_if_new(message: Any, category: type[Warning], *where: Any, **more: Any) -> None:
+        text, is_for_users = str(message), issubclass(category, UserWarning)
+        if is_for_users and text in seen:
+            return
+        seen.add(text)
+        if is_for_users and show:
+            show(text)
+        else:
+            usual(message, category, *where, **more)
+
+    warnings.showwarning = show_if_new
+    try:
+        yield
+    finally:
+        warnings.showwarning = usual

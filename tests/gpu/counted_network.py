@@ -1,0 +1,25 @@
+"""A network that shows which GPUs work for it. Workers import this file, so it imports little."""
+
+import os
+import sys
+import threading
+import time
+from pathlib import Path
+
+from torch import nn
+
+
+def network(folder=""):
+    """In a worker, a file named after its GPU appears in the folder once work has been launched there."""
+    # By name, since the digest of this code would include the counts.
+    launches = lambda: sys.modules["tests.rehearsal.state"].GPU.counts.launches
+
+    def watch(before):
+        while launches() == before:
+            time.sleep(0.05)
+        Path(folder, gpu).touch()
+
+    if folder and (gpu := os.getenv("CUDA_VISIBLE_DEVICES")):
+        threading.Thread(target=watch, args=(launches(),), daemon=True).start()
+    layers = nn.Linear(64, 256), nn.ReLU(), nn.Linear(256, 256), nn.ReLU(), nn.Linear(256, 10)
+    return nn.Sequential(nn.Flatten(), *layers)

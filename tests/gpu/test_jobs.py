@@ -1,0 +1,199 @@
+"""Sweeps, studies and searches of regimes choose their GPUs once, from all of their work."""
+
+import dataclasses
+import threading
+
+import numpy as np
+import pytest
+import ray
+import torch
+from raysim.tuning.regimes.regimes_config import read
+from raysim.tuning.sweep_folder import Folder
+
+import raysim as rs
+from raysim.runtime.job_hardware import Job, choose_hardware
+from tests import rehearsal
+from tests.gpu.both import CPU, run
+from tests.gpu.counted_network import network
+from tests.gpu.test_actors import shared_modules
+from tests.rehearsal.state import GPU
+
+pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("gpu", "blank_figures")]
+LR = "local.optimizer.lr"
+RATES = [0.02, 0.05, 0.1, 0.2]
+
+
+def modest(model=None, **changes):
+    """Alone it has a third of the work that a GPU needs."""
+    local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=128)
+    fields = {"data": rs.data.Digits(), "partition": rs.partitions.IID(8), "local": local, "rounds": 2}
+    return rs.Simulation(**(fields | changes), model=model or rs.models.MLP(hidden=(256, 256)))
+
+
+def swept(experiment, rates=RATES, folder=None, **options):
+    lines = []
+    found = rs.tuning.sweep(experiment, {LR: rates}, folder=folder, tell=lines.append, **options)
+    assert not found.failed, found.failed[0].error
+    return found, lines
+
+
+def devices(found):
+    return {each.device for each in found.runs}
+
+
+def require_cpu_numbers(found, experiment):
+    for each in found.runs:
+        alone = experiment.replaced(each.values, placement=CPU).run(None).metrics
+        np.testing.assert_allclose([row["loss"] for row in each.rows], alone["loss"][: len(each.rows)], 1e-4)
+
+
+def test_a_sweep_is_worth_the_gpu_although_its_trials_are_not(gpu):
+    assert "CPU" in run(modest(), rs.Placement())[1].device
+    counts = gpu.count_again()
+    found, lines = swept(modest())
+    assert lines[0] == "The runs train on the GPU (Rehearsal GPU), in this process."
+    assert devices(found) == {"cuda"}
+    assert counts.launches > 50
+    require_cpu_numbers(found, modest())
+
+
+@pytest.mark.parametrize(
+    ("experiment", "options", "said"),
+    [
+        (modest(rs.models.Linear()), {}, "too little work"),
+        (modest(), {"gpus": 0}, "sweep.gpus is 0"),
+        (modest(placement=CPU), {}, "trained as one stack"),
+    ],
+)
+def test_sweeps_that_stay_on_the_cpu(gpu, experiment, options, said):
+    counts = gpu.count_again()
+    found, lines = swept(experiment, **options)
+    assert said in lines[0]
+    assert (devices(found), counts.launches) == ({"cpu"}, 0)
+
+
+def test_a_sweep_says_once_why_it_leaves_the_gpu(gpu):
+    gpu.others = gpu.memory - (1 << 30)
+    found, lines = swept(modest(), chunk=1)
+    assert [line for line in lines if "GPU" in line] == lines[:1]
+    assert "are free. Set placement.device=cuda" in lines[0]
+    assert devices(found) == {"cpu"}
+
+
+def test_a_sweep_that_grows_stays_on_its_device(tmp_path):
+    swept(modest(), folder=tmp_path / "a")
+    assert devices(swept(modest(), [RATES[0], 0.3], tmp_path / "a", resume=True)[0]) == {"cuda"}
+    swept(modest(), RATES[:1], tmp_path / "b")
+    found, lines = swept(modest(), RATES, tmp_path / "b", resume=True)
+    assert devices(found) == {"cpu"}
+    assert "earlier runs trained on CPUs" in lines[0]
+
+
+def test_in_a_sweep_of_an_earlier_release_each_run_still_chooses(gpu, tmp_path, monkeypatch):
+    """Its folder says gpus: 0, which did not mean CPUs."""
+    large = modest(rs.models.MLP(hidden=(512, 512)), rounds=1)
+    with monkeypatch.context() as patch:
+        append = Folder.append
+        patch.setattr(Folder, "append", lambda self, each: append(self, dataclasses.replace(each, device="")))
+        swept(large, RATES[:1], tmp_path / "s", gpus=0)
+    counts = gpu.count_again()
+    rs.tuning.Sweep.read(tmp_path / "s", ["sweep.seeds=2"]).run(resume=True)
+    assert counts.launches > 50
+
+
+class TestOnTwoGpusAndOneCore:
+    @pytest.fixture(scope="class", autouse=True)
+    @classmethod
+    def cluster(cls):
+        if not GPU.count:
+            pytest.skip("needs the rehearsal")
+        options = {"log_to_driver": False, "include_dashboard": False, "object_store_memory": 200_000_000}
+        variables = shared_modules() | {rehearsal.GPUS: "2"}
+        ray.init(address="local", num_cpus=1, num_gpus=2, runtime_env={"env_vars": variables}, **options)
+        yield
+        ray.shutdown()
+
+    @pytest.fixture
+    def counted(self, tmp_path):
+        """An experiment, and the GPUs that have worked for it."""
+        (folder := tmp_path / "gpus").mkdir()
+        model = {"name": "tests.gpu.counted_network:network", "folder": str(folder)}
+        return modest().replaced({"model": model}), lambda: {file.name for file in folder.iterdir()}
+
+    @pytest.mark.sample(1, of="jobs on several GPUs")
+    @pytest.mark.parametrize(
+        "options", [{}, {"scheduler": "asha"}, {"gpus": 1}], ids=["grid", "asha", "whole"]
+    )
+    def test_a_sweep_uses_all(self, counted, options):
+        experiment, worked = counted
+        found, lines = swept(experiment, **options)
+        assert lines[0] == "The runs train on 2 GPUs, in processes with 1 GPU each."
+        assert worked() == {"0", "1"}
+        assert any("2 experiments trained as one stack" in line for line in lines) == (
+            "scheduler" not in options
+        )
+        require_cpu_numbers(found, experiment)
+
+    @pytest.mark.sample(1, of="jobs on several GPUs")
+    def test_a_study_uses_all(self, counted, tmp_path):
+        (experiment, worked), lines = counted, []
+        variants = {"slow": experiment, "fast": experiment.replaced({LR: 0.3})}
+        study = rs.Study("two", variants, seeds=2).run(tmp_path / "two", tell=lines.append)
+        assert lines[0].startswith("The runs train on 2 GPUs")
+        assert worked() == {"0", "1"}
+        for label, variant in variants.items():
+            for seed, table in enumerate(study.runs[label]):
+                alone = variant.replaced(seed=seed, placement=CPU).run(None).metrics
+                np.testing.assert_allclose(table["loss"], alone["loss"], 1e-4)
+        again = rs.Study("two", variants, seeds=2).run(tmp_path / "two", tell=lines.append)
+        assert again.table()["loss"].equals(study.table()["loss"])
+        assert len(lines) == 1 + 4 + 4
+
+    @pytest.mark.sample(1, of="jobs on several GPUs")
+    def test_regimes_use_all(self, counted):
+        (experiment, worked), lines = counted, []
+        block = {"values": [120, 128], "target": 2.25, "seeds": 1, "max_rounds": 4, "noise": False}
+        probe = lambda each: rs.tuning.Regimes(
+            read(block | {"steps": {"log_grid": [0.5, 2, 3]}}), {"it": each}
+        )
+        there = probe(experiment.replaced({LR: 0.5})).run(lines.append).table()
+        assert lines[0].startswith("The runs train on 2 GPUs")
+        assert worked() == {"0", "1"}
+        here = probe(experiment.replaced({LR: 0.5}, placement=CPU)).run().table()
+        assert here["rounds"].notna().all()
+        np.testing.assert_allclose(there[["lr", "rounds"]], here[["lr", "rounds"]], 1e-2)
+
+    def test_an_experiment_that_cannot_be_pickled_stays_in_this_process(self):
+        lock = threading.Lock()
+
+        def locked():
+            with lock:
+                return network()
+
+        found, lines = swept(modest(locked))
+        assert lines[0].startswith("The runs cannot train in other processes")
+        assert devices(found) == {"cuda"}
+
+
+@pytest.mark.parametrize(
+    ("gigabytes", "cores", "runs", "share"),
+    [
+        (24, 16, 24, 0.25),
+        (24, 4, 24, 0.5),
+        (24, 16, 5, 0.5),
+        (24, 16, 3, 1),
+        (1.5, 16, 24, 0.5),
+        (1.2, 16, 24, 1),
+    ],
+)
+def test_trials_share_a_gpu_as_far_as_memory_cores_and_work_allow(
+    gpu, monkeypatch, gigabytes, cores, runs, share
+):
+    """On two GPUs. This process stands in for the one that tries the runs."""
+    from raysim.runtime import job_hardware, processes
+
+    gpu.count, gpu.memory, torch.cuda._cached_device_count = 2, int(gigabytes * (1 << 30)), None
+    monkeypatch.setattr(job_hardware, "cores", lambda: cores)
+    monkeypatch.setattr(job_hardware, "processes", lambda place, *_: processes.processes(place, None))
+    hardware = choose_hardware(Job(rs.Placement(), [[modest()]] * runs, runs), lambda _: None)
+    assert (hardware.device, hardware.share, hardware.cpus) == ("cuda", share, 1)

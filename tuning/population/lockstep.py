@@ -1,0 +1,178 @@
+"""The trials of one stack, which advance round by round together, and share a checkpoint."""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import torch
+
+from raysim.channel.exchange import Exchange
+from raysim.core.equality import same
+from raysim.core.server import Server
+from raysim.engine import global_generators
+from raysim.engine.measured_sets import TEST, VALIDATION, named_sets
+from raysim.engine.round_plan import RoundPlan
+from raysim.engine.torch_defaults import torch_defaults
+from raysim.network.shared_state import NeedsPlainCopies
+from raysim.runtime.actors.local_fleet import pooled
+from raysim.runtime.audit.on_host import find_fault
+from raysim.runtime.audit.schedule import Auditor
+from raysim.runtime.prepare import Prepared
+from raysim.simulation import Simulation
+from raysim.stored import checkpoint
+from raysim.stored.manifest import CheckpointError
+
+from .merging import NotStackable
+from .stack import StackedHost
+from .trial import Request, Trial
+
+
+class Lockstep:
+    """Trials that train as one stack. Their initial model is evaluated at once.
+
+    Args:
+        ready: the first trial's experiment.
+        simulations: experiments that differ only in numbers.
+        block: rows in a block.
+        plan: returns the cohort of a round.
+
+    Attributes:
+        round: the number of rounds so far.
+
+    Raises:
+        NotStackable: the trials cannot train together. Its methods may find that out too.
+    """
+
+    def __init__(
+        self, ready: Prepared, simulations: Sequence[Simulation], block: int, plan: Callable[[int], RoundPlan]
+    ) -> None:
+        self._host = StackedHost(ready.setup, ready.device, [s.local.optimizer for s in simulations], block)
+        if not self._host.host.form.stacks:
+            raise NotStackable("its network trains one client after the other on this device")
+        self._ready, start = replace(ready, block=block), Server(ready.initial())
+        self.trials = [
+            Trial(replace(self._ready, simulation=s), i, start, plan) for i, s in enumerate(simulations)
+        ]
+        self.round = 0
+        self._has_own_code = global_generators.has_own_code(list(simulations))
+        self._auditor = Auditor(self._ready, len(self.trials))
+        self._audit(self.trials)
+        self._evaluate(self.trials)
+
+    @property
+    def over(self) -> bool:
+        """True if no trial has rounds left."""
+        return self.round >= self._ready.simulation.rounds or all(trial.over for trial in self.trials)
+
+    @torch_defaults()
+    def advance(self, rounds: int, watch: Callable[[float], object] | None = None) -> None:
+        """Run at most so many rounds; ``watch`` is called after each with the share of all that are done."""
+        until, undrawn = self.round + rounds, global_generators.state()
+        torch_threads = torch.get_num_threads()  # a per-thread setting
+        with ThreadPoolExecutor(len(self.trials), "trial", torch.set_num_threads, (torch_threads,)) as pool:
+            try:
+                while self.round < until and not self.over:
+                    live, begin = [t for t in self.trials if not t.over], time.perf_counter()
+                    _run_round(self._host, live, pool)
+                    if self._has_own_code and global_generators.state() != undrawn:
+                        raise NotStackable(
+                            "a part draws from a global random generator, which each run seeds"
+                        )
+                    seconds = (time.perf_counter() - begin) / len(live)
+                    due = [t for t in live if t.end_round(seconds)]
+                    self._audit(live)
+                    self._evaluate(due)
+                    self.round += 1
+                    if watch:
+                        watch(self.round / self._ready.simulation.rounds)
+            except BaseException:
+                for trial in self.trials:  # the pool waits for their threads
+                    trial.fleet.close()
+                raise
+
+    def save(self, root: Path) -> None:
+        """Write a checkpoint for each trial into a folder. The first has the rows of all trials' clients."""
+        save_rows = lambda folder: checkpoint.save_rows(self._host.rows, folder / "rows-0.safetensors")
+        for trial in self.trials:
+            place = root / str(trial.number)
+            place.mkdir()
+            facts = trial.facts() | {"stack": [self.round, len(self.trials)]}
+            checkpoint.save(place, trial.server, (lambda _: 0) if trial.number else save_rows, facts)
+
+    @torch_defaults()
+    def load(self, root: Path, round: int) -> None:
+        """Continue from the checkpoints that ``save`` wrote after this round.
+
+        Raises:
+            CheckpointError: some are damaged, or of another round.
+        """
+        for trial in self.trials:
+            saved = checkpoint.latest(root / str(trial.number))
+            if saved is None or saved.manifest.get("stack") != [round, len(self.trials)]:
+                raise CheckpointError(f"{root} holds no complete checkpoint of this stack.")
+            if not trial.number:
+                checkpoint.load_rows(
+                    self._host.rows, saved.rows(), self._ready.shards.number * len(self.trials)
+                )
+            trial.restore(saved)
+        self.round = round
+
+    def _evaluate(self, trials: list[Trial]) -> None:
+        if not trials:
+            return
+        x_TP = torch.stack([t.server.x_P for t in trials])
+        held = [VALIDATION] if VALIDATION in self._ready.shards.held else []
+        parts = (TEST, *held, *named_sets(self._ready.setup.dataset))
+        sums = {part: self._host.evaluate_all(x_TP, part) for part in parts}
+        for i, trial in enumerate(trials):
+            trial.evaluated({part: pooled(sums[part][i]) for part in parts})
+
+    def _audit(self, trials: list[Trial]) -> None:
+        """Audit the model of one of the trials that have come furthest, if that is due."""
+        server = max((trial.server for trial in trials), key=lambda server: server.round)
+        look = functools.partial(find_fault, self._host.host)
+        try:
+            self._auditor.check(server, look, all(trial.over for trial in trials))
+        except NeedsPlainCopies as error:
+            raise NotStackable(f"an audit has failed ({error.state.plain.rstrip('.')})") from None
+
+
+def _run_round(host: StackedHost, live: list[Trial], pool: Executor) -> None:
+    """Run a round of every trial, computing requests of the same kind together."""
+    pending = [(trial, trial.begin_round(pool)) for trial in live]
+    while groups := _alike([(trial, request) for trial, request in pending if request is not None]):
+        pending = []
+        for group in groups:
+            requests = [request for _, request in group]
+            numbers = [trial.number for trial, _ in group]
+            answers = host.answers(requests, numbers)
+            pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, answers, strict=True)]
+
+
+def _alike(asked: list[tuple[Trial, Request]]) -> list[list[tuple[Trial, Request]]]:
+    """Group requests that can be computed as one stack."""
+    groups: list[list[tuple[Trial, Request]]] = []
+    for trial, request in asked:
+        group = next((g for g in groups if _stack(g[0][1], request)), None)
+        if group is None:
+            groups.append([(trial, request)])
+        else:
+            group.append((trial, request))
+    return groups
+
+
+def _stack(a: Request, b: Request) -> bool:
+    """Return whether two requests form a stack, if their shared values can be merged."""
+    if isinstance(a, Exchange) and isinstance(b, Exchange):
+        kind = lambda e: (e.function, e.reduce, e.measure, len(e.shared), e.plan.round, e.name, e.uplink)
+        same_cohort = same(a.plan.ids_C, b.plan.ids_C) and np.array_equal(a.plan.weight_C, b.plan.weight_C)
+        return same_cohort and same(kind(a), kind(b))
+    if isinstance(a, Exchange) or isinstance(b, Exchange):
+        return False
+    return type(a) is type(b) and a.name == b.name

@@ -1,0 +1,74 @@
+"""What the two kinds of trial have in common: their point, their process, and the file beside their checkpoints."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from raysim.core.plugin import ConfigError
+from raysim.runtime.cluster.driver_node import DriverNode
+from raysim.runtime.processes import Hardware
+from raysim.runtime.reuse import Reuse
+from raysim.simulation import Simulation
+from raysim.stored import storage
+from raysim.stored.manifest import CheckpointError, Damaged, parse_json
+
+if TYPE_CHECKING:
+    from ..definition import SweepDefinition
+
+NOT_VALUES = ("trial", "seeds", "stack")
+FACTS = "trial.json"
+
+
+@dataclass(frozen=True)
+class Worker:
+    """What the trials in a process share.
+
+    Args:
+        definition: the sweep.
+        hardware: what its runs train on.
+        driver: the node with the sweep's folder and the data.
+        reuse: the data and networks of the last runs.
+    """
+
+    definition: SweepDefinition
+    hardware: Hardware
+    driver: DriverNode
+    reuse: Reuse
+
+    def simulation(self, values: dict[str, Any], seed: int) -> Simulation:
+        """Return the experiment of a run."""
+        return self.hardware.placed(self.definition.simulation(values, seed))
+
+
+def values_of(point: dict[str, Any]) -> dict[str, Any]:
+    """Return the coded values of a trial's configuration."""
+    return {path: value for path, value in point.items() if path not in NOT_VALUES}
+
+
+def members_of(point: dict[str, Any]) -> list[int]:
+    """Return the numbers of the configurations in a stack; [] if the trial is none."""
+    return [int(number) for number in point["stack"].split(",")] if "stack" in point else []
+
+
+def identity(point: dict[str, Any]) -> str:
+    """Return a trial's identity, which is stable across restarts."""
+    trial = point.get("trial", -1)
+    return f"{trial}/{point['seeds']}" if trial >= 0 else json.dumps(values_of(point))
+
+
+def read_facts(root: Path, **kinds: type) -> dict[str, Any]:
+    """Read the metadata that a trial wrote beside its checkpoints, which must have entries of these types.
+
+    Raises:
+        CheckpointError: the file is damaged.
+    """
+    try:
+        facts = parse_json(storage.text(root, FACTS) or "")
+    except (Damaged, ConfigError) as error:
+        raise CheckpointError(f"{root}/{FACTS} cannot be read: {error}.") from None
+    if not all(isinstance(facts.get(name), kind) for name, kind in kinds.items()):
+        raise CheckpointError(f"{root}/{FACTS} does not hold what a trial writes.")
+    return facts
