@@ -3,6 +3,7 @@
 import io
 import os
 import time
+import warnings
 from dataclasses import dataclass
 
 import pytest
@@ -63,15 +64,15 @@ def refused(said):
 
 def interrupt(monkeypatch, call):
     """Let Ctrl-C come in this call for a stack of runs; the stacks that were called for."""
-    run_all, stacks = population.run_all, []
+    run_group, stacks = population.run_group, []
 
     def interrupted(simulations, tell=None, watch=None):
         stacks.append(simulations)
         if len(stacks) == call:
             raise KeyboardInterrupt
-        return run_all(simulations, tell)
+        return run_group(simulations, tell)
 
-    monkeypatch.setattr(population, "run_all", interrupted)
+    monkeypatch.setattr(population, "run_group", interrupted)
     return stacks
 
 
@@ -92,6 +93,15 @@ class Brittle(SGD):
 
     def accumulates(self, x_CP, state, lr):
         """Not in one pass with the gradient: update is to be called."""
+
+
+@dataclass(frozen=True)
+class Wary(Brittle):
+    """The same, and it warns in every step."""
+
+    def update(self, x_CP, grad_CP, state, lr):
+        warnings.warn("beware", stacklevel=1)
+        super().update(x_CP, grad_CP, state, lr)
 
 
 @dataclass(frozen=True)
