@@ -84,15 +84,25 @@ def choose_device(
     is_meant = written_for_gpu(simulation, given)
     if not (is_meant or worth_gpu(network, dataset, shards, simulation.local, cohort, simulation.execution)):
         return "cpu", ""
-    reason = (
-        _own_code(simulation, is_meant) or _occupied() or failure_on("cuda", module, network, dataset, shards)
-    )
+    reason = find_obstacle(simulation, module, network, dataset, shards, is_meant)
     if not reason:
         return "cuda", ""
     return (
         "cpu",
         f"The GPU is not used: {reason.rstrip('.')}. Set placement.device=cuda to use it anyway.",
     )
+
+
+def find_obstacle(
+    sim: Simulation,
+    module: nn.Module,
+    network: NetworkFunction,
+    dataset: Dataset,
+    shards: Shards,
+    is_meant: bool,
+) -> str:
+    """Return why an experiment should avoid this process's GPU, or ""; ``is_meant`` is from ``written_for_gpu``."""
+    return _own_code(sim, is_meant) or _occupied() or failure_on("cuda", module, network, dataset, shards)
 
 
 def written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> bool:

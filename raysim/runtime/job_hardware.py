@@ -23,14 +23,13 @@ from raysim.core.cores import cores
 from raysim.core.equality import same
 from raysim.core.placement import Placement
 from raysim.engine import gpu_memory
-from raysim.engine.agreement import failure_on
 from raysim.engine.gpu_choice import CORES, worth_gpu
 from raysim.engine.stack_sizes import ROOM
 from raysim.engine.threads import threads
 from raysim.files.file_systems import reason
 from raysim.report.events import Event, Ready
 from raysim.report.units import counted
-from raysim.runtime.device import _occupied, _own_code, gpus_around, own_gpu
+from raysim.runtime.device import find_obstacle, gpus_around, own_gpu, written_for_gpu
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers, processes
 from raysim.runtime.reuse import Reuse
@@ -251,7 +250,7 @@ def _is_worth_gpus(kinds: list[_Kind], total: int) -> bool:
 
     def is_worth(ready: Prepared, stacked: int) -> bool:
         sim, clients = ready.simulation, ready.cohort * max(stacked, min(total, CORES))
-        is_alone = ready.device == "cuda" or bool(ready.unused)
+        is_alone = ready.device == "cuda" or bool(ready.unused) or written_for_gpu(sim)
         return is_alone or worth_gpu(
             ready.network, ready.setup.dataset, ready.shards, sim.local, clients, sim.execution
         )
@@ -279,8 +278,8 @@ def _obstacle(ready: Prepared) -> str:
     if ready.device == "cuda":
         return ""
     setup = ready.setup
-    why = _own_code(ready.simulation) or _occupied()
-    return why or failure_on("cuda", setup.module, ready.network, setup.dataset, ready.shards)
+    is_meant = written_for_gpu(ready.simulation)
+    return find_obstacle(ready.simulation, setup.module, ready.network, setup.dataset, ready.shards, is_meant)
 
 
 def _bytes_of(ready: Prepared, stacked: int) -> float:

@@ -17,6 +17,7 @@ import pandas as pd
 from raysim.engine.blocks import largest_block
 from raysim.engine.execution import suits_a_stack, usual_batch
 from raysim.engine.forms import FORMS
+from raysim.engine.gpu_memory import emptying_cache
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.threads import threads
 from raysim.engine.torch_defaults import torch_defaults
@@ -154,6 +155,7 @@ class Population:
         self._planned: RoundPlan | None = None
 
     @torch_defaults()
+    @emptying_cache()
     def run(self, watch: Callable[[float], object] | None = None) -> list[Result]:
         """Run all trials to their end.
 
