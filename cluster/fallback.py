@@ -101,7 +101,7 @@ def packed(bundles: list[Bundle], kinds: list[tuple[Bundle, int]], most: int) ->
 
 def watch(address: str, period: float, launcher: dict[str, Any] | None) -> None:
     """Check the status every ``period`` seconds."""
-    from ray.autoscaler.v2 import sdk  # noqa: TID251 (not part of raysim: the head runs it standalone)
+    from ray.autoscaler.v2 import sdk
 
     requested: list[dict[str, Any]] = []
     while True:

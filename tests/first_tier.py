@@ -20,7 +20,7 @@ NAMES = {
     "clock": "kept_state looks message_times own_steps round_clock shared_link skipped_rounds",
     "cluster": "kuberay launchers",
     "compressors": "bits by_layer feedback formats naive refusals rounding stochastic_sign topk",
-    "core": "callable_parts job_memory memory norms own_loss server streams values vectors",
+    "core": "callable_parts job_memory memory norms own_loss private_names server streams values vectors",
     "data": "arrays augment convert digits image_files image_folder images leaf loading own_data "
     "partitions sphere synthetic text torch_dataset",
     "data/tables": "broken_tables encoding table_runs",

@@ -13,13 +13,10 @@ SOURCES = sorted(p for folder in ("raysim", "tuning") for p in (ROOT / folder).r
 THEIRS = {
     "nn",
     "torch",
-    "_C",
     "ray",
     "client",
     "layer",
     "parent",
-    "batchnorm",
-    "instancenorm",
     "_inductor",
     "state",
 }
@@ -110,14 +107,10 @@ def test_private_names_stay_in_their_file():
         own |= {
             "_forward_pre_hooks",
             "_input_metadata",
-            "_ConvNd",
-            "_DropoutNd",
             "_non_persistent_buffers_set",
         }
-        own |= {"_global_node", "_update_checkpoint_index"}  # Ray has no public ones; CI tries three versions
         own.add("_getvalue")  # Numba's documented way to return a structure from an intrinsic
         own |= {"_load_from_state_dict", "_load_state_dict_pre_hooks"}  # show which layers load any shape
-        own |= {"_inject_new_class", "_inject_property"}  # torch has no public way to unpickle such layers
         for node in nodes:
             if (
                 isinstance(node, ast.Attribute)

@@ -14,7 +14,6 @@ from typing import Any
 
 import torch
 from torch import Size, Tensor
-from torch.utils._python_dispatch import TorchDispatchMode
 
 from raysim.bench.measuring import Stopwatch
 from raysim.core import vectors
@@ -24,6 +23,7 @@ from raysim.core.optimizer import Optimizer, Shapes
 from raysim.core.placement import Placement
 from raysim.core.server import Server
 from raysim.core.server_step import Stepper
+from raysim.core.torch_internals import TorchDispatchMode
 from raysim.data import Digits
 from raysim.data.partitions import IID
 from raysim.engine.allocator import reusing_memory

@@ -18,6 +18,8 @@ from typing import Any, TypeVar
 
 import torch
 
+from raysim.core import torch_internals
+
 T = TypeVar("T")
 backends: Any = torch.backends  # type checkers do not know all of their attributes
 memory: Any = torch.utils.deterministic
@@ -151,8 +153,8 @@ class _Settings:
         self.compiler = _set_compiler(None)
         self.precision = []
         for place in PLACES:  # in this order, since a setting that defers to another reports that one's value
-            self.precision.append(torch._C._get_fp32_precision_getter(*place))
-            torch._C._set_fp32_precision_setter(*place, "none")
+            self.precision.append(torch_internals.get_precision(*place))
+            torch_internals.set_precision(*place, "none")
         _accept_old_names()
         self.matmul = torch.get_float32_matmul_precision()
         try:
@@ -170,7 +172,7 @@ class _Settings:
         torch.set_float32_matmul_precision(self.matmul)
         cudnn.allow_tf32 = self.tf32
         for place, value in zip(PLACES, self.precision, strict=True):
-            torch._C._set_fp32_precision_setter(*place, value)
+            torch_internals.set_precision(*place, value)
 
 
 @functools.cache

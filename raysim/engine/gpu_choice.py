@@ -10,10 +10,10 @@ from typing import Any
 import numpy as np
 import torch
 from torch.nn.attention import SDPBackend, sdpa_kernel
-from torch.utils._python_dispatch import TorchDispatchMode
 
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
+from raysim.core.torch_internals import TorchDispatchMode
 from raysim.engine.blocks import largest_block
 from raysim.engine.execution import Execution, usual_batch
 from raysim.engine.flop_formulas import FORMULAS

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import torch
-from torch.utils._device import DeviceContext
+
+from raysim.core.torch_internals import DeviceContext, count_modes, mode_at, pop_mode, push_mode
 
 _LOCK = threading.Lock()
 _BEFORE: list[torch.dtype] = []
@@ -39,7 +40,7 @@ def _without_default_device() -> Iterator[None]:
 
     Setting the CPU as the default instead would add a call of Python to every operation.
     """
-    modes = [torch._C._get_function_stack_at(i) for i in range(torch._C._len_torch_function_stack())]
+    modes = [mode_at(i) for i in range(count_modes())]
     if not any(isinstance(mode, DeviceContext) for mode in modes):
         yield
         return
@@ -51,7 +52,7 @@ def _without_default_device() -> Iterator[None]:
 
 
 def _set_modes(modes: list[Any]) -> None:
-    while torch._C._len_torch_function_stack():
-        torch._C._pop_torch_function_stack()
+    while count_modes():
+        pop_mode()
     for mode in modes:
-        torch._C._push_on_torch_function_stack(mode)
+        push_mode(mode)

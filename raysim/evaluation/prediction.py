@@ -8,10 +8,10 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.utils import _pytree
 
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
+from raysim.core.torch_internals import tree_flatten, tree_unflatten
 from raysim.engine.cohort import Cohort
 from raysim.network.view import NO_HEAD
 from raysim.rule import Kept, Rule, predicts
@@ -51,7 +51,7 @@ class Prediction:
             raise ConfigError(NO_HEAD)
         z_BD, head_BK = self._head
         self._head = None
-        parts, structure = _pytree.tree_flatten(returned)
+        parts, structure = tree_flatten(returned)
         place = _place_of_scores(parts, z_BD, head_BK)
         out_BK = parts[place]
         here = lambda tensor: tensor.to(self.device, torch.float32)
@@ -62,7 +62,7 @@ class Prediction:
                 f"{list(out_BK.shape)}."
             )
         parts[place] = scores_BK.to(out_BK.device)
-        return _pytree.tree_unflatten(parts, structure)
+        return tree_unflatten(parts, structure)
 
 
 def _place_of_scores(parts: list[Any], z_BD: Tensor, head_BK: Tensor) -> int:

@@ -15,6 +15,7 @@ from torch.nn import functional as F
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.kinds import ModelWithKinds
 from raysim.core.plugin import BelowOne, ConfigError, Count, Positive
+from raysim.core.torch_internals import Norm
 from raysim.models.building import has_unit
 from raysim.models.custom import AnyModel
 from raysim.models.pretrained import not_in_checkpoints
@@ -73,7 +74,7 @@ class LoRA(Model):
         new = not_in_checkpoints(module)  # before the copy, so that at most two networks are in memory
         module = copy_network(module).requires_grad_(False)
         for layer in module.modules():
-            if isinstance(layer, nn.modules.batchnorm._NormBase):
+            if isinstance(layer, Norm):
                 layer.eval()
         layers = {name: layer for name, layer in module.named_modules() if _can_adapt(module, name)}
         for name in _matching("targets", self.targets, layers, "linear layer or convolution"):

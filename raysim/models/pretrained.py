@@ -13,6 +13,7 @@ from typing import Any
 from torch import Tensor, nn
 
 from raysim.core import streams
+from raysim.core.torch_internals import ConvNd
 from raysim.network import torch_generator
 from raysim.network.read_back import identical
 
@@ -77,7 +78,7 @@ def _only_in(module: nn.Module, layers: list[nn.Module]) -> list[str]:
 
 def _as_initialised(layer: nn.Module) -> bool:
     """Return whether a layer's weights fill the range ±1/√inputs, from which torch draws them, and keep within it."""
-    if not isinstance(layer, (nn.Linear, nn.modules.conv._ConvNd)):
+    if not isinstance(layer, (nn.Linear, ConvNd)):
         return False
     weight = layer.weight.detach()
     largest = float(weight.abs().max()) * math.sqrt(weight[0].numel())

@@ -9,7 +9,7 @@ from typing import Any
 from torch import nn
 from torch.overrides import TorchFunctionMode
 
-from raysim.network.running_statistics import Norm
+from raysim.core.torch_internals import DropoutNd, Norm
 
 
 def held_layers(module: nn.Module) -> list[nn.Module]:
@@ -106,4 +106,4 @@ def _blocks(module: nn.Module, name: str) -> Iterator[tuple[str, nn.Module]]:
 def _effect(layer: nn.Module) -> str:
     if isinstance(layer, Norm) and layer.running_mean is not None:
         return "keeps its running statistics frozen"
-    return "drops nothing" if isinstance(layer, nn.modules.dropout._DropoutNd) and layer.p > 0 else ""
+    return "drops nothing" if isinstance(layer, DropoutNd) and layer.p > 0 else ""

@@ -10,6 +10,8 @@ from typing import Any
 from torch import nn
 from torch.nn.utils import parametrize
 
+from raysim.core import torch_internals
+
 
 def is_layer(value: Any) -> bool:
     """Return whether a value is a layer with a parametrisation."""
@@ -32,7 +34,7 @@ def reduced(layer: Any) -> tuple[Any, ...]:
 def _empty(kind: type[nn.Module], names: list[str]) -> nn.Module:
     # The public register_parametrization would compute the stored tensors anew, and change their last bits.
     layer = kind.__new__(kind)
-    parametrize._inject_new_class(layer)
+    torch_internals.inject_class(layer)
     for name in names:
-        parametrize._inject_property(layer, name)
+        torch_internals.inject_property(layer, name)
     return layer

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from raysim.core import streams
+from raysim.core.torch_internals import DisableTorchFunction
 from raysim.network import torch_generator
 from raysim.network.errors import failing_layer, first_line
 from raysim.network.function import NetworkFunction, selected
@@ -223,7 +224,7 @@ class _Recorder(TorchFunctionMode):
                 vars(layer).update(forward=forward) if forward else vars(layer).pop("forward")
 
     def _own_layer(self, stage_of: Callable[..., Stage | None], layer: nn.Module, x: Tensor) -> Tensor:
-        with torch._C.DisableTorchFunction():
+        with DisableTorchFunction():
             number = self._number(x)
             _require_gradients([x, *layer.parameters()])
             if (stage := stage_of(layer)) is None:

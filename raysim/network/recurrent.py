@@ -16,6 +16,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from raysim.core.torch_internals import set_mkldnn
+
 Scanned = tuple[Tensor, Tensor, Tensor]
 """The result of a recurrence, for G clients and K gates:
 
@@ -80,11 +82,11 @@ def _lstm_in_half(*args: Any) -> Any:
     except RuntimeError as error:
         if "primitive" not in str(error):
             raise
-    torch._C._set_mkldnn_enabled(False)
+    set_mkldnn(False)
     try:
         return torch.lstm(*args)
     finally:
-        torch._C._set_mkldnn_enabled(True)
+        set_mkldnn(True)
 
 
 IN_HALF_ON_CPUS = {torch.lstm: _lstm_in_half}

@@ -17,11 +17,11 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim.core.plugin import ConfigError
+from raysim.core.torch_internals import BatchNorm, InstanceNorm, Norm
 from raysim.network.masked_normalisation import Moments, normalised, over_examples
 
 VARIANCE = "running_var"
 PARTS = ("running_mean", VARIANCE)
-Norm = nn.modules.batchnorm._NormBase
 """Batch and instance normalisation."""
 TORCHS = {nn.BatchNorm1d.forward, nn.InstanceNorm1d.forward, nn.SyncBatchNorm.forward}
 """Forward functions that this module replaces; a subclass with another one may compute anything."""
@@ -107,7 +107,7 @@ class RunningStatistics:
 
     def normalises_examples(self, name: str) -> bool:
         """Return whether a layer normalises each example separately."""
-        return isinstance(self._layers[name], nn.modules.instancenorm._InstanceNorm)
+        return isinstance(self._layers[name], InstanceNorm)
 
     def _moments(self, name: str, x: Tensor, mean_F: Tensor) -> Tensor:
         off_BFL = x.detach().double().reshape(*x.shape[:2], -1) - mean_F.view(-1, 1)
@@ -185,7 +185,7 @@ class RunningStatistics:
         if self._real_B is None and x.numel() == x.shape[1]:
             self.alone[name] = True
             return _only_bias(layer, x)
-        compute = _instance_norm if isinstance(layer, nn.modules.instancenorm._InstanceNorm) else _batch_norm
+        compute = _instance_norm if isinstance(layer, InstanceNorm) else _batch_norm
         real_B = None if self._real_B is None else _spread(self._real_B, len(x))
         out, self._after[name] = compute(layer, x, kept, real_B, layer.momentum or 0.0)
         return out
@@ -194,7 +194,7 @@ class RunningStatistics:
 def require_statistics(module: nn.Module) -> None:
     """Refuse normalisation that only trains in plain copies of the network."""
     for name, layer in module.named_modules():
-        if isinstance(layer, nn.modules.batchnorm._BatchNorm) and layer.running_mean is None:
+        if isinstance(layer, BatchNorm) and layer.running_mean is None:
             raise ConfigError(
                 f"The model's layer '{name or type(layer).__name__}' is batch normalisation without running "
                 "statistics, so the test outputs of an example depend on the rest of its batch."

@@ -15,8 +15,8 @@ from typing import Any
 import torch
 from torch import Tensor
 from torch.nn import functional as F
-from torch.utils import _pytree as pytree
 
+from raysim.core.torch_internals import tree_map, weight_norm
 from raysim.network.recurrent import cell, recurrent
 from raysim.network.stacked_attention import attention
 from raysim.network.torch_functions import Functions, ReplacedFunctions
@@ -78,7 +78,7 @@ def in_half(function: Callable[..., Any], kind: str) -> Callable[..., Any]:
     def run(*args: Any, **kwargs: Any) -> Any:
         half = lambda t: t.to(torch.bfloat16) if isinstance(t, Tensor) and t.is_floating_point() else t
         with torch.autocast(kind, enabled=False):
-            return function(*pytree.tree_map(half, args), **pytree.tree_map(half, kwargs))
+            return function(*tree_map(half, args), **tree_map(half, kwargs))
 
     return run
 
@@ -155,7 +155,7 @@ CELLS: Functions = {
 }
 OTHERS: Functions = {
     torch.rms_norm: _rms_norm,
-    torch._weight_norm: _weight_norm,
+    weight_norm: _weight_norm,
     torch.bilinear: _bilinear,
     F.embedding_bag: _embedding_bag,
 }

@@ -10,8 +10,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
-from torch.utils import _pytree
 
+from raysim.core.torch_internals import BatchNorm, tree_flatten, tree_unflatten
 from raysim.network.random_functions import StreamDropout
 
 _DROPOUTS = {
@@ -48,7 +48,7 @@ class Undropped(TorchFunctionMode):
             for layer in module.modules():
                 if isinstance(layer, StreamDropout):
                     hooks.enter_context(layer.register_forward_hook(self._after_dropout, with_kwargs=True))
-                if isinstance(layer, nn.modules.batchnorm._BatchNorm):
+                if isinstance(layer, BatchNorm):
                     hooks.enter_context(layer.register_forward_hook(self._after_batch_norm, with_kwargs=True))
             yield
 
@@ -97,7 +97,7 @@ class Undropped(TorchFunctionMode):
         out = func(*args, **kwargs)
         if not self._trails or not isinstance(out, Tensor):
             return out
-        leaves, structure = _pytree.tree_flatten((args, kwargs))
+        leaves, structure = tree_flatten((args, kwargs))
         tensors = {place: leaf for place, leaf in enumerate(leaves) if isinstance(leaf, Tensor)}
         if not any(id(x) in self._trails for x in tensors.values()):
             return out
@@ -106,7 +106,7 @@ class Undropped(TorchFunctionMode):
 
         def again() -> Tensor:
             values = [sources[i]().clone() if i in sources else leaf for i, leaf in enumerate(leaves)]
-            args, kwargs = _pytree.tree_unflatten(values, structure)
+            args, kwargs = tree_unflatten(values, structure)
             return func(*args, **kwargs)
 
         if len(tensors) == 1 or func in _JOINS or func in _BY_UNIT:

@@ -14,11 +14,11 @@ from typing import Any, NamedTuple, TypeVar
 import torch
 from torch import Tensor, nn
 from torch.func import functional_call
-from torch.overrides import _get_current_function_mode, _pop_mode_temporarily
 
 from raysim.core import streams
 from raysim.core.losses import require_per_example, unwritten
 from raysim.core.plugin import ConfigError
+from raysim.core.torch_internals import current_mode, suspend_mode
 from raysim.network.function import HALF, NetworkFunction, tensor_named
 from raysim.network.random_functions import KeyedRandomness
 from raysim.network.scores import Scores, find_scores
@@ -80,8 +80,8 @@ def head_names(network: NetworkFunction) -> list[str]:
 
 def _without_keyed_draws() -> AbstractContextManager[Any]:
     """Suspend a loss's ``KeyedRandomness``, which slows every call of torch. A network that draws enters its own."""
-    keyed = isinstance(_get_current_function_mode(), KeyedRandomness)
-    return _pop_mode_temporarily() if keyed else contextlib.nullcontext()
+    keyed = isinstance(current_mode(), KeyedRandomness)
+    return suspend_mode() if keyed else contextlib.nullcontext()
 
 
 @dataclass

@@ -242,12 +242,16 @@ def _client(address: str, bearer: dict[str, str]) -> Any:
     """
     from ray.job_submission import JobSubmissionClient
 
+    from raysim.runtime.cluster import ray_internals
+
     for name in _TALKATIVE:  # after the import, in which Ray sets its own levels
         logging.getLogger(name).setLevel(logging.WARNING)
 
+    request = ray_internals.job_request
+
     class Client(JobSubmissionClient):
         def _do_request(self, *arguments: Any, **options: Any) -> Any:
-            return super()._do_request(*arguments, **({"timeout": (connection.TIMES[0], LONG)} | options))
+            return request(self, *arguments, **({"timeout": (connection.TIMES[0], LONG)} | options))
 
     client = Client(address, headers=bearer or {"Authorization": ""})
     client._headers = dict(bearer)

@@ -81,15 +81,11 @@ def _node(head: str | None) -> Iterator[str]:
     Args:
         head: the address to join; None to be the head.
     """
-    from ray._private.node import Node
-    from ray._private.parameter import RayParams
-    from ray._private.services import get_node_ip_address
+    from raysim.runtime.cluster import local_ray, ray_internals
 
-    from raysim.runtime.cluster import local_ray
-
-    options = RayParams(
+    options = ray_internals.RayParams(
         gcs_address=head,
-        node_ip_address=get_node_ip_address(head) if head else get_node_ip_address(),
+        node_ip_address=ray_internals.node_address(head) if head else ray_internals.node_address(),
         num_cpus=cores(),
         num_gpus=int(os.environ.get("SLURM_GPUS_ON_NODE", 0)),
         object_store_memory=local_ray.object_store(),
@@ -99,7 +95,7 @@ def _node(head: str | None) -> Iterator[str]:
         dashboard_agent_listen_port=0,  # all other ports are free ones by default
     )
     with local_ray.shielded(), local_ray.without_api_server():
-        node = Node(options, head=head is None, shutdown_at_exit=False)
+        node = ray_internals.Node(options, head=head is None, shutdown_at_exit=False)
     local_ray.end_by_sigkill(node)
     try:
         yield node.gcs_address

@@ -6,14 +6,13 @@ import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
-from unittest import mock
 
 from ray.exceptions import OutOfMemoryError, RayError, RayTaskError
-from ray.tune.execution.tune_controller import TuneController
 from ray.tune.experiment import Trial
 from ray.tune.schedulers import PopulationBasedTraining
 
 from raysim.runtime.actors.local_fleet import HostLost
+from raysim.runtime.cluster import ray_internals
 from raysim.runtime.cluster.placement_groups import start_failure
 
 from .judging import is_judged
@@ -42,7 +41,8 @@ def recovering(tell: Callable[[Any, str], object]) -> Iterator[None]:
     Args:
         tell: called with each trial that continues, and what it has lost.
     """
-    handle_error, pause_trial = Trial.handle_error, TuneController.pause_trial
+    ray_internals.require_tune_fields()
+    handle_error, pause_trial = ray_internals.handle_error, ray_internals.pause_trial
     losses: Counter[tuple[str, str | None, str | None]] = Counter()
 
     def decide(trial: Any, exc: Any = None) -> None:
@@ -61,8 +61,8 @@ def recovering(tell: Callable[[Any, str], object]) -> Iterator[None]:
             self._cached_trial_decisions.pop(trial.trial_id, None)
 
     with (
-        mock.patch.object(Trial, "handle_error", decide),
-        mock.patch.object(TuneController, "pause_trial", pause),
+        ray_internals.NAMES.replace("handle_error", decide),
+        ray_internals.NAMES.replace("pause_trial", pause),
     ):
         yield
 

@@ -12,7 +12,6 @@ import shutil
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 from ray import tune
 from ray.tune.schedulers import (
@@ -22,7 +21,7 @@ from ray.tune.schedulers import (
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
 from raysim.runtime.actors.transport import carried
-from raysim.runtime.cluster import capacity, driver_node, reserving
+from raysim.runtime.cluster import capacity, driver_node, ray_internals, reserving
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.stored import storage
 
@@ -359,7 +358,7 @@ def _quiet() -> Iterator[None]:
         logger.setLevel(logging.CRITICAL)
     try:
         # Its usage statistics would import MLflow and W&B, which takes seconds.
-        with mock.patch("ray.air._internal.usage.tag_callbacks", create=True):
+        with ray_internals.NAMES.replace("tag_callbacks", lambda *_, **__: None):
             yield
     finally:
         for logger, level in zip(loggers, levels, strict=True):

@@ -8,12 +8,11 @@ import threading
 import time
 from collections.abc import Iterator
 from typing import Any
-from unittest import mock
 
 import ray
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.cluster import capacity, reserving
+from raysim.runtime.cluster import capacity, ray_internals, reserving
 from raysim.runtime.events import interruptible
 
 GRACE = 10.0
@@ -53,10 +52,7 @@ class Supervisor:
     @contextlib.contextmanager
     def supervising(self) -> Iterator[None]:
         """Take the place of Tune's handlers of signals, which end trials without a checkpoint, and stay installed."""
-        with (
-            mock.patch("ray.tune.tune._setup_signal_catching", return_value=self._end),
-            interruptible(self._stop),
-        ):
+        with ray_internals.NAMES.replace("catch_signals", lambda: self._end), interruptible(self._stop):
             yield
 
     def _stop(self) -> None:

@@ -16,7 +16,7 @@ from ray import tune
 from raysim.engine import gpu_memory
 from raysim.engine.threads import use
 from raysim.runtime.checkpoint_timer import CheckpointTimer
-from raysim.runtime.cluster import local_ray
+from raysim.runtime.cluster import local_ray, ray_internals
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.runtime.reuse import Reuse
@@ -109,7 +109,7 @@ class SweepTrial(tune.Trainable):
         try:
             with self.timer.writing(), tempfile.TemporaryDirectory(prefix="raysim-") as folder:
                 saved = super().save(folder)
-                place._update_checkpoint_index(saved.metrics)
+                ray_internals.next_checkpoint(place, saved.metrics)
                 self.driver.send(Path(folder), Path(place.checkpoint_fs_path))
         finally:
             self._storage = place

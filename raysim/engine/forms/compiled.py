@@ -20,6 +20,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
+from raysim.core import torch_internals
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
 from raysim.engine.forms.form import Form
@@ -140,9 +141,7 @@ def lacks_triton() -> str:
 def has_compiler() -> bool:
     """Return whether torch finds a C++ compiler."""
     try:
-        from torch._inductor.cpp_builder import get_cpp_compiler
-
-        get_cpp_compiler()
+        torch_internals.get_cpp_compiler()
     except Exception:  # torch raises its own exception types, which differ between versions
         return False
     return True
@@ -150,10 +149,8 @@ def has_compiler() -> bool:
 
 def _cannot_compile(error: RuntimeError) -> bool:
     """Return whether a compiler failed or is missing, which can only be detected on the machine that trains."""
-    from torch._dynamo.exc import ShortenTraceback  # takes a second, and is loaded if anything was compiled
-
     full = isinstance(getattr(error, "inner_exception", None), (MemoryError, torch.OutOfMemoryError))
-    return isinstance(error, ShortenTraceback) and not full
+    return isinstance(error, torch_internals.ShortenTraceback) and not full
 
 
 def _column(a: Coefficient, x_CP: Tensor) -> Tensor:

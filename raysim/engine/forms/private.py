@@ -10,12 +10,13 @@ from dataclasses import replace
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 
 from raysim.core import streams
 from raysim.core.interfaces import Loss
 from raysim.core.losses import name_of
 from raysim.core.plugin import ConfigError
+from raysim.core.torch_internals import BatchNorm
 from raysim.engine.forms.form import Form
 from raysim.engine.forms.loop import Loop
 from raysim.engine.local_training import LocalTraining, Trained
@@ -159,9 +160,7 @@ def require_separate_examples(network: NetworkFunction) -> None:
     """
     network.train(True)
     for name, layer in network.module.named_modules():
-        mixes = isinstance(layer, nn.modules.batchnorm._BatchNorm) and (
-            layer.training or layer.running_mean is None
-        )
+        mixes = isinstance(layer, BatchNorm) and (layer.training or layer.running_mean is None)
         if mixes or name in network.running.names:
             raise ConfigError(
                 f"The model's layer '{name}' ({type(layer).__name__}) computes statistics over several examples, "

@@ -15,7 +15,7 @@ from typing import Any
 import ray
 import yaml
 
-from raysim.runtime.cluster import node_facts
+from raysim.runtime.cluster import node_facts, ray_internals
 
 KUBERAY = "RAY_USAGE_STATS_KUBERAY_IN_USE"  # set in KubeRay's pods
 LOG_TAIL = 1 << 18  # bytes of the autoscaler's log that are read
@@ -76,9 +76,7 @@ def growth() -> Growth | None:
     that node, such as a submitted run's, can read it. KubeRay's autoscaler runs in its own container and does not
     publish limits: any size is assumed to be possible, and `ray status` reports if it is not.
     """
-    from ray._private.state import state
-
-    config = state.get_cluster_config()
+    config = ray_internals.get_cluster_config()
     if config is not None and config.node_group_configs:
         groups = config.node_group_configs
         return Growth([(dict(g.resources), math.inf if g.max_count < 0 else g.max_count) for g in groups])
@@ -98,10 +96,8 @@ def _of_listed(workers: int) -> Growth | None:
 
 def launches() -> tuple[bool, str]:
     """Return whether the autoscaler is starting machines, and why its latest attempt failed; "" if none did."""
-    from ray.autoscaler.v2.sdk import get_cluster_status
-
     try:
-        status = get_cluster_status(ray.get_runtime_context().gcs_address)
+        status = ray_internals.get_cluster_status(ray.get_runtime_context().gcs_address)
     except Exception:  # depends on the autoscaler's version, and only a message needs it
         return False, ""
     starting = bool(status.pending_launches or status.pending_nodes)
@@ -115,12 +111,9 @@ def launches() -> tuple[bool, str]:
 
 def _logged_failure(kind: str) -> str:
     """Return the cloud's last answer for a type of node, if this is the head. Ray's status leaves it out."""
-    from ray._private import worker
-
-    node: Any = worker._global_node
     with (
-        contextlib.suppress(OSError, AttributeError),
-        open(Path(node.get_logs_dir_path(), "monitor.log"), "rb") as log,
+        contextlib.suppress(OSError, AttributeError, ImportError),
+        open(Path(ray_internals.global_node.get_logs_dir_path(), "monitor.log"), "rb") as log,
     ):
         log.seek(max(0, log.seek(0, os.SEEK_END) - LOG_TAIL))
         lines = log.read().decode(errors="replace")

@@ -13,15 +13,15 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import ray
-from ray._private import ray_constants, services, utils, worker
 
 from raysim.core.cores import cores
 from raysim.engine import memory
+from raysim.runtime.cluster import ray_internals
 from raysim.runtime.events import BATCH_SIGNALS
 
 DIRECT = "RAY_max_direct_call_object_size"
@@ -53,7 +53,7 @@ def start(cpus: int = 1) -> None:
     resources = {"num_cpus": max(cpus, cores()), "num_gpus": gpus, "object_store_memory": object_store()}
     with _on_this_machine_only(), without_api_server(), shielded():
         ray.init(address="local", include_dashboard=False, **resources, **_folders(), **quiet)
-    end_by_sigkill(worker._global_node)
+    end_by_sigkill(ray_internals.global_node)
     _started.append(ray.get_runtime_context().gcs_address)
 
 
@@ -66,10 +66,10 @@ def object_store() -> int | None:
     """Return the bytes of Ray's object store in a job with a memory limit, which Ray does not see; else None."""
     if memory.physical() >= memory.installed():
         return None
-    share = int(ray_constants.DEFAULT_OBJECT_STORE_MEMORY_PROPORTION * memory.physical())
+    share = int(ray_internals.STORE_SHARE * memory.physical())
     # Ray refuses a large store that does not fit into shared memory.
-    shared = max(ray_constants.REQUIRE_SHM_SIZE_THRESHOLD, int(0.95 * utils.get_shared_memory_bytes()))
-    return max(ray_constants.OBJECT_STORE_MINIMUM_MEMORY_BYTES, min(share, shared))
+    shared = max(ray_internals.SHM_THRESHOLD, int(0.95 * ray_internals.shared_memory()))
+    return max(ray_internals.STORE_MINIMUM, min(share, shared))
 
 
 def _usual_folder() -> str:
@@ -122,7 +122,7 @@ def end_by_sigkill(node: Any) -> None:
     for kind in node.all_processes.values():
         for started in kind:
             started.process.terminate = functools.partial(_kill_with_children, started.process.pid)
-    for raylet in node.all_processes.get(ray_constants.PROCESS_TYPE_RAYLET, ()):
+    for raylet in node.all_processes.get(ray_internals.RAYLET, ()):
         _start_reaper(raylet.process)
 
 
@@ -156,28 +156,18 @@ def _kill_with_children(pid: int) -> None:
                 process.kill()
 
 
-@contextmanager
-def _on_this_machine_only() -> Iterator[None]:
+def _on_this_machine_only() -> AbstractContextManager[None]:
     """A Ray that starts within this context listens on 127.0.0.1 only, unless the environment decides otherwise."""
-    constants: Any = ray_constants
-    before = getattr(constants, "ENABLE_RAY_CLUSTER", True)
-    constants.ENABLE_RAY_CLUSTER = before and "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER" in os.environ
-    try:
-        yield
-    finally:
-        constants.ENABLE_RAY_CLUSTER = before
+    is_wanted = ray_internals.ENABLE_CLUSTER and "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER" in os.environ
+    return ray_internals.NAMES.replace("ENABLE_CLUSTER", is_wanted)
 
 
-@contextmanager
-def without_api_server() -> Iterator[None]:
+def without_api_server() -> AbstractContextManager[None]:
     """A head that starts within this context has no API server; Ray has no argument for that.
 
     Without a dashboard that process only gathers usage statistics, for which it asks the metadata services of three
     clouds even when statistics are turned off.
     """
-    before = services.start_api_server
-    services.start_api_server = lambda *_, **__: (None, None)  # as when it fails to start
-    try:
-        yield
-    finally:
-        services.start_api_server = before
+    return ray_internals.NAMES.replace(
+        "start_api_server", lambda *_, **__: (None, None)
+    )  # as if it had failed

@@ -20,12 +20,11 @@ from contextlib import nullcontext
 from typing import Any
 
 import ray
-from ray._raylet import JobID
 from ray.util.placement_group import PlacementGroup, PlacementGroupID, placement_group_table
 
 from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError
-from raysim.runtime.cluster import capacity
+from raysim.runtime.cluster import capacity, ray_internals
 from raysim.runtime.cluster.capacity import Bundle, shown, unused
 
 GROW = 1800.0  # seconds for an autoscaler to add machines: clouds take minutes, and sometimes refuse at first
@@ -197,7 +196,7 @@ class Wait:
 
 def own_number() -> int:
     """Return the number of this process's Ray job; later jobs have greater numbers."""
-    return JobID.from_hex(ray.get_runtime_context().get_job_id()).int()
+    return ray_internals.JobID.from_hex(ray.get_runtime_context().get_job_id()).int()
 
 
 @contextlib.contextmanager

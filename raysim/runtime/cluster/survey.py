@@ -15,13 +15,12 @@ from pathlib import Path
 from typing import Any
 
 import ray
-from ray._private import state
 from ray.exceptions import AuthenticationError, RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
-from raysim.runtime.cluster import placement_groups
+from raysim.runtime.cluster import placement_groups, ray_internals
 
 Question = dict[str, list[Any]]
 """Questions for a node and their arguments; see ``node_facts.py``."""
@@ -44,7 +43,7 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
     placement_groups.connect(Placement(address=address))
     gcs = ray.get_runtime_context().gcs_address
     alive = [node for node in ray.nodes() if node["Alive"]]
-    free = state.available_resources_per_node()
+    free = ray_internals.free_resources()
     nodes = {
         node["NodeID"]: {
             "address": node["NodeManagerAddress"],
@@ -92,12 +91,10 @@ def open_to(address: str) -> None:
     Raises:
         AuthenticationError: the cluster needs another token.
     """
-    from ray._raylet import GcsClient  # pyright: ignore[reportAttributeAccessIssue] (compiled)
-
     host, _, port = address.rpartition(":")
     if host and port.isdigit():  # "auto" is resolved by ray.init
         placement_groups.require_answer(address)
-        GcsClient(address=address).internal_kv_get(b"raysim", None, timeout=10)
+        ray_internals.GcsClient(address=address).internal_kv_get(b"raysim", None, timeout=10)
 
 
 def ask(questions: dict[str, Question]) -> dict[str, dict[str, Any]]:
