@@ -6,7 +6,7 @@ The server's half:
     clients.py            a rule's handle on the cohort; arrivals.py is that of asynchronous rules
     downlink.py           counts and compresses what the server sends
     uplink.py             announces the transforms of the clients' rows, and applies their part at the server
-    by_kind.py            splits an exchange among kinds of client; kind_downlink.py counts what each receives
+    by_kind.py            splits an exchange among kinds of client
     message_names.py      names messages, so that each has its own memory and random numbers
     server_model.py       a network that the server calls and trains, in simulated time
     server_side.py        such networks on the CPU or on the GPU of a host

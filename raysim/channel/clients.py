@@ -30,12 +30,11 @@ from torch import Size, Tensor, nn
 from raysim import old_names
 from raysim.channel.by_kind import is_model
 from raysim.channel.channel import Channel
-from raysim.channel.downlink import Downlink
+from raysim.channel.downlink import Downlink, KindDownlink
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import ROWS_LIMIT, Exchange, Fleet, Partial, ask, require_gatherable, sums_itself
 from raysim.channel.groups import Groups
 from raysim.channel.held_sums import HeldSums
-from raysim.channel.kind_downlink import KindDownlink
 from raysim.channel.ledger import Ledger, sent_bits
 from raysim.channel.message_names import MessageNames
 from raysim.channel.named_shapes import NamedShapes

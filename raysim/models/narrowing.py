@@ -16,8 +16,9 @@ import torch
 from torch import Tensor, nn
 
 from raysim.core.plugin import ConfigError
+from raysim.core.torch_internals import Norm
 from raysim.network.copying import copy_network
-from raysim.network.running_statistics import Norm, row_of
+from raysim.network.running_statistics import row_of
 
 CONVOLUTIONS = (nn.Conv1d, nn.Conv2d, nn.Conv3d)
 WITH_UNITS = (nn.Linear, *CONVOLUTIONS)

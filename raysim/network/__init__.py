@@ -12,7 +12,6 @@ Checks before a run:
     proof.py                 runs all checks on a few examples
     outputs.py               finds the scores, and checks that they fit the targets
     own_loss.py              checks networks that compute their own loss
-    counted_tokens.py        finds the labels over which such a loss is a mean
     purity.py                checks that outputs depend only on parameters, inputs and key
     plain_steps.py           calls the user's own module as it is, for comparison
     errors.py                finds the layer that causes an error, and gives advice

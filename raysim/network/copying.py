@@ -307,3 +307,14 @@ def _copied(value: Any, memo: dict[int, Any]) -> Any:
         return types.MethodType(value.__func__, memo[id(value.__self__)])
     parts = list(_parts(value)) if isinstance(value, (*CONTAINERS, functools.partial)) else []
     return copy.deepcopy(value, memo) if any(_copied(part, memo) is not part for part in parts) else value
+
+
+def use_torch_kernels(module: nn.Module) -> None:
+    """Turn off the kernels that pretrained networks download from the hub once they are on a GPU.
+
+    Actors may have no internet access, these kernels cannot be stacked, and results would depend on their version.
+    """
+    for layer in module.modules():
+        reset = getattr(layer, "reset_kernels", None)
+        if callable(reset) and getattr(layer, "use_kernels", False):
+            reset()

@@ -24,12 +24,11 @@ from raysim.core.losses import CrossEntropy, name_of, require_no_weights, requir
 from raysim.core.plugin import ConfigError
 from raysim.network import torch_generator
 from raysim.network.copying import deep_copy
-from raysim.network.counted_tokens import counted_labels
 from raysim.network.errors import first_call, first_line, gradient_explained
 from raysim.network.function import FEW, NetworkFacts, NetworkFunction, Output, selected
 from raysim.network.modes import warn_of_evaluation_mode
 from raysim.network.outputs import find_output, require_classes_last, require_fit, require_output, shown
-from raysim.network.own_loss import check_labels, find_loss, require_no_batch
+from raysim.network.own_loss import check_labels, counted_labels, find_loss, require_no_batch
 from raysim.network.packed_inputs import columns
 from raysim.network.purity import Trial
 from raysim.network.shared_state import SharedState

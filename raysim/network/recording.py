@@ -15,13 +15,12 @@ from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
 from raysim.core import streams
-from raysim.core.torch_internals import DisableTorchFunction
+from raysim.core.torch_internals import DisableTorchFunction, Norm
 from raysim.network import torch_generator
 from raysim.network.errors import failing_layer, first_line
 from raysim.network.function import NetworkFunction, selected
 from raysim.network.random_functions import StreamDropout
 from raysim.network.recorded_weights import Weights
-from raysim.network.running_statistics import Norm
 from raysim.network.stage_table import JOINING, OF_TOKENS, OF_TWO, RESHAPING, STAGES, Call
 from raysim.network.stages import Dropout, Graph, Node, Normalisation, Shift, Stage
 

@@ -23,7 +23,7 @@ from raysim.network import shared_state
 from raysim.network.copying import copy_network
 from raysim.network.function import NetworkFunction
 from raysim.network.proof import KnownFacts
-from raysim.runtime.uncalled import network_of
+from raysim.runtime.network_choice import network_of
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

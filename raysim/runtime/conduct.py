@@ -26,9 +26,8 @@ from raysim.runtime.actors.local_fleet import HostLost, LocalFleet, NoHosts
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.device_advice import advice, computes
 from raysim.runtime.events import EventLog, Watch
-from raysim.runtime.folder.checkpoint_choices import read_choices
+from raysim.runtime.folder.checkpoint_choices import read_choices, with_rounds_as_begun
 from raysim.runtime.folder.reader_corrections import text_to_resume_on
-from raysim.runtime.folder.round_meaning import with_rounds_as_begun
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.outcome import Outcome
 from raysim.runtime.prepare import Prepared, prepare

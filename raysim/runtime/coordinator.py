@@ -41,7 +41,7 @@ from raysim.runtime.asynchronous import AsynchronousRounds
 from raysim.runtime.audit.schedule import Auditor
 from raysim.runtime.checkpoint_timer import CheckpointTimer
 from raysim.runtime.cohort_table import cohort_table, losses
-from raysim.runtime.evaluating import before_evaluation, require_apart
+from raysim.runtime.evaluating import before_evaluation, measure, require_apart
 from raysim.runtime.events import EventLog
 from raysim.runtime.examples_seen import examples_seen
 from raysim.runtime.folder.run_folder import RunRecord
@@ -49,7 +49,6 @@ from raysim.runtime.function_evaluating import evaluator_of
 from raysim.runtime.guarantee import Guarantee
 from raysim.runtime.outcome import Outcome, Tally
 from raysim.runtime.prepare import Prepared
-from raysim.runtime.probing import measure
 from raysim.runtime.ring_rounds import RingRounds
 from raysim.runtime.rounds import Rounds
 from raysim.runtime.server_hardware import stepper_for

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import itertools
+import math
 import warnings
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
@@ -13,10 +14,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import own_layers
+from raysim.channel.clients import Clients, own_layers
 from raysim.channel.exchange import Exchange, Partial, ask
 from raysim.core import streams
-from raysim.core.plugin import ConfigError
+from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import PersonalState, Server
 from raysim.core.traits import trait
 from raysim.engine.file_array import LazyArray
@@ -38,12 +39,14 @@ from raysim.evaluation.kind_models import (
     without_statistics,
 )
 from raysim.evaluation.label_skew import label_skew
-from raysim.evaluation.metric import needs_outputs
+from raysim.evaluation.metric import COLUMNS, needs_outputs
+from raysim.evaluation.probe import Probe
 from raysim.network.function import FEW, NetworkFunction
 from raysim.network.running_statistics import VARIANCE
 from raysim.network.tensors import as_tensor
 from raysim.report.headline import has_personal_models, tests_clients
 from raysim.report.units import direction
+from raysim.rule import Rule
 from raysim.runtime.actors.local_fleet import HostLost, RunFleet
 from raysim.runtime.guessed_loss import doubt
 from raysim.runtime.prepare import Prepared
@@ -467,3 +470,34 @@ def _sample(ready: Prepared) -> np.ndarray:
         return np.arange(number)
     size = max(1, round(wanted * number)) if isinstance(wanted, float) else min(wanted, number)
     return streams.choice(streams.key(ready.simulation.seed, "measured"), number, size).numpy()
+
+
+def measure(probes: list[Probe], clients: Clients, rule: Rule, server: Server) -> dict[str, float]:
+    """Measurements of probes that all run before the round, or all after it."""
+    seen: dict[str, float] = {}
+    if any(not probe.after for probe in probes):
+        server = rule.informed(clients, server)
+    for probe in probes:
+        seen |= {
+            name: _plain(probe, name, value) for name, value in probe.measure(clients, rule, server).items()
+        }
+    return seen
+
+
+def _plain(probe: Probe, name: str, value: Any) -> Any:
+    """A measurement as a plain number, also from numpy and torch."""
+    if name in COLUMNS:
+        raise ConfigError(
+            f"{type(probe).__name__}.measure returns {name!r}, which is a column of every run's metrics. Give it "
+            "another name."
+        )
+    if isinstance(value, (np.generic, np.ndarray, Tensor)) and math.prod(value.shape) == 1:
+        value = value.item()
+    if value is None or isinstance(value, (bool, str, float)):
+        return value
+    if isinstance(value, int):
+        return value if abs(value) < 1 << 53 else float(value)
+    raise ConfigError(
+        f"{type(probe).__name__}.measure must return a number for each name, got {shown(value)} for {name!r}. Reduce "
+        "it to one number, or give each of its numbers a name."
+    )

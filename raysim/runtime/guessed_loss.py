@@ -9,11 +9,11 @@ import torch
 from torch import Tensor
 
 from raysim.core.losses import HIDDEN, CrossEntropy, MarkedCrossEntropy, SquaredError, Standardized
+from raysim.core.torch_internals import Norm
 from raysim.core.traits import trait
 from raysim.engine import global_generators
 from raysim.models.custom import is_users
 from raysim.network.function import NetworkFunction
-from raysim.network.running_statistics import Norm
 from raysim.network.tensors import as_tensor
 
 if TYPE_CHECKING:

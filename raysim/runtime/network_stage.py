@@ -15,16 +15,14 @@ from raysim.engine.network_size import counted_first, size_of
 from raysim.engine.round_plan import (
     Shards,
 )
-from raysim.network.copying import copy_network, require_plain_layers
+from raysim.network.copying import copy_network, require_plain_layers, use_torch_kernels
 from raysim.network.function import NetworkFunction
-from raysim.network.hub_kernels import use_torch_kernels
 from raysim.network.shared_state import SharedState
 from raysim.runtime import least_memory
 from raysim.runtime.client_kinds import require_fixed_rows
 from raysim.runtime.device import device_of
-from raysim.runtime.network_choice import or_plain_copies, state_of_rows
+from raysim.runtime.network_choice import network_of, or_plain_copies, state_of_rows
 from raysim.runtime.resume_choices import ResumeChoices
-from raysim.runtime.uncalled import network_of
 from raysim.simulation import Simulation
 
 

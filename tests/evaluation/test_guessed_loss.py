@@ -8,8 +8,8 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim.runtime import evaluating
-from raysim.runtime.folder.metric_corrections import wrong_metrics_in_format_4
-from raysim.runtime.folder.own_corrections import wrong_own_code_in_format_5
+from raysim.runtime.folder.cost_corrections import wrong_metrics_in_format_4
+from raysim.runtime.folder.name_corrections import wrong_own_code_in_format_5
 from raysim.runtime.guessed_loss import Doubt
 from raysim.runtime.prepare import prepare
 from raysim.stored import manifest

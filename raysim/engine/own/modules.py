@@ -11,12 +11,12 @@ import torch
 from torch import Tensor, nn
 
 from raysim.core.plugin import ConfigError
+from raysim.core.torch_internals import Norm
 from raysim.engine.own import generators
 from raysim.engine.own.quick_copy import copier
 from raysim.network.copying import computes_in_switch, copy_sharing, move, shareable
 from raysim.network.function import NetworkFunction, tensor_named
 from raysim.network.modes import start_training
-from raysim.network.running_statistics import Norm
 from raysim.network.shared_state import (
     EXACT,
     SharedState,

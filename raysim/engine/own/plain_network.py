@@ -17,6 +17,7 @@ from torch import Tensor, nn
 from raysim.core import streams
 from raysim.core.interfaces import Loss
 from raysim.core.plugin import ConfigError
+from raysim.core.torch_internals import Norm
 from raysim.engine import global_generators
 from raysim.engine.own.modules import Modules
 from raysim.network.batch import Batch
@@ -30,7 +31,6 @@ from raysim.network.function import (
     call_with,
 )
 from raysim.network.packed_inputs import arguments
-from raysim.network.running_statistics import Norm
 
 LOST_CHANGE = (
     "The model changes its parameter '{}' in its forward pass, but under this rule clients only take gradients, so "

@@ -1,13 +1,17 @@
-"""Reads a run's choices from a checkpoint of any format."""
+"""Reads a run's choices from a checkpoint of any format, also those that its files do not name."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from raysim.network.function import NetworkFacts
 from raysim.network.proof import KnownFacts
+from raysim.rules import AsyncDiLoCo
 from raysim.runtime.resume_choices import ResumeChoices
+from raysim.simulation import Simulation
+from raysim.stored.checkpoint import Checkpoint
 
 
 def read_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
@@ -27,3 +31,18 @@ def read_choices(manifest: Mapping[str, Any]) -> ResumeChoices:
 
 def _read_facts(tree: Mapping[str, Any]) -> KnownFacts:
     return KnownFacts(NetworkFacts.from_json(tree), "unused" not in tree, "labels" not in tree)
+
+
+def with_rounds_as_begun(simulation: Simulation, last: Checkpoint | None) -> Simulation:
+    """Return the experiment that continues a checkpoint.
+
+    The server's state decides, since the checkpoints of a resumed run have today's format. Only a server that steps
+    for each arrival counts those in its buffer.
+    """
+    rule = simulation.rule
+    if last is None or not isinstance(rule, AsyncDiLoCo) or rule.buffer == 1 or rule.round_is:
+        return simulation
+    state = last.server().state
+    if "velocity" in state and "buffered" not in state:
+        return simulation.replaced(rule=replace(rule, round_is="buffer"))
+    return simulation

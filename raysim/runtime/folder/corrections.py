@@ -48,10 +48,8 @@ from raysim.rules import (
     SharedStep,
     SlowMo,
 )
-from raysim.runtime.folder.cost_corrections import wrong_costs_in_format_4
-from raysim.runtime.folder.metric_corrections import wrong_metrics_in_format_4
-from raysim.runtime.folder.name_corrections import wrong_matches_in_format_5
-from raysim.runtime.folder.own_corrections import wrong_own_code_in_format_5
+from raysim.runtime.folder.cost_corrections import wrong_costs_in_format_4, wrong_metrics_in_format_4
+from raysim.runtime.folder.name_corrections import wrong_matches_in_format_5, wrong_own_code_in_format_5
 from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_format_4
 from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_format_4
 from raysim.runtime.folder.rule_corrections import wrong_rules_in_format_5

@@ -1,4 +1,4 @@
-"""What release 0.4.0 and those before it got wrong in local training, and in its time and bits."""
+"""What the releases up to format 4 got wrong in local training, in its time and bits, and in measuring it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from raysim.data.own_items import drops_last
 from raysim.engine.formulas import passes_vary
 from raysim.engine.gpu_choice import has_frozen
 from raysim.optimizers.muon import Muon, is_matrix
+from raysim.report.headline import meant
 from raysim.rules import AsyncDiLoCo, Averaging, Scaffnew
+from raysim.runtime.guessed_loss import doubt
+from raysim.runtime.prepare import Prepared
 
 if TYPE_CHECKING:
     from raysim.runtime.prepare import Prepared
@@ -74,3 +77,21 @@ def wrong_in_experiment(simulation: Simulation) -> Iterator[str]:
     parts = (*simulation.uplink, *vars(rule).values())
     if devices.collectives and any(isinstance(part, Compressor) and part.dense for part in parts):
         yield "quantised messages on a ring had the time and bits of an all-gather"
+
+
+def wrong_metrics_in_format_4(ready: Prepared) -> Iterator[str]:
+    """Yield a clause for each fault in the metrics or the early stop of a run."""
+    yield from wrong_patience(ready.simulation)
+    yield from _wrong_loss(ready)
+
+
+def wrong_patience(simulation: Simulation) -> Iterator[str]:
+    """Yield the fault of the early stop, which is known without the data."""
+    by_default = any(rule.patience and rule.metric is None for rule in simulation.stop)
+    if by_default and meant("loss", [simulation]) != "loss":
+        yield "patience watched the server's model instead of the clients' own"
+
+
+def _wrong_loss(ready: Prepared) -> Iterator[str]:
+    if doubt(ready).left_out:
+        yield "the column loss was a guess that may not fit the training function"

@@ -1,4 +1,4 @@
-"""What release 0.5.0 and those before it got wrong in matching clients by name, in returned weights and in flops."""
+"""What the releases up to format 5 got wrong with clients: their names, loaders, functions, weights and flops."""
 
 from __future__ import annotations
 
@@ -14,10 +14,13 @@ from raysim.data import Arrays, Npz, OnDisk, Text
 from raysim.data.given_loaders import GivenLoaders
 from raysim.data.own_function import OwnData
 from raysim.engine.gpu_choice import training_flops
+from raysim.engine.own import generators
 from raysim.engine.own.reach import reached_from
 from raysim.engine.roster import Roster
 from raysim.evaluation.client_names import owner_names, roster_of
 from raysim.evaluation.held_out import who_trains
+from raysim.runtime.guessed_loss import runs_across_examples
+from raysim.runtime.prepare import Prepared
 
 if TYPE_CHECKING:
     from raysim.runtime.prepare import Prepared
@@ -68,3 +71,28 @@ def _had_other_rows(part: object, ready: Prepared, roster: Roster) -> bool:
 
 def _is_reordered(row_N: np.ndarray | None, roster: Roster) -> bool:
     return row_N is not None and not np.array_equal(row_N, np.flatnonzero(roster.trains_M))
+
+
+def wrong_own_code_in_format_5(ready: Prepared) -> Iterator[str]:
+    """Yield the faults that a run had. Wrong weights of clients change its data: see ``reader_corrections.py``."""
+    sim = ready.simulation
+    if sim.local.train and sim.evaluation.function is None and runs_across_examples(ready):
+        yield "a network that takes time as the first axis was measured across the test examples"
+    if sim.local.is_own and generators.found_in(ready.setup.module):
+        yield "a random generator in the network drew the same numbers for every client and round"
+    if _had_unseeded_generators(ready):
+        yield "random generators in a function or deep inside a data set were not seeded"
+
+
+def _had_unseeded_generators(ready: Prepared) -> bool:
+    """Return whether the functions or the first client's data reach a generator that was not found."""
+    sim = ready.simulation
+    functions = [part.code() for part in (sim.local.train, sim.evaluation.function) if part]
+    if any(generators.is_generator(found) for found in generators.found_in(functions).values()):
+        return True
+    items = ready.setup.dataset.items
+    if items is None or not functions:
+        return False
+    found = generators.found_in(items(*ready.shards.start_N[:2].tolist()))
+    was_seeded = lambda place: isinstance(place, int) and isinstance(items, GivenLoaders)
+    return any(generators.is_generator(each) and not was_seeded(place) for place, each in found.items())

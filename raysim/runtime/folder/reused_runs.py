@@ -11,8 +11,7 @@ from raysim.channel.transforms import Privacy
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.runtime.folder.corrections import wrong_in_format_4
-from raysim.runtime.folder.cost_corrections import wrong_in_experiment
-from raysim.runtime.folder.metric_corrections import wrong_patience
+from raysim.runtime.folder.cost_corrections import wrong_in_experiment, wrong_patience
 from raysim.runtime.guessed_loss import is_guessed
 from raysim.runtime.prepare import prepare
 
