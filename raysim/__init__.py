@@ -23,7 +23,7 @@ from importlib.metadata import version
 from typing import TYPE_CHECKING, Any
 
 from raysim import old_names, vision
-from raysim.core import portable
+from raysim.core.machine import portable
 
 if TYPE_CHECKING:
     from raysim import (

@@ -9,18 +9,19 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from raysim.attacks.periods import as_one, poisoned
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError
-from raysim.core.unread import require_arrays
-from raysim.data import loading, own_items, test_sets
-from raysim.data.given_loaders import GivenLoaders
+from raysim.data.common import loading, test_sets
 from raysim.data.own_function import OwnData
 from raysim.data.partitions.names import with_names
 from raysim.data.partitions.shifted import shifted, shifts_in
 from raysim.data.public import with_public
-from raysim.data.unreadable import left_unread
-from raysim.engine import global_generators, memory
-from raysim.engine.file_array import LazyArray
+from raysim.data.pytorch import own_items
+from raysim.data.pytorch.given_loaders import GivenLoaders
+from raysim.data.pytorch.unreadable import left_unread
+from raysim.engine.examples.file_array import LazyArray
+from raysim.engine.machine import global_generators, memory
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.held_out import hold_out, learnt_from, who_trains

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from importlib.abc import InspectLoader, MetaPathFinder
 from importlib.machinery import ModuleSpec
-from importlib.util import spec_from_loader
+from importlib.util import find_spec, spec_from_loader
 from pkgutil import resolve_name
 from types import ModuleType
 from typing import Any, ParamSpec, TypeVar
@@ -47,18 +47,19 @@ raysim.core.clients            raysim.channel.clients
 raysim.core.code               raysim.channel.encoding
 raysim.core.cohort             raysim.engine.table raysim.engine.cohort
 raysim.core.cohorts            raysim.engine.round_plan Plan=RoundPlan
-raysim.core.columns            raysim.core.optimizer raysim.engine.arithmetic
+raysim.core.columns            raysim.core.optimizer raysim.engine.training.arithmetic
 raysim.core.compiled           raysim.engine.forms.compiled
 raysim.core.execution          raysim.engine.execution
 raysim.core.fleet              raysim.channel.exchange
 raysim.core.host               raysim.channel.exchange raysim.engine.table raysim.engine.host
-raysim.core.layout             raysim.engine.alignment
-raysim.core.local_training     raysim.engine.local_training Training=LocalTraining
-raysim.core.mixing             raysim.engine.mixing
-raysim.core.population         raysim.engine.per_row
+raysim.core.layout             raysim.engine.machine.alignment
+raysim.core.local_training     raysim.engine.training.local_training Training=LocalTraining
+raysim.core.mixing             raysim.engine.rows.mixing
+raysim.core.population         raysim.engine.training.per_row
 raysim.core.reduction          raysim.channel.exchange
-raysim.core.rows               raysim.engine.row_store
-raysim.core.sending            raysim.channel.ledger raysim.channel.exchange raysim.channel.uplink raysim.channel.sender
+raysim.core.rows               raysim.engine.rows.row_store
+raysim.core.sending            raysim.channel.ledger raysim.channel.exchange raysim.channel.at_server.uplink
+raysim.core.sending            raysim.channel.sender
 raysim.core.state              raysim.engine.client_state State=ClientState
 raysim.core.task               raysim.network.random_functions
 raysim.core.terms              raysim.engine.terms
@@ -75,7 +76,7 @@ raysim.engine.totals           total_gradient=raysim.old_names.total
 raysim.engine.workspace        raysim.engine.host Workspace=Host
 raysim.field_paths             raysim.spec.fields raysim.spec.reading
 raysim.models.own_network      raysim.models.custom
-raysim.network.channels_last   raysim.network.cpu_layers ChannelsLast=CpuLayers
+raysim.network.channels_last   raysim.network.layers.cpu_layers ChannelsLast=CpuLayers
 raysim.network.structure       raysim.network.copying
 raysim.plan                    raysim.planning
 raysim.plan.calibration        raysim.planning.measuring raysim.planning.predicting
@@ -109,7 +110,7 @@ raysim.predict.table           raysim.planning.table
 raysim.predict.unlimited       raysim.planning.unlimited
 raysim.report.grid             raysim.study.summary figure=heat_maps
 raysim.report.study            raysim.report.tables raysim.study.summary
-raysim.rules.personal          raysim.rules.own raysim.rules.local_checks
+raysim.rules.personal          raysim.rules.client_models raysim.rules.local_checks
 raysim.rules.personal          require_two_memories=require_one_memory require_short=require_short_steps
 raysim.rules.plain             raysim.engine.formulas raysim.rules.local_checks one_gradient=require_one_gradient
 raysim.runtime.actors.host_lost raysim.runtime.actors.local_fleet
@@ -132,7 +133,7 @@ raysim.runtime.folder.foreign_files raysim.stored.owner harmless=is_system_file 
 raysim.runtime.folder.foreign_files remove=remove_run
 raysim.runtime.folder.json_records raysim.stored.manifest parsed=parse_json status=parse_status
 raysim.runtime.folder.layer_names raysim.stored.reading read=read_layer_names
-raysim.runtime.folder.logger_ids raysim.runtime.logged_runs
+raysim.runtime.folder.logger_ids raysim.runtime.listeners.logged_runs
 raysim.runtime.folder.manifest raysim.stored.manifest
 raysim.runtime.folder.metrics_file raysim.stored.manifest Digest=MetricsDigest read=parse_metrics
 raysim.runtime.folder.new_folder raysim.runtime.folder.run_folder
@@ -156,7 +157,7 @@ raysim.runtime.ray_fleet       raysim.runtime.actors.ray_fleet
 raysim.runtime.rule_round      raysim.runtime.coordinator
 raysim.runtime.storage         raysim.files.file_systems raysim.stored.storage
 raysim.runtime.survey          raysim.runtime.cluster.survey
-raysim.runtime.telling         raysim.runtime.events
+raysim.runtime.telling         raysim.runtime.listeners.events
 raysim.runtime.turns           raysim.runtime.cluster.reserving
 raysim.service.lines           raysim.service.log_reader
 raysim.service.studies         raysim.service.submitting submit=submit_study
@@ -169,19 +170,19 @@ raysim.study_runs              raysim.study.run_folders
 raysim.variants                raysim.study.variants Block=StudyConfig
 tuning.block                   tuning.definition Block=SweepConfig
 tuning.choice                  tuning.records said=tested
-tuning.drawing                 tuning.figures
+tuning.drawing                 tuning.results.figures
 tuning.explore                 tuning.tune.runner
 tuning.folder                  tuning.sweep_folder
 tuning.going_on                tuning.resuming
 tuning.here                    tuning.in_process
 tuning.labels                  tuning.spaces
 tuning.listening               tuning.tune.callbacks
-tuning.live                    tuning.progress
-tuning.logged_trials           tuning.progress
-tuning.parallel_coordinates    tuning.figures figure=parallel_coordinates
+tuning.live                    tuning.results.progress
+tuning.logged_trials           tuning.results.progress
+tuning.parallel_coordinates    tuning.results.figures figure=parallel_coordinates
 tuning.paths                   raysim.spec.fields raysim.spec.reading raysim.spec.differences
 tuning.plan                    tuning.spaces tuning.definition Plan=SweepDefinition is_sweep=raysim.old_names.is_sweep
-tuning.plots                   tuning.figures
+tuning.plots                   tuning.results.figures
 tuning.population.calls        tuning.population.trial
 tuning.population.grouping     tuning.population.population
 tuning.population.host         tuning.population.stack
@@ -204,7 +205,28 @@ tuning.tuned                   tuning.tune.runner
 tuning.varied_fields           tuning.definition
 tuning.varied_files            tuning.resuming
 """
-MODULES: dict[str, list[str]] = {}
+SUBFOLDERS = {
+    "raysim.channel": ["at_server"],
+    "raysim.core": ["common", "machine"],
+    "raysim.data": ["common", "pixels", "pytorch", "tokens"],
+    "raysim.engine": ["examples", "machine", "rows", "training"],
+    "raysim.engine.fused": ["layers"],
+    "raysim.network": ["checks", "layers", "tracing"],
+    "raysim.report": ["figures"],
+    "raysim.runtime": ["listeners", "measuring", "preparation", "privacy", "rounds"],
+    "raysim.tuning": ["earlier", "results"],
+}
+"""Folders whose modules were in the folder above up to format 5."""
+_RENAMED = {
+    "raysim.engine.forms.agreement": "raysim.engine.agreement",
+    "raysim.engine.forms.blocks": "raysim.engine.blocks",
+    "raysim.engine.forms.fused_choice": "raysim.engine.fused_choice",
+    "raysim.evaluation.personal_models": "raysim.evaluation.own_models",
+    "raysim.network.checks.model_loss": "raysim.network.own_loss",
+    "raysim.rules.client_models": "raysim.rules.own",
+}
+"""Further modules that have moved as a whole since then, with their old names."""
+MODULES: dict[str, list[str]] = {old: [new] for new, old in _RENAMED.items()}
 for _old, *_words in map(str.split, _MOVED.strip().splitlines()):
     MODULES.setdefault(_old, []).extend(_words)
 """For each old module the modules that have its contents now, and ``old=new`` for names that changed as well."""
@@ -213,11 +235,11 @@ NAMES = {
     "raysim.core.interfaces.as_tensor": "raysim.network.tensors.as_tensor",
     "raysim.doctor.asked": "raysim.doctor.run_check",
     "raysim.doctor.finding.asked": "raysim.doctor.finding.run_check",
-    "raysim.engine.execution.BLOCKS": "raysim.engine.blocks.BLOCKS",
-    "raysim.engine.execution.CPU_BLOCK": "raysim.engine.blocks.CPU_BLOCK",
-    "raysim.engine.execution.CPU_BLOCK_BYTES": "raysim.engine.blocks.CPU_BLOCK_BYTES",
-    "raysim.engine.execution.GPU_BLOCK": "raysim.engine.blocks.GPU_BLOCK",
-    "raysim.engine.execution.cpu_block": "raysim.engine.blocks.cpu_block",
+    "raysim.engine.execution.BLOCKS": "raysim.engine.forms.blocks.BLOCKS",
+    "raysim.engine.execution.CPU_BLOCK": "raysim.engine.forms.blocks.CPU_BLOCK",
+    "raysim.engine.execution.CPU_BLOCK_BYTES": "raysim.engine.forms.blocks.CPU_BLOCK_BYTES",
+    "raysim.engine.execution.GPU_BLOCK": "raysim.engine.forms.blocks.GPU_BLOCK",
+    "raysim.engine.execution.cpu_block": "raysim.engine.forms.blocks.cpu_block",
     "raysim.models.norms.check_norm": "raysim.old_names.check_norm",
     "raysim.models.norms.group_normalised": "raysim.old_names.group_normalised",
     "raysim.rules.fednova.sgd_momentum": "raysim.old_names.sgd_momentum",
@@ -349,6 +371,8 @@ class OldModules(MetaPathFinder, InspectLoader):
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         """Return a module's spec if it has moved."""
+        if fullname not in MODULES and (new := _find_in_subfolders(fullname)):
+            MODULES[fullname] = [new]
         return spec_from_loader(fullname, self, origin=__file__) if fullname in MODULES else None
 
     def is_package(self, fullname: str) -> bool:
@@ -368,6 +392,21 @@ class OldModules(MetaPathFinder, InspectLoader):
         """Warn, then run that code."""
         warn(module.__name__, _homes(module.__name__)[-1])
         super().exec_module(module)
+
+
+def _find_in_subfolders(module: str) -> str | None:
+    package, _, name = module.rpartition(".")
+    package = {"tuning": "raysim.tuning"}.get(package, package)
+    return next(
+        filter(find_spec, (f"{package}.{folder}.{name}" for folder in SUBFOLDERS.get(package, ()))), None
+    )
+
+
+def released_module(module: str) -> str:
+    """Return the name that a module had in format 5. Stored digests of the user's code have that name."""
+    *package, folder, name = ["", *module.split(".")]
+    above = ".".join(package[1:])
+    return _RENAMED.get(module, f"{above}.{name}" if folder in SUBFOLDERS.get(above, ()) else module)
 
 
 def _homes(module: str) -> list[str]:

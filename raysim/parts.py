@@ -10,17 +10,18 @@ Suffixes name the axes of a tensor: C clients, P parameters, B examples of a bat
 """
 
 from raysim.channel.arrivals import Arrivals
+from raysim.channel.at_server.ring_sums import Encoded
+from raysim.channel.at_server.server_model import ServerModel
 from raysim.channel.channel import Message
 from raysim.channel.clients import Clients
 from raysim.channel.encoding import Code, Field
 from raysim.channel.over_senders import OverSenders
-from raysim.channel.ring_sums import Encoded
 from raysim.channel.sender import Hostile, Sender
 from raysim.channel.server_context import ServerContext
-from raysim.channel.server_model import ServerModel
 from raysim.channel.transforms import Attack, Compressor, Privacy, Transform
 from raysim.clock.kinds import NEVER, SECOND, Availability, Distribution, Seconds, Waiting
 from raysim.core import streams
+from raysim.core.common.norms import directions, norms
 from raysim.core.interfaces import (
     Aggregator,
     Data,
@@ -34,7 +35,6 @@ from raysim.core.interfaces import (
 )
 from raysim.core.kinds import Kind, ModelWithKinds, Width
 from raysim.core.local import Local
-from raysim.core.norms import directions, norms
 from raysim.core.optimizer import (
     Accumulation,
     Coefficient,

@@ -24,17 +24,17 @@ from raysim.core.server import Server, ServerState
 from raysim.core.traits import trait
 from raysim.data.tables.tabular_data import Table
 from raysim.engine.kinds import Kinds
-from raysim.engine.personal_layers import whole_model
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim.engine.rows.personal_layers import whole_model
 from raysim.evaluation.kind_models import OF_CLIENTS
 from raysim.evaluation.prediction import Prediction
 from raysim.models import building
 from raysim.network import shared_state, torch_generator
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
+from raysim.report.figures.plots import curves, overview
 from raysim.report.headline import has_personal_models, headline, headlines, is_personal, metrics_table
 from raysim.report.notebook import image
-from raysim.report.plots import curves, overview
 from raysim.report.tables import final_values, summarised, summary
 from raysim.report.units import label, shown, unit
 from raysim.report.written_table import Format, write
@@ -335,7 +335,9 @@ class Result:
                 return client_models.read_client_model(
                     self.folder, round, number, self._source.part("rule"), self._kinds
                 )
-        from raysim.runtime.recomputed_models import recomputed_model  # upward, since clients compute
+        from raysim.runtime.measuring.recomputed_models import (
+            recomputed_model,  # upward, since clients compute
+        )
 
         return recomputed_model(self.simulation, self.folder, round, number, "tuned" if tuned else "own")
 

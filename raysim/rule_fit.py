@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import torch
 
+from raysim.channel.at_server.uplink import check_order
 from raysim.channel.transforms import Compressor
-from raysim.channel.uplink import check_order
 from raysim.clock.devices import Devices
 from raysim.clock.fitting import fit_devices
 from raysim.clock.kinds import Distribution
@@ -21,9 +21,9 @@ from raysim.core.optimizer import Optimizer
 from raysim.core.own_code import OwnOptimizer
 from raysim.core.plugin import ConfigError, Plugin, fields_of, shown
 from raysim.core.traits import Trait, trait
-from raysim.engine import global_generators, memory
 from raysim.engine.formulas import needs_loss
-from raysim.engine.personal_layers import fit_layers
+from raysim.engine.machine import global_generators, memory
+from raysim.engine.rows.personal_layers import fit_layers
 from raysim.experiment import Experiment
 from raysim.rule import Rule, predicts
 from raysim.rules.recipe_checks import fit_recipe

@@ -14,9 +14,9 @@ from torch import nn
 
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, DataError
-from raysim.data import run_tokenizer
-from raysim.data.extras import import_optional
+from raysim.data.common.extras import import_optional
 from raysim.data.tokenizers import Pretrained, portable
+from raysim.data.tokens import run_tokenizer
 from raysim.files.folder_names import expanded
 from raysim.files.staging import staged_folder
 from raysim.models import adapter_folder, building, language_folder, text_folder

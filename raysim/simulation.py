@@ -19,22 +19,22 @@ from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.devices import Devices
 from raysim.clock.kinds import Waiting
 from raysim.core import streams
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Data, Dataset, Model, Partition
 from raysim.core.local import Local
 from raysim.core.losses import GivenLoss
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
 from raysim.core.traits import trait
-from raysim.core.unread import require_arrays
 from raysim.data.own_function import as_data
 from raysim.data.partitions import ByGroup
 from raysim.data.partitions.partitioner import as_partition
 from raysim.data.public import Public, as_public, split_rest
-from raysim.engine import global_generators, memory
 from raysim.engine.execution import Execution
+from raysim.engine.machine import global_generators, memory
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.public_examples import NO_PUBLIC
 from raysim.engine.round_plan import Shards
-from raysim.engine.torch_defaults import torch_defaults
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.held_out import training_clients
 from raysim.evaluation.probe import Probe

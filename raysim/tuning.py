@@ -15,18 +15,10 @@ __all__ = ["Regimes", "Sweep", "sweep"]
 __path__ = [str(tuning_folder())]
 
 if TYPE_CHECKING:  # type checkers know the files by their folder only
-    from tuning import (  # noqa: F401
-        definition,
-        figures,
-        papers,
-        released_fields,
-        run_cache,
-        sweep_folder,
-        sweep_outline,
-        table,
-        verdict,
-    )
+    from tuning import definition, papers, run_cache, sweep_folder, sweep_outline  # noqa: F401
+    from tuning.earlier import released_fields  # noqa: F401
     from tuning.regimes import Regimes
+    from tuning.results import figures, table, verdict  # noqa: F401
     from tuning.sweep import Sweep, sweep
 else:
     Regimes = import_module(".regimes", __name__).Regimes

@@ -12,8 +12,8 @@ import raysim as rs
 from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.server import Server
+from raysim.engine.examples.measured_sets import CLIENTS_TEST
 from raysim.engine.host import Host
-from raysim.engine.measured_sets import CLIENTS_TEST
 from raysim.runtime.actors.actor_pool import ActorPool
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.actors.ray_fleet import RayFleet

@@ -14,7 +14,8 @@ from torch import nn
 
 import raysim as rs
 from raysim import describe, spec
-from raysim.core import norms, streams
+from raysim.core import streams
+from raysim.core.common import norms
 from raysim.core.plugin import Plugin
 from tests.aggregators.rows import KEY, rows
 from tests.compressors import senders

@@ -127,18 +127,17 @@ def test_private_names_stay_in_their_file():
 
 TESTED_BY_CLASS = {
     # What earlier releases did with their own classes.
-    "raysim/runtime/folder/*corrections.py": "*",
-    "raysim/runtime/folder/round_meaning.py": "AsyncDiLoCo",
-    "raysim/*/earlier_*.py": "*",
+    "*/earlier/*": "*",
+    "*/earlier_*.py": "*",
     "raysim/stored/network_source.py": "Text",
     # An ε is proved for this very code.
     "raysim/privacy/*": "AdaptiveClip GaussianMechanism Poisson",
-    "raysim/runtime/unprotected_settings.py": "AdaptiveClip GaussianMechanism",
-    "raysim/runtime/watched_rule.py": "FedExP",
+    "raysim/runtime/privacy/unprotected_settings.py": "AdaptiveClip GaussianMechanism",
+    "raysim/runtime/privacy/watched_rule.py": "FedExP",
     "raysim/stopping.py": "GaussianMechanism",
     # A shortcut or a theorem assumes this exact part, and would be wrong for an edited copy.
     "raysim/bench/*": "Adam SGD",
-    "raysim/runtime/rounds.py": "Uniform",
+    "raysim/runtime/rounds/rounds.py": "Uniform",
     "raysim/selection/fitting.py": "Uniform",
     "tuning/population/*": "Uniform",
     "tuning/regimes/*": "Averaging MaSS SGD Uniform",

@@ -18,7 +18,7 @@ from torch.nn.utils import parameters_to_vector
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim.runtime.folder.name_corrections import wrong_matches_in_format_5
+from raysim.runtime.earlier.format_5_clients import wrong_matches_in_format_5
 from raysim.runtime.prepare import prepare
 from raysim.stored.client_models import read_client_model
 from raysim.stored.digests import Digests

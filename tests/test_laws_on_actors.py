@@ -6,7 +6,7 @@ import raysim as rs
 from tests import laws
 from tests.channel import test_transforms as transforms
 from tests.devices import test_changing_ring as changing_ring
-from tests.network import test_purity as networks
+from tests.network.checks import test_purity as networks
 from tests.rules.test_laws import EXAMPLES, FEW, KINDS
 
 pytestmark = pytest.mark.ray

@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from raysim.core.plugin import ConfigError
-from tests.data.test_client_sets import SETS, experiment
+from tests.data.pytorch.test_client_sets import SETS, experiment
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim import spec
-from raysim.core.equality import same
+from raysim.core.common.equality import same
 from raysim.core.interfaces import DataError
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Plugin
@@ -21,7 +21,7 @@ from raysim.evaluation.metric import Metric
 from raysim.files.file_paths import absolute, anchored
 from raysim.report.headline import caution, is_personal, meant, tests_clients
 from raysim.report.units import Mode, better, direction, is_cost
-from raysim.runtime.guessed_loss import is_guessed
+from raysim.runtime.measuring.guessed_loss import is_guessed
 from raysim.runtime.processes import on_workers
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merged
@@ -34,9 +34,10 @@ from raysim.study.variants import require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
-from . import comparable, ranking, spaces
+from . import spaces
 from .field_spaces import read_spaces, with_changes
 from .records import Run, by_validation
+from .results import comparable, ranking
 from .spaces import Listed, Range, label
 from .sweep_block import SweepConfig as SweepConfig, read_block as read_block, read_tree as read_tree
 from .sweep_folder import DATA, IN_DATA_LINE, OWNERS

@@ -12,17 +12,17 @@ from typing import Any
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.runtime.listeners.warning_once import each_warning_once
+from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.processes import AS_PLACED, HERE, Hardware, on_workers, processes
-from raysim.runtime.reuse import Reuse
-from raysim.runtime.warning_once import each_warning_once
 
 from .definition import SweepDefinition
-from .earlier_runs import warn_of_earlier
+from .earlier.runs import warn_of_earlier
 from .population import population
 from .population.limits import divided
-from .progress import Watch
-from .ranking import budget_of
 from .records import Run, rows_of, status_of
+from .results.progress import Watch
+from .results.ranking import budget_of
 from .sweep_work import Key, stacks_of
 
 _USUAL = (

@@ -18,7 +18,7 @@ from raysim.report.units import Mode, direction, label, shown
 from raysim.stopping import with_rounding
 from raysim.stored.manifest import FORMAT, Damaged, parse_json, trial_digest
 
-from .ranking import At, Row, budget_of, deciding_rows, mean_of, number, reached, target_of
+from .results.ranking import At, Row, budget_of, deciding_rows, mean_of, number, reached, target_of
 
 
 @dataclass

@@ -17,8 +17,9 @@ from raysim.stored.digests import Digests
 from raysim.stored.identity import CodeChange, DataChange, ExperimentRecord
 from raysim.user_code.fingerprint import but_for_module_names
 
-from . import earlier_sweeps, spaces
+from . import spaces
 from .definition import SweepDefinition
+from .earlier import sweeps as earlier_sweeps
 from .records import Run, ended_together, group_by_trial
 from .stored_sweep import StoredSweep
 from .sweep_folder import SHORTER

@@ -18,7 +18,7 @@ from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
-from raysim.runtime.folder.reused_runs import may_be_wrong, warn_of_reused
+from raysim.runtime.earlier.reused_runs import may_be_wrong, warn_of_reused
 from raysim.runtime.folder.run_folder import storable
 from raysim.runtime.processes import AS_PLACED, HERE, Hardware, Processes
 from raysim.simulation import Simulation
@@ -29,10 +29,10 @@ from raysim.stored.manifest import FORMAT, file_digest
 from raysim.stored.moved_files import followed
 from raysim.user_code.header import without_folders
 
-from .earlier_runs import EarlierRuns
+from .earlier.released_fields import OF_0A81547, OF_D55AAED, written_then
+from .earlier.runs import EarlierRuns
 from .population.limits import divided, grouped
 from .population.population import metrics_of_group
-from .released_fields import OF_0A81547, OF_D55AAED, written_then
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
 DIGITS = 16  # length of a digest in a file's name

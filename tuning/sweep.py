@@ -25,26 +25,27 @@ import pandas as pd
 
 from raysim import old_names
 from raysim.core.plugin import ConfigError, shown
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.folder_names import expanded, require_folder_name
-from raysim.runtime.events import like_ctrl_c
 from raysim.runtime.folder.run_folder import storable
+from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_text
 from raysim.stored import origin
 from raysim.stored.storage import located, write
 
-from . import resuming, table as tables
-from .best import Best, NoBest as NoBest, why_no_best
+from . import resuming
 from .definition import SweepDefinition, read_block
-from .earlier_sweeps import warn_of_wrong_table
+from .earlier.sweeps import warn_of_wrong_table
 from .field_spaces import require_effect
-from .progress import Watch, logged
 from .records import Run, tested
+from .results import table as tables
+from .results.best import Best, NoBest as NoBest, why_no_best
+from .results.progress import Watch, logged
+from .results.verdict import Verdict
 from .sweep_folder import Folder
 from .sweep_outline import SweepOutline, WithoutExperiment
 from .sweep_work import device_of_runs, hardware_of, is_released
-from .verdict import Verdict
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -267,7 +268,7 @@ class Sweep:
 
     def figure(self, parallel: bool = False) -> Figure:
         """Draw the metric over the varied fields, or with ``parallel`` each configuration as a line across them."""
-        from . import figures
+        from .results import figures
 
         if isinstance(self.definition, WithoutExperiment):
             self.definition.outline.require_known(self.runs)

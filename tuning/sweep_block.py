@@ -26,7 +26,7 @@ from raysim import spec
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
 from raysim.spec.dotted_paths import change, is_number, require_apart
 
-from . import ranking
+from .results import ranking
 from .spaces import KINDS
 
 _OVER = "sweep.over."

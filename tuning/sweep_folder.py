@@ -28,7 +28,7 @@ from pathlib import Path
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import StorageError
 from raysim.files.folder_names import command
-from raysim.runtime.logged_runs import IDS
+from raysim.runtime.listeners.logged_runs import IDS
 from raysim.stored import owner, storage
 from raysim.stored.manifest import Damaged
 from raysim.stored.mirror import WorkingFolder, working_folder

@@ -17,9 +17,10 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.report.units import Mode, direction
 from raysim.user_code.import_paths import imports_refused
 
-from . import comparable, spaces
+from . import spaces
 from .definition import SAMPLES, SweepConfig, SweepDefinition, read_block
 from .records import Run, tested
+from .results import comparable
 from .spaces import Listed, Space
 from .sweep_folder import Folder
 

@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.device import own_gpu
 from raysim.runtime.job_hardware import MOST_KINDS, Job, choose_hardware
+from raysim.runtime.preparation.device import own_gpu
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 from raysim.simulation import Simulation
 

@@ -19,7 +19,7 @@ from raysim.channel.transforms import Attack
 from raysim.core import streams
 from raysim.core.interfaces import Dataset, NamedSet
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Probability
-from raysim.engine.file_array import FileArray, LazyArray
+from raysim.engine.examples.file_array import FileArray, LazyArray
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.class_names import class_numbers, has_classes
 

@@ -8,10 +8,10 @@ from dataclasses import replace
 import numpy as np
 
 from raysim.channel.transforms import Transform, poisons, turning_rounds
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Dataset
 from raysim.core.traits import trait
-from raysim.core.unread import require_arrays
-from raysim.engine import global_generators
+from raysim.engine.machine import global_generators
 from raysim.engine.round_plan import Shards
 
 TRAINING = ("x_train", "y_train", "augment")

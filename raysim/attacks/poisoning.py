@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 import numpy as np
 
 from raysim.channel.sender import hostile_ids
-from raysim.engine.file_array import AnyArray, Change, FileArray
+from raysim.engine.examples.file_array import AnyArray, Change, FileArray
 from raysim.engine.round_plan import Shards
 
 T = TypeVar("T")

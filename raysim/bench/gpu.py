@@ -23,14 +23,14 @@ from raysim.bench.measuring import Row, Stopwatch, run_python
 from raysim.bench.networks import NETWORKS
 from raysim.bench.reference import Loop, Stacked
 from raysim.bench.workloads import WORKLOADS, Workload, simulation
-from raysim.core.cores import cores
 from raysim.core.gpu_arithmetic import Arithmetic, gpu_arithmetic
+from raysim.core.machine.cores import cores
 from raysim.core.placement import Placement
-from raysim.engine.kernels import kernels
+from raysim.engine.machine.kernels import kernels
 from raysim.report.events import STOP, Event, RoundDone
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.conduct import conduct
-from raysim.runtime.events import EventLog
+from raysim.runtime.listeners.events import EventLog
 
 PARTS = {
     "tests": 60, "mlp": 45, "many": 45, "full": 45, "cnn": 45, "resnet18-group": 60, "lstm": 60, "gpt-lora": 60,

@@ -16,7 +16,7 @@ from raysim.bench.workloads import WORKLOADS, simulation
 from raysim.report.events import Event, RoundDone
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.conduct import conduct
-from raysim.runtime.events import EventLog
+from raysim.runtime.listeners.events import EventLog
 
 WARM = 3
 

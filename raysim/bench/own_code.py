@@ -21,7 +21,7 @@ from raysim.core.local import Local
 from raysim.core.placement import Placement
 from raysim.data import Arrays
 from raysim.data.partitions import IID
-from raysim.engine.threads import threads
+from raysim.engine.machine.threads import threads
 from raysim.simulation import Simulation
 
 CLIENTS, BATCH, ROUNDS, WARM = 16, 32, 9, 2

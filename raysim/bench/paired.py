@@ -19,11 +19,11 @@ from raysim.bench.measuring import RoundTimer, reference_process, seconds_of
 from raysim.bench.networks import NETWORKS
 from raysim.bench.reference import Loop
 from raysim.bench.workloads import WORKLOADS, Workload, simulation
-from raysim.engine.allocator import reusing_memory
-from raysim.engine.threads import threads
+from raysim.engine.machine.allocator import reusing_memory
+from raysim.engine.machine.threads import threads
 from raysim.runtime.conduct import conduct, coordinator_of
 from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.events import EventLog
+from raysim.runtime.listeners.events import EventLog
 
 WARM = 2
 TURN = 1_000

@@ -16,20 +16,20 @@ import torch
 from torch import Size, Tensor
 
 from raysim.bench.measuring import Stopwatch
-from raysim.core import vectors
-from raysim.core.cores import cores
 from raysim.core.local import Local
+from raysim.core.machine import vectors
+from raysim.core.machine.cores import cores
+from raysim.core.machine.torch_internals import TorchDispatchMode
 from raysim.core.optimizer import Optimizer, Shapes
 from raysim.core.placement import Placement
 from raysim.core.server import Server
 from raysim.core.server_step import Stepper
-from raysim.core.torch_internals import TorchDispatchMode
 from raysim.data import Digits
 from raysim.data.partitions import IID
-from raysim.engine.allocator import reusing_memory
-from raysim.engine.by_layer import with_layers
-from raysim.engine.steppers import CoreStepper
-from raysim.engine.threads import threads
+from raysim.engine.machine.allocator import reusing_memory
+from raysim.engine.machine.steppers import CoreStepper
+from raysim.engine.machine.threads import threads
+from raysim.engine.training.by_layer import with_layers
 from raysim.models import MLP
 from raysim.optimizers import SGD, Adam, Muon
 from raysim.rules import Averaging

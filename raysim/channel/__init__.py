@@ -4,15 +4,7 @@ Two functions tell what an exchange does: ``Clients.exchange`` on the server, an
 
 The server's half:
     clients.py            a rule's handle on the cohort; arrivals.py is that of asynchronous rules
-    downlink.py           counts and compresses what the server sends
-    uplink.py             announces the transforms of the clients' rows, and applies their part at the server
-    by_kind.py            splits an exchange among kinds of client
-    message_names.py      names messages, so that each has its own memory and random numbers
-    server_model.py       a network that the server calls and trains, in simulated time
-    server_side.py        such networks on the CPU or on the GPU of a host
-    server_statistics.py  averages the running statistics of batch normalisation
-    ring_sums.py          rounds the sum of an all-reduce to the format of its messages
-    held_sums.py          leaves means that are only measured on the hosts, until they are read
+    at_server/            the server's half of an exchange, below ``Clients``
     ledger.py             the bits and reports of a round; uncounted.py warns of what escapes it or the clock
 
 The clients' half:

@@ -26,16 +26,16 @@ from raysim.channel.sending import send
 from raysim.channel.watched import READ_AT_CLIENT, watched
 from raysim.core.gpu_arithmetic import gpu_arithmetic
 from raysim.core.plugin import ConfigError
-from raysim.engine import global_generators
-from raysim.engine.alignment import aligned
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
 from raysim.engine.host import ClientError, Host
-from raysim.engine.local_training import weighted_sum
+from raysim.engine.machine import global_generators
+from raysim.engine.machine.alignment import aligned
+from raysim.engine.machine.stack_sizes import stack_size
+from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.stack_sizes import stack_size
-from raysim.engine.stacks import out_of_memory
 from raysim.engine.table import LazyTable, Table
+from raysim.engine.training.local_training import weighted_sum
 from raysim.engine.work import Work
 
 Parts = tuple[Tensor, ...]

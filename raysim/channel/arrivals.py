@@ -17,7 +17,7 @@ from raysim.channel.recorded import COMPARED
 from raysim.clock.flight import CLIENT, ROUND, VERSION, ClientTasks, FinishedTasks, Flight
 from raysim.core import streams
 from raysim.core.server import ClockState, Server
-from raysim.engine.sent_updates import cosine
+from raysim.engine.rows.sent_updates import cosine
 from raysim.engine.table import LazyTable, Table
 
 BITS = "bits"  # reported by clients that train ahead of time: the size of each one's message

@@ -28,26 +28,26 @@ from scipy.sparse import csr_array
 from torch import Size, Tensor, nn
 
 from raysim import old_names
-from raysim.channel.by_kind import is_model
+from raysim.channel.at_server.by_kind import is_model
+from raysim.channel.at_server.downlink import Downlink, KindDownlink
+from raysim.channel.at_server.held_sums import HeldSums
+from raysim.channel.at_server.message_names import MessageNames
+from raysim.channel.at_server.ring_sums import Encoded, round_again
+from raysim.channel.at_server.server_model import ServerModel
+from raysim.channel.at_server.server_side import NO_ROOM, Progress, ServerSide
+from raysim.channel.at_server.server_statistics import ServerStatistics
+from raysim.channel.at_server.uplink import Uplink
 from raysim.channel.channel import Channel
-from raysim.channel.downlink import Downlink, KindDownlink
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import ROWS_LIMIT, Exchange, Fleet, Partial, ask, require_gatherable, sums_itself
 from raysim.channel.groups import Groups
-from raysim.channel.held_sums import HeldSums
 from raysim.channel.ledger import Ledger, sent_bits
-from raysim.channel.message_names import MessageNames
 from raysim.channel.named_shapes import NamedShapes
 from raysim.channel.over_senders import OverSenders
 from raysim.channel.recorded import COMPARED, compared
-from raysim.channel.ring_sums import Encoded, round_again
 from raysim.channel.sending import honest_rows
-from raysim.channel.server_model import ServerModel
-from raysim.channel.server_side import NO_ROOM, Progress, ServerSide
-from raysim.channel.server_statistics import ServerStatistics
 from raysim.channel.transforms import Compressor, for_sums
 from raysim.channel.uncounted import timed_work, warn_of_free_tensors
-from raysim.channel.uplink import Uplink
 from raysim.clock.collectives import Collective, all_gather, all_reduce
 from raysim.clock.round_clock import RoundClock
 from raysim.core import streams
@@ -56,15 +56,15 @@ from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Deferred, Server, ServerState
 from raysim.engine.cohort import Cohort
-from raysim.engine.gpu_choice import training_flops
 from raysim.engine.kinds import Kinds
 from raysim.engine.layout import Layout
-from raysim.engine.mixing import Mixing
+from raysim.engine.machine.gpu_choice import training_flops
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.separate import separate_module
-from raysim.engine.personal_layers import PersonalLayers
 from raysim.engine.public_examples import PublicExamples, public_examples
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.rows.mixing import Mixing
+from raysim.engine.rows.personal_layers import PersonalLayers
 from raysim.engine.work import EXAMPLES, STEPS, Work
 from raysim.network.function import NetworkFunction
 from raysim.network.view import head_names

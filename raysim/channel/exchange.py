@@ -14,13 +14,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.ring_sums import Encoded
+from raysim.channel.at_server.ring_sums import Encoded
 from raysim.channel.transforms import Transform
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
-from raysim.engine.measured_sets import TEST, Scores
-from raysim.engine.mixing import Mixing
+from raysim.engine.examples.measured_sets import TEST, Scores
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.rows.mixing import Mixing
 from raysim.engine.work import Work
 
 Reduce = Literal["mean", "sum", "rows", "none"]
@@ -296,7 +296,7 @@ class Fleet(Protocol):
         ...
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
-        """Mean loss and accuracy on a set of examples (see ``engine/measured_sets.py``), or those of one kind."""
+        """Mean loss and accuracy on a set of examples (see ``measured_sets.py``), or those of one kind."""
         ...
 
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:

@@ -14,13 +14,13 @@ import torch
 from torch import Tensor
 
 from raysim.channel.abstaining import with_abstention
+from raysim.channel.at_server.downlink import Downlink
+from raysim.channel.at_server.uplink import Uplink
 from raysim.channel.channel import Channel
-from raysim.channel.downlink import Downlink
 from raysim.channel.encoding import FLOAT
 from raysim.channel.exchange import Exchange, Partial
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
-from raysim.channel.uplink import Uplink
 from raysim.clock.group_clocks import Link
 from raysim.clock.round_clock import RoundClock
 from raysim.core import streams

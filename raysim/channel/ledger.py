@@ -58,7 +58,7 @@ class Ledger:
         self.cohort_shows = False
 
     def withdraw(self, columns: tuple[str, ...], reason: str) -> None:
-        """Say that these columns of ε do not hold, if the run has them (see ``runtime/guarantee.py``)."""
+        """Say that these columns of ε do not hold, if the run has them (see ``runtime/privacy/guarantee.py``)."""
         for column in columns:
             self.withdrawn.setdefault(column, reason)
 

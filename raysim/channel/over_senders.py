@@ -11,7 +11,7 @@ from torch import Tensor
 from raysim.channel.abstaining import innermost
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor, InBasis, SideBySide
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 
 

@@ -11,10 +11,10 @@ from torch import Tensor
 
 from raysim.channel.exchange import Exchange, parts_of
 from raysim.channel.sending import over_senders
-from raysim.engine import global_generators
 from raysim.engine.cohort import Cohort
-from raysim.engine.local_training import weighted_sum
-from raysim.engine.sent_updates import Task
+from raysim.engine.machine import global_generators
+from raysim.engine.rows.sent_updates import Task
+from raysim.engine.training.local_training import weighted_sum
 
 COMPARED = ("update_norm", "cosine")
 """Names of the metrics that ``compared`` reports."""

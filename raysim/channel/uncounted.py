@@ -13,8 +13,8 @@ from typing import Any
 import numpy as np
 from torch import Tensor, nn
 
+from raysim.channel.at_server.downlink import leaves
 from raysim.channel.channel import Message
-from raysim.channel.downlink import leaves
 from raysim.channel.exchange import Exchange, Partial, name_of
 from raysim.channel.sending import matters
 from raysim.core.plugin import Plugin

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raysim.cli.common import DIVERGED, STOPPED, expanded, read
-from raysim.core.imports import preload
+from raysim.core.machine.imports import preload
 from raysim.report.output import lasting
 
 if TYPE_CHECKING:

@@ -36,7 +36,7 @@ def tokenize(
 
     The folder holds shards for Corpus, and the tokenizer. After an interruption, the same command continues.
     """
-    from raysim.data import tokenizing
+    from raysim.data.tokens import tokenizing
 
     record = tokenizing.tokenize(documents, expanded(out), tokenizer, text, progress())
     parts = ", ".join(f"{count:,} {part}" for part, count in record.tokens.items())

@@ -9,7 +9,7 @@ import typer
 
 from raysim.cli.common import DIVERGED, FAILED, STOPPED, config_error, expanded, text
 from raysim.cli.files import Out, figure_file, save, target
-from raysim.core.imports import preload
+from raysim.core.machine.imports import preload
 from raysim.files.folder_names import command
 from raysim.report.output import lasting
 

@@ -10,5 +10,5 @@ equal_time.py    numbers of local steps by speed
 round_clock.py   the clock of a round of a synchronous rule
 flight.py        the queue of working clients of an asynchronous rule; task_draws.py draws their random numbers
 
-``runtime/timed_round.py`` decides which clients are late, by the waiting rules in ``devices/waiting.py``.
+``runtime/rounds/timed_round.py`` decides which clients are late, by the waiting rules in ``devices/waiting.py``.
 """

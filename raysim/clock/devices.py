@@ -14,7 +14,7 @@ from pydantic import Field
 from raysim.clock.kinds import Availability, Distribution, Drawn, Seconds, SecondsDrawn
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive, Probability
 from raysim.core.traits import trait
-from raysim.engine.global_generators import has_own_code
+from raysim.engine.machine.global_generators import has_own_code
 from raysim.engine.roster import Roster
 
 AT, UNITS = "sim_seconds_at_", ((1e12, "Tbit"), (1e9, "Gbit"), (1e6, "Mbit"), (1e3, "kbit"), (1.0, "bit"))

@@ -16,8 +16,8 @@ from raysim.clock.group_clocks import GroupClocks
 from raysim.clock.kinds import SECOND
 from raysim.clock.server_link import delays
 from raysim.core.server import ClockState, ServerState
-from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.rows.mixing import Mixing
 from raysim.engine.work import Work
 
 Span = tuple[str, np.ndarray, np.ndarray, np.ndarray]

@@ -15,10 +15,10 @@ from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
 from raysim.compressors.layers import layer_widths
 from raysim.compressors.selection import PIECE
-from raysim.core import vectors
-from raysim.core.norms import rescaled
+from raysim.core.common.norms import rescaled
+from raysim.core.machine import vectors
+from raysim.core.machine.portable import square_root
 from raysim.core.plugin import Positive
-from raysim.core.portable import square_root
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ from raysim.channel.encoding import Code, Field
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
 from raysim.compressors.layers import layer_widths
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import Count
 
 MANTISSA = 23  # bits of a float32's mantissa

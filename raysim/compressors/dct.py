@@ -13,7 +13,7 @@ from raysim.channel.encoding import Code
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor, InBasis, for_sums
 from raysim.compressors.tiles import tiled
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import Count
 
 ROUNDING = 2.0**-20

@@ -11,7 +11,7 @@ from torch import Tensor
 from raysim.channel.encoding import Code
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor, contraction, for_sums
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import Probability
 
 

@@ -15,10 +15,10 @@ from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
 from raysim.compressors.layers import layer_widths
 from raysim.core import streams
-from raysim.core.norms import rescaled
+from raysim.core.common.norms import rescaled
+from raysim.core.machine.portable import square_root
 from raysim.core.plugin import Count
-from raysim.core.portable import square_root
-from raysim.engine.alignment import padded
+from raysim.engine.machine.alignment import padded
 
 NOISE = 1e-5  # a smaller remainder of a direction, relative to its length, may be rounding
 

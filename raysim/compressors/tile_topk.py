@@ -15,7 +15,7 @@ from raysim.channel.transforms import Compressor
 from raysim.compressors.selection import chosen, magnitude
 from raysim.compressors.tiles import Tiling, tiled, tiling
 from raysim.compressors.topk import kept, position_bits
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError, Count
 
 VALUES = "values."

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 import torch
 
-from raysim.core import torch_internals
+from raysim.core.machine import torch_internals
 
 T = TypeVar("T")
 backends: Any = torch.backends  # type checkers do not know all of their attributes

@@ -13,9 +13,9 @@ from pydantic import BeforeValidator
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from raysim.core.common.torch_hits import hits_under
 from raysim.core.interfaces import Loss
 from raysim.core.plugin import ConfigError, Opaque
-from raysim.core.torch_hits import hits_under
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import torch
 from torch import Tensor
 
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import at_round
 from raysim.core.server_step import current_stepper
@@ -82,7 +82,7 @@ class FlightState:
     """The busy clients of an asynchronous rule. Each has a slot, 0 to K - 1.
 
     Args:
-        message: the cost of a task (see ``runtime/asynchronous.py``), float64.
+        message: the cost of a task (see ``runtime/rounds/asynchronous.py``), float64.
         tasks: one row for each slot (see ``clock/flight.py``), int64 [K, 6]; None before the first round.
         count: number of tasks started so far.
         starts: models that tasks began from, by round.
@@ -129,11 +129,11 @@ class ServerState(MutableMapping[str, Any]):
         flight: the busy clients; None for synchronous rules.
         personal: mean of the layers that clients keep; None if all layers are shared.
         selection: the clients' history, and what the selection keeps (see ``selection/history.py``).
-        privacy: what each client has spent under ``Local.privacy`` (see ``runtime/example_privacy.py``).
+        privacy: what each client has spent under ``Local.privacy`` (see ``runtime/privacy/example_privacy.py``).
         groups: bits and compressors' memory of the links between the servers of groups and the top.
         kinds: the kind of each client, and each kind's statistics and factors (see ``evaluation/kind_models.py``).
-        ring: which workers are up to date, if they fail or leave (see ``runtime/ring_rounds.py``).
-        replaced: what an evaluation has replaced in the model until the next round (see ``runtime/evaluating.py``).
+        ring: which workers are up to date, if they fail or leave (see ``runtime/rounds/ring_rounds.py``).
+        replaced: what an evaluation has replaced in the model until the next round (see ``evaluating.py``).
     """
 
     rule: dict[str, Tensor] = field(default_factory=dict)

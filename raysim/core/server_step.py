@@ -1,4 +1,4 @@
-"""The arithmetic of ``Server.step``. ``engine/steppers.py`` has faster ways for large models."""
+"""The arithmetic of ``Server.step``. ``engine/machine/steppers.py`` has faster ways for large models."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from torch import Tensor
 
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.optimizer import Optimizer
 
 RunJobs = Callable[[Iterable[Callable[[], object]]], object]

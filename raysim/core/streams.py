@@ -19,7 +19,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core.portable import square_root
+from raysim.core.machine.portable import square_root
 
 
 def _signed(x: int) -> int:

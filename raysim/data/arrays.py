@@ -17,10 +17,10 @@ from raysim.core.named import names_of
 from raysim.core.plugin import ConfigError, Count, Opaque
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
-from raysim.data.convert import as_float32, as_numbers, owners_with_names, warn_of_large_targets
-from raysim.data.images import channels_first, from_bytes
-from raysim.data.several_inputs import Inputs, as_inputs, each, packed, require_same_names
-from raysim.engine.file_array import AnyArray
+from raysim.data.common.convert import as_float32, as_numbers, owners_with_names, warn_of_large_targets
+from raysim.data.common.several_inputs import Inputs, as_inputs, each, packed, require_same_names
+from raysim.data.pixels.images import channels_first, from_bytes
+from raysim.engine.examples.file_array import AnyArray
 
 # Without ``Arrays.classes``, integers count as amounts rather than labels
 MOST_TOKENS = 10_000_000  # if tokens exceed this,

@@ -16,13 +16,13 @@ import numpy as np
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Count
-from raysim.data import token_folder
-from raysim.data.token_files import TokenFile
-from raysim.data.token_indices import is_index, is_prefix
-from raysim.data.usage import LeftOut, counted, held_out
-from raysim.engine import memory
-from raysim.engine.computed_order import ComputedOrder
-from raysim.engine.file_array import CorpusArray
+from raysim.data.common.usage import LeftOut, counted, held_out
+from raysim.data.tokens import token_folder
+from raysim.data.tokens.token_files import TokenFile
+from raysim.data.tokens.token_indices import is_index, is_prefix
+from raysim.engine.examples.computed_order import ComputedOrder
+from raysim.engine.examples.file_array import CorpusArray
+from raysim.engine.machine import memory
 from raysim.files.file_paths import PathText, existing_files
 from raysim.files.folder_names import expanded
 

@@ -20,7 +20,7 @@ from raysim.core.interfaces import Data, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import Count
 from raysim.data.partitions.dealing import apportion
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 
 _SHIFT = 1.0  # pixels
 _TURN = math.radians(15)

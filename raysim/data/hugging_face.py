@@ -13,20 +13,20 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset, Input
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
-from raysim.data import image_files
-from raysim.data.arrow_columns import as_array
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
-from raysim.data.examples import NO_LABELS, Examples, TestPart, hold_out, make_dataset
-from raysim.data.extras import import_optional, require_one
+from raysim.data.common.arrow_columns import as_array
+from raysim.data.common.examples import NO_LABELS, Examples, TestPart, hold_out, make_dataset
+from raysim.data.common.extras import import_optional, require_one
+from raysim.data.common.owners import value_of_owners
+from raysim.data.common.spelling import unify_spelling
+from raysim.data.common.usage import LeftOut, counted, is_held_out
 from raysim.data.image_folder import files_below, is_image
-from raysim.data.own_items import OwnItems
-from raysim.data.owners import value_of_owners
-from raysim.data.spelling import unify_spelling
-from raysim.data.token_rows import text_dataset
+from raysim.data.pixels import image_files
+from raysim.data.pytorch.own_items import OwnItems
 from raysim.data.tokenizers import AnyTokenizer
+from raysim.data.tokens.token_rows import text_dataset
 from raysim.data.torch_dataset import TorchDataset
-from raysim.data.usage import LeftOut, counted, is_held_out
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 from raysim.network.packed_inputs import pack

@@ -12,11 +12,11 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
-from raysim.data import image_files
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
-from raysim.data.examples import Examples, TestPart, hold_out, make_dataset
-from raysim.data.usage import LeftOut, counted
+from raysim.data.common.examples import Examples, TestPart, hold_out, make_dataset
+from raysim.data.common.usage import LeftOut, counted
+from raysim.data.pixels import image_files
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 

@@ -15,13 +15,13 @@ import pydantic_core
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
-from raysim.data import image_files
-from raysim.data.examples import NO_LABELS, Client, Examples, join_clients, make_dataset
+from raysim.data.common.examples import NO_LABELS, Client, Examples, join_clients, make_dataset
+from raysim.data.common.usage import LeftOut, counted
 from raysim.data.image_folder import files_below
-from raysim.data.images import levels
-from raysim.data.token_rows import text_dataset
+from raysim.data.pixels import image_files
+from raysim.data.pixels.images import levels
 from raysim.data.tokenizers import AnyTokenizer, Tokenizer, Words
-from raysim.data.usage import LeftOut, counted
+from raysim.data.tokens.token_rows import text_dataset
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 from raysim.files.text_files import decoded, encoding_of

@@ -10,15 +10,15 @@ from typing import Annotated, Any
 import numpy as np
 from torch.utils import data as torch_data
 
+from raysim.core.common.unread import Unread
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.named import with_labels
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
-from raysim.core.unread import Unread
-from raysim.data.client_sets import called, is_function, needs_argument
-from raysim.data.convert import as_owners
-from raysim.data.given_loaders import GivenLoaders, Source, require_reusable
-from raysim.data.loader_sizes import stated_length
-from raysim.engine.measured_sets import CLIENTS_TEST, VALIDATION
+from raysim.data.common.convert import as_owners
+from raysim.data.pytorch.client_sets import called, is_function, needs_argument
+from raysim.data.pytorch.given_loaders import GivenLoaders, Source, require_reusable
+from raysim.data.pytorch.loader_sizes import stated_length
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, VALIDATION
 from raysim.engine.roster import Roster
 
 

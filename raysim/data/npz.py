@@ -14,7 +14,7 @@ from raysim.core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import augmented
-from raysim.data.usage import LeftOut, counted, is_held_out
+from raysim.data.common.usage import LeftOut, counted, is_held_out
 from raysim.files.file_paths import PathText, existing
 
 _NEEDED = ("x_train", "y_train", "x_test", "y_test")

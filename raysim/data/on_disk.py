@@ -11,10 +11,10 @@ import numpy as np
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
-from raysim.data.plain_copies import Name, PlainCopy
-from raysim.data.usage import counted
-from raysim.engine.file_array import FileArray, in_file
-from raysim.engine.row_file import SamePath
+from raysim.data.common.plain_copies import Name, PlainCopy
+from raysim.data.common.usage import counted
+from raysim.engine.examples.file_array import FileArray, in_file
+from raysim.engine.examples.row_file import SamePath
 from raysim.files.file_paths import PathText, existing
 from raysim.files.folder_names import expanded
 

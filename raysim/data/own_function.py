@@ -11,7 +11,7 @@ from raysim.core.callable_parts import Called, called_without_fields
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.plugin import ConfigError, shown
 from raysim.data.arrays import Arrays
-from raysim.data.client_sets import are_sets, is_set
+from raysim.data.pytorch.client_sets import are_sets, is_set
 from raysim.data.torch_dataset import TorchDataset
 
 _NEEDED = "x_train, y_train, x_test, y_test"

@@ -11,13 +11,13 @@ import numpy as np
 from pydantic import Field
 
 from raysim.core import streams
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Data, DataError, Dataset, Loss
 from raysim.core.plugin import ConfigError, Count, Opaque, Plugin
 from raysim.core.traits import trait
-from raysim.core.unread import require_arrays
-from raysim.data import loading, test_sets
-from raysim.engine import global_generators, memory
-from raysim.engine.file_array import LazyArray
+from raysim.data.common import loading, test_sets
+from raysim.engine.examples.file_array import LazyArray
+from raysim.engine.machine import global_generators, memory
 from raysim.engine.round_plan import IndexVectors, Shards
 from raysim.files.file_paths import PathText
 

@@ -12,9 +12,9 @@ from torch import Tensor
 from raysim.core import streams
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.losses import SquaredError
+from raysim.core.machine.portable import square_root
 from raysim.core.plugin import ConfigError, Count, NonNegative
-from raysim.core.portable import square_root
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 
 
 @dataclass(frozen=True)

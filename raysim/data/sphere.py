@@ -10,11 +10,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.losses import SquaredError
 from raysim.core.plugin import ConfigError
-from raysim.core.unread import require_arrays
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from raysim.core import streams
 from raysim.core.interfaces import Data, Dataset
 from raysim.core.losses import SquaredError
 from raysim.core.plugin import Count, NonNegative
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 
 
 @dataclass(frozen=True)

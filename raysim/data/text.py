@@ -13,11 +13,11 @@ from pydantic import Field
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import Count
-from raysim.data.speeches import speeches_in
-from raysim.data.structured import warn_unless_prose
-from raysim.data.token_rows import windows
+from raysim.data.common.usage import LeftOut, counted
 from raysim.data.tokenizers import AnyTokenizer
-from raysim.data.usage import LeftOut, counted
+from raysim.data.tokens.speeches import speeches_in
+from raysim.data.tokens.structured import warn_unless_prose
+from raysim.data.tokens.token_rows import windows
 from raysim.files.file_paths import PathText, existing
 from raysim.files.text_files import decoded
 

@@ -12,12 +12,12 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
-from raysim.data.examples import NO_LABELS, Client, join_clients, make_dataset
-from raysim.data.extras import import_optional
-from raysim.data.images import levels
-from raysim.data.token_rows import text_dataset
+from raysim.data.common.examples import NO_LABELS, Client, join_clients, make_dataset
+from raysim.data.common.extras import import_optional
+from raysim.data.common.usage import LeftOut, counted
+from raysim.data.pixels.images import levels
 from raysim.data.tokenizers import AnyTokenizer, Characters, Tokenizer, Words
-from raysim.data.usage import LeftOut, counted
+from raysim.data.tokens.token_rows import text_dataset
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
 

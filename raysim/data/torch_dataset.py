@@ -12,12 +12,12 @@ import numpy as np
 from raysim.core import streams
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
-from raysim.data import when_needed
-from raysim.data.client_sets import ClientSets, as_set, called, is_function, needs_argument
-from raysim.data.convert import as_owners
-from raysim.data.examples import Examples, hold_out, make_dataset
-from raysim.data.items import Reader
-from raysim.data.own_items import OwnItems, OwnTests
+from raysim.data.common.convert import as_owners
+from raysim.data.common.examples import Examples, hold_out, make_dataset
+from raysim.data.pytorch import when_needed
+from raysim.data.pytorch.client_sets import ClientSets, as_set, called, is_function, needs_argument
+from raysim.data.pytorch.items import Reader
+from raysim.data.pytorch.own_items import OwnItems, OwnTests
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class TorchDataset(Data):
 
     Random transforms need ``Local.train``, which gets the items themselves. Otherwise they are refused, as one draw
     would be used throughout. For random augmentation of every batch set ``Dataset.augment`` to a function (x [clients,
-    batch, ...], key [clients]) -> x such as ``raysim.data.augment.crop_and_flip``::
+    batch, ...], key [clients]) -> x such as ``raysim.data.pixels.augment.crop_and_flip``::
 
         def data():
             return dataclasses.replace(TorchDataset(train, test).load(), augment=crop_and_flip)

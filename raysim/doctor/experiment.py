@@ -42,7 +42,7 @@ def examine(simulation: Simulation, found: dict[str, Any]) -> list[Finding]:
 
 def _work(simulation: Simulation, needed: Callable[[], Need]) -> Iterator[Finding]:
     """Find actors that will have no work, or take turns on a GPU."""
-    from raysim.runtime.device import shared_gpus
+    from raysim.runtime.preparation.device import shared_gpus
 
     with contextlib.suppress(ConfigError, DataError):  # the data may exist only on the cluster
         for text in filter(None, (needed().idle, shared_gpus(simulation.placement))):
@@ -158,15 +158,15 @@ class Need:
 def need(simulation: Simulation) -> Need:
     """Estimate the memory from the experiment's sizes and the largest block that any form takes."""
     from raysim.core.kinds import ModelWithKinds
-    from raysim.engine.blocks import shares_of, without_work
     from raysim.engine.execution import choose_execution
-    from raysim.engine.memory import visitors
+    from raysim.engine.forms.blocks import shares_of, without_work
+    from raysim.engine.machine.memory import visitors
     from raysim.engine.round_plan import number_of_blocks
     from raysim.network.function import NetworkFacts, NetworkFunction
     from raysim.network.shared_state import SharedState
     from raysim.rules.asynchronous import in_a_round
+    from raysim.runtime.preparation.sizes import CUDA_CONTEXT, PROCESS, sizes_of
     from raysim.runtime.prepare import prepare
-    from raysim.runtime.sizes import CUDA_CONTEXT, PROCESS, sizes_of
 
     sim = simulation
     dataset, shards = sim.load()

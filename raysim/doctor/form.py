@@ -23,7 +23,7 @@ def examine(simulation: Simulation, here: bool) -> list[Finding]:
         here: whether it will run on this machine; otherwise its data may be missing here.
     """
     from raysim.engine.execution import usual_batch
-    from raysim.engine.fused_choice import against_fused
+    from raysim.engine.forms.fused_choice import against_fused
     from raysim.runtime.prepare import prepare
 
     try:

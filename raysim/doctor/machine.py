@@ -11,7 +11,7 @@ from collections.abc import Callable
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
-from raysim.core.cores import cores
+from raysim.core.machine.cores import cores
 from raysim.doctor.finding import GB, Finding, NoAnswer, answer
 
 OLDEST = (3, 10)  # of Python

@@ -18,8 +18,8 @@ from torch import Tensor
 
 from raysim.core import streams
 from raysim.core.local import Local
-from raysim.engine import gpu_memory
-from raysim.engine.computed_order import shuffled_at
+from raysim.engine.examples.computed_order import shuffled_at
+from raysim.engine.machine import gpu_memory
 from raysim.engine.round_plan import Shards
 from raysim.network.batch import Batch
 from raysim.network.step_keys import StepKeys
@@ -46,7 +46,7 @@ class Examples:
     _x: Tensor | None = None
     _y: Tensor | None = None
     in_memory: ClassVar[bool] = True
-    """True if ``x`` is where clients train; otherwise batches are read (see ``engine/examples_on_disk.py``)."""
+    """True if ``x`` is where clients train; otherwise batches are read (see ``examples_on_disk.py``)."""
     vast = False
     """True if clients may have too many examples to shuffle all of them in each round."""
 

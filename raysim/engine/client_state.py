@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from torch import Tensor
 
-from raysim.engine.row_store import RowStore
+from raysim.engine.rows.row_store import RowStore
 
 
 class ClientState:

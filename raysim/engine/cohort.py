@@ -19,23 +19,32 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from raysim import old_names
-from raysim.core import streams, vectors
+from raysim.core import streams
 from raysim.core.local import Local
+from raysim.core.machine import vectors
 from raysim.core.optimizer import Optimizer
 from raysim.core.own_code import UNKNOWN_STEP_SIZE
 from raysim.core.plugin import ConfigError, Schedule, counts_steps
 from raysim.engine.batches import Batches, whole
-from raysim.engine.by_layer import by_layer_in, with_layers
 from raysim.engine.client_state import ClientState
+from raysim.engine.examples.stored_order import order_keys, steps_before
 from raysim.engine.forms import accumulation
 from raysim.engine.forms.stacked_loss import form_for_loss
 from raysim.engine.forms.step import step_gradient
 from raysim.engine.formulas import needs_loss
-from raysim.engine.global_generators import has_own_code
 from raysim.engine.host import Host
 from raysim.engine.kinds import Kinds
 from raysim.engine.layout import Layout
-from raysim.engine.local_training import (
+from raysim.engine.machine.global_generators import has_own_code
+from raysim.engine.private.lots import GRADIENTS, Lots, Sampler
+from raysim.engine.public_examples import PublicExamples
+from raysim.engine.round_plan import RoundPlan, Shards
+from raysim.engine.rule_loss import RuleLoss, Values, for_block
+from raysim.engine.statistics import BlockStatistics
+from raysim.engine.table import Table
+from raysim.engine.terms import Pull, Term
+from raysim.engine.training.by_layer import by_layer_in, with_layers
+from raysim.engine.training.local_training import (
     LocalStep,
     LocalTraining,
     Models,
@@ -43,17 +52,9 @@ from raysim.engine.local_training import (
     state_name,
     weighted_sum,
 )
-from raysim.engine.passes import label_counts, outputs_on, sums_over_examples
-from raysim.engine.per_row import cut
-from raysim.engine.phases import Given, Phase, frozen_columns, given_inputs, require_waiting
-from raysim.engine.private.lots import GRADIENTS, Lots, Sampler
-from raysim.engine.public_examples import PublicExamples
-from raysim.engine.round_plan import RoundPlan, Shards
-from raysim.engine.rule_loss import RuleLoss, Values, for_block
-from raysim.engine.statistics import BlockStatistics
-from raysim.engine.stored_order import order_keys, steps_before
-from raysim.engine.table import Table
-from raysim.engine.terms import Pull, Term
+from raysim.engine.training.passes import label_counts, outputs_on, sums_over_examples
+from raysim.engine.training.per_row import cut
+from raysim.engine.training.phases import Given, Phase, frozen_columns, given_inputs, require_waiting
 from raysim.engine.work import FORWARD, Extra, Work
 from raysim.network import shared_state
 from raysim.network.batch import Batch
@@ -717,7 +718,7 @@ class Cohort:
         return self.host.public
 
     def held_out(self, part: str) -> Shards:
-        """The examples that clients hold out for a purpose (see ``engine/measured_sets.py``)."""
+        """The examples that clients hold out for a purpose (see ``engine/examples/measured_sets.py``)."""
         self._require_unprotected("a client's held-out examples")
         return self.host.examples.shards.held[part]
 

@@ -18,14 +18,14 @@ from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, Plugin
-from raysim.engine.agreement import can_stack
 from raysim.engine.batches import Examples
-from raysim.engine.blocks import choose_block, shares_of
-from raysim.engine.examples_on_disk import examples_of
+from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
+from raysim.engine.forms.agreement import can_stack
+from raysim.engine.forms.blocks import choose_block, shares_of
+from raysim.engine.forms.fused_choice import suits_fused
 from raysim.engine.forms.private import require_separate_examples
-from raysim.engine.fused_choice import suits_fused
-from raysim.engine.memory import clients_at_once
+from raysim.engine.machine.memory import clients_at_once
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
 

@@ -19,34 +19,35 @@ import torch
 from torch import Tensor, nn
 
 from raysim import old_names
-from raysim.core import streams, vectors
+from raysim.core import streams
 from raysim.core.gpu_arithmetic import Arithmetic, with_gpu_arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
-from raysim.engine import global_generators, gpu_memory, memory
-from raysim.engine.agreement import can_stack
-from raysim.engine.alignment import aligned
 from raysim.engine.batches import Batches
-from raysim.engine.examples_on_disk import examples_of
-from raysim.engine.file_array import CorpusArray, FileArray
+from raysim.engine.examples.examples_on_disk import examples_of
+from raysim.engine.examples.file_array import CorpusArray, FileArray
+from raysim.engine.examples.measured_sets import TEST, MeasuredSets, Scores
 from raysim.engine.forms import FORMS, Form, Own, Plain
-from raysim.engine.kind_rows import KindRows
+from raysim.engine.forms.agreement import can_stack
 from raysim.engine.kinds import SERVER, Kinds
-from raysim.engine.local_training import LocalStep, LocalTraining
-from raysim.engine.measured_sets import TEST, MeasuredSets, Scores
-from raysim.engine.mixing import Mixing, mix
+from raysim.engine.machine import global_generators, gpu_memory, memory
+from raysim.engine.machine.alignment import aligned
+from raysim.engine.machine.server_on_device import ServerOnDevice
+from raysim.engine.machine.stacks import Stacks, out_of_memory
 from raysim.engine.own.client_loaders import ClientLoaders
 from raysim.engine.own.function_device import FunctionDevice
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.plain_network import function_of
-from raysim.engine.personal_layers import layout_of
 from raysim.engine.public_examples import PublicExamples, public_examples
 from raysim.engine.round_plan import RoundPlan, Shards, Tasks
-from raysim.engine.row_store import RowStore
-from raysim.engine.sent_updates import SentUpdates
-from raysim.engine.server_on_device import ServerOnDevice
-from raysim.engine.stacks import Stacks, out_of_memory
+from raysim.engine.rows.kind_rows import KindRows
+from raysim.engine.rows.mixing import Mixing, mix
+from raysim.engine.rows.personal_layers import layout_of
+from raysim.engine.rows.row_store import RowStore
+from raysim.engine.rows.sent_updates import SentUpdates
+from raysim.engine.training.local_training import LocalStep, LocalTraining
 from raysim.network.function import FEW, NetworkFacts, NetworkFunction, tensor_named
 from raysim.network.tensors import as_tensor
 
@@ -152,7 +153,7 @@ class Host:
         self._load()
         self.rows, self.sent = RowStore(self.device, setup.visitors), SentUpdates()
         self.held: dict[int, Any] = {}
-        """Sums that the server may still collect, by ticket (see ``channel/held_sums.py``)."""
+        """Sums that the server may still collect, by ticket (see ``channel/at_server/held_sums.py``)."""
         self.server = ServerOnDevice()
         self.layout = layout_of(self.network, setup.keep)
         self.local = self.layout.local(setup.local)
@@ -246,7 +247,7 @@ class Host:
     def evaluate(
         self, x: Tensor | np.ndarray, chunks: list[int], part: str = TEST, kind: int | None = None
     ) -> list[tuple[float, float | None, int]]:
-        """Loss sum, hit sum and number of examples of each chunk of a set (see ``engine/measured_sets.py``)."""
+        """Loss sum, hit sum and number of examples of each chunk of a set (see ``measured_sets.py``)."""
         if kind is not None:
             return self.of_kind(kind).evaluate(self._row_of(x, kind), chunks, part)
         x_P, network = self.model_here(x), self.network

@@ -14,9 +14,9 @@ from torch import Tensor
 
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer, Shapes
-from raysim.engine.by_layer import ByLayer, with_layers
 from raysim.engine.client_state import ClientState
 from raysim.engine.terms import Pull, Term
+from raysim.engine.training.by_layer import ByLayer, with_layers
 from raysim.network.function import NetworkFunction
 from raysim.network.hidden_matrices import hidden_matrices, stacked_experts
 from raysim.network.running_statistics import without_last

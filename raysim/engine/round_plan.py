@@ -21,7 +21,7 @@ import numpy as np
 from raysim.core import streams
 from raysim.core.local import Local
 from raysim.core.plugin import at_round, counts_steps
-from raysim.engine.computed_order import AnyOrder
+from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.step_sizes import Stretch
 
 
@@ -148,7 +148,7 @@ class RoundPlan:
         shares: number of equal shares of the work (see ``blocks.shares_of``).
         neighbours: whether blocks hold consecutive clients, ordered by work only inside.
         pace: share of the working clients that finish in a round; schedules by step advance by so much of a round.
-        expected: mean size of a Poisson sample whose size stays secret (see ``runtime/secret_cohort.py``); otherwise 0.
+        expected: mean size of a Poisson sample whose size stays secret (see ``secret_cohort.py``); otherwise 0.
         data_round: the round whose training data a measurement uses (see ``Dataset.from_round``); None for ``round``.
         attack_turns: for asynchronous rules, the rounds at which attacks begin or end.
     """

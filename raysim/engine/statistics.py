@@ -1,7 +1,7 @@
 """The running statistics (of batch normalisation) of a block's clients in one exchange.
 
 Models that clients keep have their own statistics, which are trained and mixed with them. For the server's model, the
-clients' changes are collected here, whatever the rule does with its rows (see ``channel/server_statistics.py``).
+clients' changes are collected here, whatever the rule does with its rows (see ``server_statistics.py``).
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from raysim.engine.cohort import Cohort
-from raysim.engine.measured_sets import CHUNK
+from raysim.engine.examples.measured_sets import CHUNK
 from raysim.network.function import FEW, NetworkFunction
 from raysim.network.running_statistics import PARTS
 

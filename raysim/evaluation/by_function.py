@@ -14,16 +14,16 @@ from raysim.core import streams
 from raysim.core.own_code import OwnEvaluation
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
-from raysim.engine import global_generators
 from raysim.engine.cohort import Cohort
+from raysim.engine.examples.measured_sets import UNSEEN
 from raysim.engine.host import ClientError
-from raysim.engine.measured_sets import UNSEEN
+from raysim.engine.machine import global_generators
+from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.own import client as states, generators
 from raysim.engine.own.client import Client
 from raysim.engine.own.function_device import Devices
 from raysim.engine.own.separate import separate_module
-from raysim.engine.stacks import out_of_memory
-from raysim.evaluation.own_models import key, whole_models
+from raysim.evaluation.personal_models import key, whole_models
 from raysim.evaluation.prediction import Prediction, predictions
 from raysim.evaluation.returned import numbers_of
 from raysim.rule import Rule

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import numpy as np
 
 from raysim.core.interfaces import Dataset
-from raysim.engine.measured_sets import UNSEEN
+from raysim.engine.examples.measured_sets import UNSEEN
 from raysim.engine.roster import Names, Roster
 from raysim.engine.round_plan import Shards
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
-from raysim.engine.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION, Scores
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION, Scores
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.metric import Metric
 

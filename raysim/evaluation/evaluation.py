@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from raysim.core.metric_names import BUILT_IN, USUAL, Mode, metric_of
+from raysim.core.common.metric_names import BUILT_IN, USUAL, Mode, metric_of
 from raysim.core.own_code import OwnEvaluation, as_part
 from raysim.core.plugin import ConfigError, Count, Plugin
 from raysim.evaluation.metric import Metrics

@@ -12,9 +12,9 @@ import torch
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
-from raysim.engine.computed_order import AnyOrder
-from raysim.engine.file_array import LazyArray
-from raysim.engine.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
+from raysim.engine.examples.computed_order import AnyOrder
+from raysim.engine.examples.file_array import LazyArray
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.evaluation import Evaluation
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from raysim.core.interfaces import Dataset
-from raysim.engine.file_array import LazyArray
+from raysim.engine.examples.file_array import LazyArray
 from raysim.engine.round_plan import Shards
 
 

@@ -12,7 +12,7 @@ from torch import Tensor
 from raysim.core.interfaces import Dataset, Loss
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Plugin
-from raysim.engine import memory
+from raysim.engine.machine import memory
 
 COLUMNS: frozenset[str] = frozenset(
     (

@@ -9,9 +9,9 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from raysim.core.machine.torch_internals import tree_flatten, tree_unflatten
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
-from raysim.core.torch_internals import tree_flatten, tree_unflatten
 from raysim.engine.cohort import Cohort
 from raysim.network.view import NO_HEAD
 from raysim.rule import Kept, Rule, predicts

@@ -16,7 +16,7 @@ from raysim.core.local import Local
 from raysim.core.own_code import OwnEvaluation, OwnTraining
 from raysim.core.plugin import ConfigError, shown
 from raysim.data import Loaders
-from raysim.engine import global_generators
+from raysim.engine.machine import global_generators
 from raysim.engine.own import passes
 from raysim.engine.own.client import Client
 from raysim.engine.own.returned_weights import weights_in

@@ -14,7 +14,7 @@ from torch import Tensor
 
 from raysim.core.interfaces import Dataset, Input, Loss
 from raysim.core.plugin import ConfigError
-from raysim.engine.file_array import FileArray, LazyArray
+from raysim.engine.examples.file_array import FileArray, LazyArray
 from raysim.network.packed_inputs import join
 
 

@@ -13,12 +13,12 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from raysim.core.common.unread import why_unread
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.losses import Standardized
 from raysim.core.plugin import ConfigError
-from raysim.core.unread import why_unread
-from raysim.engine import memory
-from raysim.engine.network_size import Size, counted_first
+from raysim.engine.machine import memory
+from raysim.engine.machine.network_size import Size, counted_first
 from raysim.network.copying import copy_network, deep_copy
 from raysim.network.packed_inputs import arguments, unpack
 

@@ -14,8 +14,8 @@ from torch.nn import functional as F
 
 from raysim.core.interfaces import Dataset, Model
 from raysim.core.kinds import ModelWithKinds
+from raysim.core.machine.torch_internals import Norm
 from raysim.core.plugin import BelowOne, ConfigError, Count, Positive
-from raysim.core.torch_internals import Norm
 from raysim.models.building import has_unit
 from raysim.models.custom import AnyModel
 from raysim.models.pretrained import not_in_checkpoints

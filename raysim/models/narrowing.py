@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
+from raysim.core.machine.torch_internals import Norm
 from raysim.core.plugin import ConfigError
-from raysim.core.torch_internals import Norm
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
 

@@ -13,7 +13,7 @@ from typing import Any
 from torch import Tensor, nn
 
 from raysim.core import streams
-from raysim.core.torch_internals import ConvNd
+from raysim.core.machine.torch_internals import ConvNd
 from raysim.network import torch_generator
 from raysim.network.read_back import identical
 

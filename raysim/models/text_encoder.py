@@ -13,7 +13,7 @@ from raysim.core.interfaces import DataError, Dataset, Model
 from raysim.core.plugin import BelowOne, ConfigError
 from raysim.models.less_padding import skip_padding
 from raysim.models.pretrained import quiet
-from raysim.network.errors import first_line
+from raysim.network.checks.errors import first_line
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from torch.nn import functional as F
 from raysim.core.interfaces import Coefficient, Loss
 from raysim.core.losses import unwritten
 from raysim.network.batch import Batch
-from raysim.network.stages import NONE, Activation, Linear, Stage
+from raysim.network.tracing.stages import NONE, Activation, Linear, Stage
 
 ACTIVATIONS = {
     nn.ReLU: (torch.relu_, lambda grad, output: torch.ops.aten.threshold_backward(grad, output, 0)),

@@ -23,7 +23,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from raysim.core.plugin import ConfigError
-from raysim.network.errors import first_line
+from raysim.network.checks.errors import first_line
 from raysim.network.gradient_hooks import Hooks, hooks_of, register
 from raysim.network.modes import has_own_switch, start_training, switch_uses_tensors
 

@@ -11,12 +11,12 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
-from raysim.core.unread import require_arrays
 from raysim.files.staging import staged_file
+from raysim.network.checks.errors import first_line
 from raysim.network.copying import deep_copy
-from raysim.network.errors import first_line
 from raysim.network.packed_inputs import arguments, unpack
 from raysim.network.read_back import Inputs, agree, explained, identical, onnx_reader, outputs, tolerance
 from raysim.network.running_statistics import row_of

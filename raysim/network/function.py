@@ -37,20 +37,20 @@ from raysim.core.losses import (
 from raysim.core.plugin import ConfigError
 from raysim.network.batch import Batch
 from raysim.network.chain import find_chain
+from raysim.network.checks.errors import ON_TWO_DEVICES
 from raysim.network.copying import copy_network, move, require_plain_layers
-from raysim.network.cpu_layers import CpuLayers
-from raysim.network.errors import ON_TWO_DEVICES
 from raysim.network.gradient_hooks import accumulated, hooked
+from raysim.network.layers.cpu_layers import CpuLayers
+from raysim.network.layers.recurrent import IN_HALF_ON_CPUS, ON_GPUS, keep_weights_in_place
+from raysim.network.layers.stacked_attention import leave_masks_unread
+from raysim.network.layers.stacked_functions import in_half, stackable
+from raysim.network.layers.torch_functions import ReplacedFunctions
+from raysim.network.layers.without_gpu import WithoutGpu
 from raysim.network.modes import held_layers
 from raysim.network.packed_inputs import arguments, unpack
 from raysim.network.random_functions import KeyedRandomness, replace_dropout, with_key
-from raysim.network.recurrent import IN_HALF_ON_CPUS, ON_GPUS, keep_weights_in_place
 from raysim.network.running_statistics import RunningStatistics, require_statistics, row_of
 from raysim.network.shared_state import UNSET, SharedState, as_real, converted, is_set, is_unset
-from raysim.network.stacked_attention import leave_masks_unread
-from raysim.network.stacked_functions import in_half, stackable
-from raysim.network.torch_functions import ReplacedFunctions
-from raysim.network.without_gpu import WithoutGpu
 
 T = TypeVar("T")
 HALF = (torch.bfloat16, torch.float16)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from raysim.network.errors import ON_TWO_DEVICES
+from raysim.network.checks.errors import ON_TWO_DEVICES
 
 
 class Hooks(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Any
 from torch import nn
 from torch.overrides import TorchFunctionMode
 
-from raysim.core.torch_internals import DropoutNd, Norm
+from raysim.core.machine.torch_internals import DropoutNd, Norm
 
 
 def held_layers(module: nn.Module) -> list[nn.Module]:

@@ -10,7 +10,7 @@ from typing import Any
 from torch import nn
 from torch.nn.utils import parametrize
 
-from raysim.core import torch_internals
+from raysim.core.machine import torch_internals
 
 
 def is_layer(value: Any) -> bool:

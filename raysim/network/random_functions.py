@@ -25,8 +25,8 @@ from torch.nn import functional as F
 from raysim.core import streams
 from raysim.core.plugin import ConfigError
 from raysim.network import step_keys
-from raysim.network.recurrent import is_packed
-from raysim.network.torch_functions import ReplacedFunctions
+from raysim.network.layers.recurrent import is_packed
+from raysim.network.layers.torch_functions import ReplacedFunctions
 
 ALPHA = 1.7580993408473766
 """Alpha dropout sets dropped units to -ALPHA, the limit of SELU (Klambauer et al. 2017, arXiv:1706.02515)."""

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from raysim.core.plugin import ConfigError
-from raysim.network.errors import first_line, tensors_in
+from raysim.network.checks.errors import first_line, tensors_in
 from raysim.network.packed_inputs import arguments
 
 Inputs = Mapping[str, Tensor]

@@ -16,9 +16,9 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from raysim.core.machine.torch_internals import BatchNorm, InstanceNorm, Norm
 from raysim.core.plugin import ConfigError
-from raysim.core.torch_internals import BatchNorm, InstanceNorm, Norm
-from raysim.network.masked_normalisation import Moments, normalised, over_examples
+from raysim.network.layers.masked_normalisation import Moments, normalised, over_examples
 
 VARIANCE = "running_var"
 PARTS = ("running_mean", VARIANCE)

@@ -17,12 +17,12 @@ from torch.func import functional_call
 
 from raysim.core import streams
 from raysim.core.losses import require_per_example, unwritten
+from raysim.core.machine.torch_internals import current_mode, suspend_mode
 from raysim.core.plugin import ConfigError
-from raysim.core.torch_internals import current_mode, suspend_mode
 from raysim.network.function import HALF, NetworkFunction, tensor_named
+from raysim.network.layers.undropped import Undropped
 from raysim.network.random_functions import KeyedRandomness
 from raysim.network.scores import Scores, find_scores
-from raysim.network.undropped import Undropped
 
 NO_HEAD = (
     "This rule needs the model's head, which is the last nn.Linear that it calls, or the features that enter it. "

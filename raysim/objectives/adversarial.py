@@ -10,8 +10,8 @@ import torch
 from torch import Tensor
 
 from raysim.core import streams
+from raysim.core.common.norms import directions, rescaled
 from raysim.core.interfaces import Objective
-from raysim.core.norms import directions, rescaled
 from raysim.core.plugin import ConfigError, Count, Positive
 
 

@@ -8,10 +8,10 @@ import torch
 from torch import Tensor
 
 from raysim.core.interfaces import Coefficient, Optimizer, Rows
+from raysim.core.machine.portable import square_root
 from raysim.core.plugin import NonNegative, Positive, Rate
-from raysim.core.portable import square_root
-from raysim.engine.arithmetic import subtract_quotient
 from raysim.engine.formulas import Scaled
+from raysim.engine.training.arithmetic import subtract_quotient
 
 
 @dataclass(frozen=True)

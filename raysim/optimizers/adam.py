@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.core import vectors
 from raysim.core.interfaces import Coefficient, Optimizer, Rows
+from raysim.core.machine import vectors
 from raysim.core.plugin import BelowOne, NonNegative, Positive, Rate
-from raysim.engine.arithmetic import add, is_zero, one_minus_power, root_into, subtract_quotient
 from raysim.engine.formulas import Scaled
+from raysim.engine.training.arithmetic import add, is_zero, one_minus_power, root_into, subtract_quotient
 
 
 @dataclass(frozen=True)

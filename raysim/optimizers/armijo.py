@@ -10,11 +10,11 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
+from raysim.core.common.norms import rescaled
 from raysim.core.interfaces import Optimizer, Rows
-from raysim.core.norms import rescaled
 from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import ConfigError, Count, Positive, Rate, Schedule, shown
-from raysim.engine.arithmetic import add, some
+from raysim.engine.training.arithmetic import add, some
 from raysim.experiment import Experiment
 
 SMALL = 1e-8  # shorter gradients are ignored, as in the authors' code

@@ -11,11 +11,11 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
+from raysim.core.common.norms import rescaled
 from raysim.core.interfaces import Optimizer, Rows
-from raysim.core.norms import rescaled
 from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import Positive, Rate, Schedule, shown
-from raysim.engine.arithmetic import add
+from raysim.engine.training.arithmetic import add
 from raysim.experiment import Experiment
 from raysim.optimizers.armijo import SMALL, no_loss, too_small
 

@@ -7,11 +7,11 @@ from typing import ClassVar
 
 from torch import Tensor
 
+from raysim.core.common.norms import rescaled
 from raysim.core.interfaces import Coefficient, Rows
-from raysim.core.norms import rescaled
+from raysim.core.machine.portable import square_root
 from raysim.core.optimizer import StepLoss
 from raysim.core.plugin import ConfigError, Positive
-from raysim.core.portable import square_root
 from raysim.optimizers.sgd import SGD
 
 

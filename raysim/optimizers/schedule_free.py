@@ -8,10 +8,10 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.optimizer import Coefficient, Optimizer, Rows, StepLoss
 from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Positive, Rate
-from raysim.engine.arithmetic import add, is_zero, one_minus_power, root_into, subtract_quotient
+from raysim.engine.training.arithmetic import add, is_zero, one_minus_power, root_into, subtract_quotient
 
 TINY = torch.finfo(torch.float32).tiny
 

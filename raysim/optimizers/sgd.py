@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 from torch import Tensor
 
-from raysim.core import vectors
 from raysim.core.interfaces import Accumulation, Coefficient, Optimizer, Rows
+from raysim.core.machine import vectors
 from raysim.core.plugin import BelowOne, ConfigError, NonNegative, Rate
-from raysim.engine.arithmetic import add, decay_and_add, is_zero
 from raysim.engine.formulas import Velocity
+from raysim.engine.training.arithmetic import add, decay_and_add, is_zero
 
 
 @dataclass(frozen=True)
@@ -69,7 +69,7 @@ class SGD(Optimizer):
     def accumulates(self, x_CP: Tensor, state: Rows, lr: Coefficient) -> Accumulation | None:
         """Accumulate into the parameters without momentum, or into the velocity if the step uses nothing but that.
 
-        With columns of numbers (see ``engine/per_row.py``) only into the parameters.
+        With columns of numbers (see ``engine/training/per_row.py``) only into the parameters.
         """
         if "velocity" not in state:
             decay = not is_zero(self.weight_decay)

@@ -9,8 +9,8 @@ from torch import Tensor
 
 from raysim.core.interfaces import Coefficient, Optimizer, Rows
 from raysim.core.plugin import BelowOne, NonNegative, Positive, Rate
-from raysim.engine.arithmetic import root_into, subtract_quotient
 from raysim.engine.formulas import Scaled
+from raysim.engine.training.arithmetic import root_into, subtract_quotient
 
 
 @dataclass(frozen=True)

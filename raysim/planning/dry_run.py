@@ -13,7 +13,7 @@ from typing import Any
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
-from raysim.data import loading
+from raysim.data.common import loading
 from raysim.engine.host import ClientError
 from raysim.planning import h200
 from raysim.planning.measuring import Calibration, calibrate

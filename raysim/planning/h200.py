@@ -15,8 +15,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from raysim.engine.blocks import largest_block
-from raysim.engine.gpu_choice import LAUNCH_S, LAUNCHES
+from raysim.engine.forms.blocks import largest_block
+from raysim.engine.machine.gpu_choice import LAUNCH_S, LAUNCHES
 from raysim.engine.round_plan import number_of_blocks
 from raysim.planning.measuring import Calibration
 from raysim.planning.predicting import in_one_process

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from raysim.core.cores import cores
+from raysim.core.machine.cores import cores
 from raysim.core.plugin import ConfigError, shown
 from raysim.spec.yaml_text import read_documents, read_text
 

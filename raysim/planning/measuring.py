@@ -23,16 +23,16 @@ from torch import Tensor
 from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
-from raysim.engine import kernels
-from raysim.engine.blocks import GPU_BLOCK
-from raysim.engine.gpu_choice import operations
+from raysim.engine.examples.measured_sets import chunks, tested
+from raysim.engine.forms.blocks import GPU_BLOCK
 from raysim.engine.host import Host
-from raysim.engine.measured_sets import chunks, tested
-from raysim.engine.memory import clients_at_once
-from raysim.engine.mixing import Mixing
-from raysim.engine.personal_layers import whole_model
+from raysim.engine.machine import kernels
+from raysim.engine.machine.gpu_choice import operations
+from raysim.engine.machine.memory import clients_at_once
+from raysim.engine.machine.threads import threads
 from raysim.engine.round_plan import number_of_blocks
-from raysim.engine.threads import threads
+from raysim.engine.rows.mixing import Mixing
+from raysim.engine.rows.personal_layers import whole_model
 from raysim.engine.work import FORWARD
 from raysim.network.shared_state import SharedState
 from raysim.planning.machines import cores
@@ -41,14 +41,14 @@ from raysim.planning.unlimited import unlimited
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
+from raysim.runtime.preparation.sizes import Sizes
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.restarts import repeat_attempt
-from raysim.runtime.sizes import Sizes
 from raysim.selection.fitting import follows_cohort
 from raysim.stored import origin
 from raysim.stored.effects import NO_NUMBER, Effect
 from raysim.stored.identity import ExperimentRecord
-from raysim.tuning import released_fields
+from raysim.tuning.earlier import released_fields
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

@@ -24,12 +24,12 @@ import numpy as np
 from raysim.channel.exchange import HEAVY, ROWS_LIMIT, sums_sent
 from raysim.core.interfaces import Aggregator, Topology
 from raysim.core.plugin import ConfigError
-from raysim.engine.blocks import choose_block, shares_of, without_work
+from raysim.engine.forms.blocks import choose_block, shares_of, without_work
 from raysim.engine.round_plan import number_of_blocks
 from raysim.planning.machines import Cluster, Machine, here
 from raysim.planning.measuring import Calibration, busiest_share
 from raysim.report.units import data_size, duration
-from raysim.runtime.sizes import CUDA_CONTEXT, Sizes
+from raysim.runtime.preparation.sizes import CUDA_CONTEXT, Sizes
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

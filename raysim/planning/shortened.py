@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from raysim.core.common.unread import why_unread
 from raysim.core.interfaces import Data, Dataset, Partition
 from raysim.core.plugin import ConfigError, Count, NonNegative
-from raysim.core.unread import why_unread
-from raysim.data import loading
-from raysim.engine.file_array import FileArray
-from raysim.runtime.least_memory import SHORTENED
+from raysim.data.common import loading
+from raysim.engine.examples.file_array import FileArray
+from raysim.runtime.preparation.least_memory import SHORTENED
 from raysim.selection.fitting import follows_cohort
 
 if TYPE_CHECKING:

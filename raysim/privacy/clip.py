@@ -15,7 +15,7 @@ from raysim.channel.sender import Sender
 from raysim.channel.server_context import ServerContext
 from raysim.channel.transforms import Privacy
 from raysim.core import streams
-from raysim.core.norms import rescaled
+from raysim.core.common.norms import rescaled
 from raysim.core.plugin import NonNegative, Positive
 
 _EXPONENT = 700.0  # larger ones overflow in exp

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.norms import norms
+from raysim.core.common.norms import norms
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort

@@ -13,10 +13,10 @@ from torch import Tensor
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import Exchange
 from raysim.core import streams
-from raysim.core.norms import norms
+from raysim.core.common.norms import norms
+from raysim.core.common.tokens import tokens_per_example
 from raysim.core.plugin import Count
 from raysim.core.server import Server
-from raysim.core.tokens import tokens_per_example
 from raysim.engine.cohort import Cohort
 from raysim.evaluation.probe import Probe
 from raysim.network.batch import Batch

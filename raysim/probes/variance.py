@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.norms import rescaled
+from raysim.core.common.norms import rescaled
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.evaluation.probe import Probe

@@ -11,8 +11,8 @@ from pathlib import Path
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data import CIFAR10, CIFAR100, MNIST, Corpus, FashionMNIST
-from raysim.data.token_indices import is_prefix
-from raysim.data.vision_files import published_as
+from raysim.data.pixels.vision_files import published_as
+from raysim.data.tokens.token_indices import is_prefix
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
 
 _Kind = type[MNIST | FashionMNIST | CIFAR10 | CIFAR100]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.data.image_files import GREY
+from raysim.data.pixels.image_files import GREY
 from raysim.proposal import names
 from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
 

@@ -10,9 +10,10 @@ from typing import Any
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.data import Corpus, documents, tokenizing
-from raysim.data.token_folder import Record
+from raysim.data import Corpus
 from raysim.data.tokenizers.pretrained import named, size_of
+from raysim.data.tokens import documents, tokenizing
+from raysim.data.tokens.token_folder import Record
 from raysim.files.tables.structure import structure_of
 from raysim.proposal import names
 from raysim.proposal.draft import Choice, Draft, Request, Training, at_random

@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 
 from raysim.data.image_folder import is_image
-from raysim.data.images import levels
 from raysim.data.leaf import Leaf
+from raysim.data.pixels.images import levels
 from raysim.files.tables.columns import Words
 from raysim.files.tables.formats import beginning
 from raysim.files.tables.sources import Progress

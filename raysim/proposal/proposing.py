@@ -12,9 +12,9 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.image_folder import hidden, is_image
 from raysim.data.tables.fields import TABLES
-from raysim.data.token_folder import RECORD
-from raysim.data.token_indices import is_prefix
-from raysim.data.tokenizing import USUAL
+from raysim.data.tokens.token_folder import RECORD
+from raysim.data.tokens.token_indices import is_prefix
+from raysim.data.tokens.tokenizing import USUAL
 from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.endings import COMPRESSED

@@ -15,7 +15,7 @@ import numpy as np
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
 from raysim.data import Table
-from raysim.data.spelling import tidy
+from raysim.data.common.spelling import tidy
 from raysim.data.tables.columns import Numbers
 from raysim.data.tables.fields import is_path
 from raysim.data.tables.rows import Rows, open_sources

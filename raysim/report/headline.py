@@ -11,7 +11,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from raysim.core.metric_names import BUILT_IN, USUAL, metric_of
+from raysim.core.common.metric_names import BUILT_IN, USUAL, metric_of
 from raysim.core.traits import trait
 from raysim.experiment import Experiment
 from raysim.report.columns import known

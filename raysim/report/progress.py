@@ -8,7 +8,7 @@ from collections import deque
 from html import escape
 from typing import TYPE_CHECKING, Any
 
-from raysim.core.metric_names import USUAL
+from raysim.core.common.metric_names import USUAL
 from raysim.report.events import (
     Evaluated,
     Event,

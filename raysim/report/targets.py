@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from raysim.core.metric_names import USUAL, metric_of
+from raysim.core.common.metric_names import USUAL, metric_of
 from raysim.core.plugin import ConfigError, shown
 from raysim.report.units import Mode, better, direction, label, shown as with_unit
 

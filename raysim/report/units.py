@@ -6,7 +6,7 @@ import math
 import re
 from collections.abc import Sequence
 
-from raysim.core.metric_names import USUAL, metric_of
+from raysim.core.common.metric_names import USUAL, metric_of
 from raysim.core.plugin import ConfigError
 from raysim.report.columns import AT_RATE, KNOWN, OF_MODELS, SUCCESS, TOTALS, Mode as Mode, known
 

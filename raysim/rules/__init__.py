@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from raysim.core import flower_names
+from raysim.core.common import flower_names
 from raysim.rule import Rule
 from raysim.rules.ad_psgd import ADPSGD
 from raysim.rules.agnostic import AgnosticFL

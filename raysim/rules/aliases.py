@@ -10,7 +10,7 @@ from typing import Any
 
 from raysim.aggregators import GeometricMedian
 from raysim.compressors import Sign
-from raysim.core import flower_names
+from raysim.core.common import flower_names
 from raysim.core.interfaces import Optimizer
 from raysim.core.plugin import ConfigError, field_types, shown
 from raysim.optimizers import SGD, Adagrad, Adam, Yogi

@@ -13,9 +13,9 @@ from raysim.channel.arrivals import Arrivals
 from raysim.core.plugin import BelowOne
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.local_training import weighted_sum
 from raysim.engine.table import Table
 from raysim.engine.terms import Shift
+from raysim.engine.training.local_training import weighted_sum
 from raysim.rules.asynchronous import Asynchronous
 
 

@@ -12,8 +12,8 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core import vectors
 from raysim.core.interfaces import Optimizer
+from raysim.core.machine import vectors
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.table import Table

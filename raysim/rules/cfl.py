@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.norms import norms
+from raysim.core.common.norms import norms
 from raysim.core.plugin import CountOrZero, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort

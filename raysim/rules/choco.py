@@ -17,10 +17,10 @@ from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
-from raysim.engine.arithmetic import add
 from raysim.engine.cohort import Cohort
+from raysim.engine.training.arithmetic import add
 from raysim.rule import Rule
-from raysim.rules.own import adapt, begin, kept, observed_mean, own
+from raysim.rules.client_models import adapt, begin, kept, observed_mean, own
 
 
 @dataclass(frozen=True)

@@ -9,14 +9,14 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
+from raysim.channel.at_server.ring_sums import Encoded
 from raysim.channel.channel import Message
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import parts_of
-from raysim.channel.ring_sums import Encoded
 from raysim.channel.transforms import Compressor
 from raysim.compressors import Cast
-from raysim.core import vectors
 from raysim.core.local import Local
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError, Count
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort

@@ -17,8 +17,8 @@ from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
+from raysim.rules.client_models import begin, observed_mean, own, start_from
 from raysim.rules.local_checks import require_one_gradient
-from raysim.rules.own import begin, observed_mean, own, start_from
 
 DENSE = 2000  # largest number of clients for which eigenvalues are computed; it takes a few seconds
 

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.optimizer import Optimizer
 from raysim.core.own_code import OwnOptimizer
 from raysim.core.plugin import BelowOne, Rate, Schedule, at_round, shown

@@ -15,8 +15,8 @@ from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.terms import proximal
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.client_models import personal
 from raysim.rules.local_checks import require_one_memory, require_short_steps
-from raysim.rules.own import personal
 
 
 @dataclass(frozen=True)

@@ -20,7 +20,7 @@ from raysim.engine.table import Table
 from raysim.engine.terms import proximal
 from raysim.experiment import Experiment
 from raysim.rule import Rule
-from raysim.rules.own import personal
+from raysim.rules.client_models import personal
 
 OVERSHOOTS = "FedAMP gives some clients' own models a negative weight. Use a smaller alpha, or leave it out."
 

@@ -11,13 +11,13 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from raysim.channel.at_server.server_model import ServerModel
+from raysim.channel.at_server.server_side import ServerSide
 from raysim.channel.clients import Clients
-from raysim.channel.server_model import ServerModel
-from raysim.channel.server_side import ServerSide
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim.core.server import Server
-from raysim.engine.global_generators import has_own_code
+from raysim.engine.machine.global_generators import has_own_code
 from raysim.network.scores import is_single
 from raysim.network.tensors import moved
 from raysim.rule import Rule

@@ -8,9 +8,9 @@ from typing import ClassVar
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.norms import rescaled
+from raysim.core.common.norms import rescaled
+from raysim.core.machine.portable import square_root
 from raysim.core.plugin import Positive
-from raysim.core.portable import square_root
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.rules.averaging import Weighted, Weighting

@@ -12,8 +12,8 @@ from pydantic import Field
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from raysim.channel.at_server.server_side import ServerSide
 from raysim.channel.clients import Clients
-from raysim.channel.server_side import ServerSide
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, Count, NonNegative, Positive, Probability
 from raysim.core.server import Server

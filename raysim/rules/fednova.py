@@ -14,10 +14,10 @@ from raysim.core.interfaces import Optimizer
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, NonNegative, at_round
 from raysim.core.server import Server
-from raysim.engine.by_layer import ByLayer
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import as_sgd
 from raysim.engine.terms import Term, proximal
+from raysim.engine.training.by_layer import ByLayer
 from raysim.rules.averaging import Weighted, Weighting
 
 __getattr__ = old_names.names(__name__)

@@ -8,7 +8,7 @@ from typing import ClassVar
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core import flower_names
+from raysim.core.common import flower_names
 from raysim.core.interfaces import Optimizer
 from raysim.core.plugin import NonNegative
 from raysim.core.server import Server

@@ -15,7 +15,7 @@ from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.rule_loss import Each, loss
-from raysim.engine.single_steps import single_steps
+from raysim.engine.training.single_steps import single_steps
 from raysim.network.view import Net
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.label_shifts import shifted_loss

@@ -16,8 +16,8 @@ from raysim.core.plugin import ConfigError, Count, CountOrZero
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
+from raysim.rules.client_models import adapt, average_all, begin, kept, observed_mean, own
 from raysim.rules.local_checks import training_loss
-from raysim.rules.own import adapt, average_all, begin, kept, observed_mean, own
 
 
 @dataclass(frozen=True)

@@ -15,15 +15,15 @@ from raysim.channel.clients import Clients
 from raysim.channel.transforms import Compressor, contraction
 from raysim.clock.group_clocks import Link
 from raysim.clock.kinds import SecondsOrZero
-from raysim.core import vectors
 from raysim.core.interfaces import Optimizer
 from raysim.core.local import Local
+from raysim.core.machine import vectors
 from raysim.core.named import with_labels
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.local_training import weighted_sum
 from raysim.engine.table import Table
+from raysim.engine.training.local_training import weighted_sum
 from raysim.experiment import Experiment
 from raysim.rule import ClientGroups, Rule
 from raysim.rules.averaging import Weighting, local_update

@@ -19,8 +19,8 @@ from raysim.engine.cohort import Cohort, Table
 from raysim.engine.terms import Pull, Term, proximal
 from raysim.experiment import Experiment
 from raysim.rule import Rule
+from raysim.rules.client_models import begin, observed_mean, own
 from raysim.rules.local_checks import training_loss
-from raysim.rules.own import begin, observed_mean, own
 
 Leaders = tuple[Tensor | Table | None, Tensor | None]
 """The leaders that clients follow during local steps: that of their group and the global one; None for no leader."""

@@ -12,10 +12,10 @@ from raysim.channel.clients import Clients
 from raysim.core.local import Local
 from raysim.core.plugin import BelowOne, ConfigError, Rate, at_round
 from raysim.core.server import Server
-from raysim.engine.arithmetic import is_zero
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import as_sgd
 from raysim.engine.terms import Term, correction
+from raysim.engine.training.arithmetic import is_zero
 from raysim.rules.averaging import Weighted, Weighting
 
 

@@ -17,11 +17,11 @@ from raysim.core.interfaces import Topology
 from raysim.core.local import Local
 from raysim.core.plugin import BelowOne, ConfigError, Rate, at_round
 from raysim.core.server import Server
-from raysim.engine.arithmetic import add
 from raysim.engine.cohort import Cohort
+from raysim.engine.training.arithmetic import add
 from raysim.rule import Rule
+from raysim.rules.client_models import begin, kept, observed_mean, own
 from raysim.rules.gossip import keep_change
-from raysim.rules.own import begin, kept, observed_mean, own
 from raysim.topologies.random_pairs import RandomPairs
 
 

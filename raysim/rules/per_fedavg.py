@@ -13,7 +13,7 @@ from raysim.core.plugin import ConfigError, NonNegative
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import keeps_state
-from raysim.engine.single_steps import single_steps
+from raysim.engine.training.single_steps import single_steps
 from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.local_checks import require_gradients
 

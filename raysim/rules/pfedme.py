@@ -12,11 +12,11 @@ from raysim.core.local import Local
 from raysim.core.plugin import Count, Positive, Rate, at_round
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.single_steps import single_steps
 from raysim.engine.terms import proximal
+from raysim.engine.training.single_steps import single_steps
 from raysim.rules.averaging import Weighted, Weighting
+from raysim.rules.client_models import personal
 from raysim.rules.local_checks import require_gradients, require_one_memory, require_short_steps
-from raysim.rules.own import personal
 
 
 @dataclass(frozen=True)

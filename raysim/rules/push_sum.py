@@ -14,7 +14,7 @@ from raysim.core.local import Local
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.rule import Rule
-from raysim.rules.own import begin, own
+from raysim.rules.client_models import begin, own
 
 WEIGHT = "push_weight"  # rows [C, 1]
 

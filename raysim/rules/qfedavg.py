@@ -9,9 +9,9 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core import flower_names
+from raysim.core.common import flower_names
+from raysim.core.common.norms import rescaled
 from raysim.core.local import Local
-from raysim.core.norms import rescaled
 from raysim.core.plugin import ConfigError, NonNegative, Positive
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort

@@ -12,20 +12,20 @@ import torch
 from pydantic import Field
 from torch import Tensor
 
+from raysim.channel.at_server.ring_sums import Encoded
 from raysim.channel.channel import Message
 from raysim.channel.clients import Clients
 from raysim.channel.named_shapes import NamedShapes
-from raysim.channel.ring_sums import Encoded
 from raysim.channel.sender import Sender
 from raysim.channel.transforms import Compressor
-from raysim.core import vectors
 from raysim.core.local import Local
+from raysim.core.machine import vectors
 from raysim.core.plugin import BelowOne, ConfigError, Count, CountOrZero, Rate, at_round
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import keeps_state
 from raysim.rule import Rule
-from raysim.rules.own import begin, own
+from raysim.rules.client_models import begin, own
 
 Fragment = Sequence[slice]
 """Its columns in a row, parameter by parameter."""

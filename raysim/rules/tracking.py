@@ -16,8 +16,8 @@ from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import is_plain
 from raysim.rule import Rule
+from raysim.rules.client_models import begin, kept, observed_mean, own, start_from
 from raysim.rules.local_checks import require_one_gradient
-from raysim.rules.own import begin, kept, observed_mean, own, start_from
 
 
 @dataclass(frozen=True)

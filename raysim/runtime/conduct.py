@@ -12,27 +12,28 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from raysim.core import vectors
 from raysim.core.interfaces import Dataset
-from raysim.engine.allocator import give_back, reusing_memory
+from raysim.core.machine import vectors
 from raysim.engine.fused.cache import is_filled
-from raysim.engine.gpu_memory import emptying_cache
-from raysim.engine.threads import threads
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.allocator import give_back, reusing_memory
+from raysim.engine.machine.gpu_memory import emptying_cache
+from raysim.engine.machine.threads import threads
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.network.shared_state import NeedsPlainCopies, SharedState, StateChanged
 from raysim.report.events import Ready, Timed, Waiting, Warned
-from raysim.runtime import footprint, restarts
+from raysim.runtime import restarts
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet, NoHosts
 from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.device_advice import advice, computes
-from raysim.runtime.events import EventLog, Watch
-from raysim.runtime.folder.checkpoint_choices import read_choices, with_rounds_as_begun
-from raysim.runtime.folder.reader_corrections import text_to_resume_on
+from raysim.runtime.earlier.checkpoint_choices import read_choices, with_rounds_as_begun
+from raysim.runtime.earlier.reader_corrections import text_to_resume_on
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
+from raysim.runtime.listeners.events import EventLog, Watch
+from raysim.runtime.listeners.telemetry import Telemetry
 from raysim.runtime.outcome import Outcome
+from raysim.runtime.preparation import footprint
+from raysim.runtime.preparation.device_advice import advice, computes
+from raysim.runtime.preparation.resume_choices import ResumeChoices
 from raysim.runtime.prepare import Prepared, prepare
-from raysim.runtime.resume_choices import ResumeChoices
-from raysim.runtime.telemetry import Telemetry
 from raysim.simulation import Simulation
 from raysim.stored import checkpoint
 from raysim.stored.manifest import CheckpointError

@@ -18,41 +18,41 @@ from typing import TYPE_CHECKING, Any, Literal, cast
 from torch import Tensor
 
 from raysim.channel.arrivals import Arrivals
-from raysim.channel.by_kind import with_unheld_weights
+from raysim.channel.at_server.by_kind import with_unheld_weights
 from raysim.channel.clients import Clients
 from raysim.channel.groups import top_bits
 from raysim.clock.kinds import NoMoreRounds
 from raysim.clock.round_clock import times_of
-from raysim.core import vectors
+from raysim.core.common.plain_values import require_storable
+from raysim.core.common.tokens import tokens_per_example
+from raysim.core.machine import vectors
 from raysim.core.own_code import NOT_ON_ROWS
-from raysim.core.plain_values import require_storable
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import Deferred, Server
-from raysim.core.tokens import tokens_per_example
-from raysim.engine import global_generators
-from raysim.engine.by_layer import with_layers
+from raysim.engine.machine import global_generators
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.training.by_layer import with_layers
 from raysim.engine.work import STEPS
 from raysim.report.events import Ended, Evaluated, Event, Listener, Resumed, RoundDone, Saved, Warned
 from raysim.rule import Rule
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
 from raysim.runtime.actors.local_fleet import HostLost, NoHosts, RunFleet
-from raysim.runtime.asynchronous import AsynchronousRounds
 from raysim.runtime.audit.schedule import Auditor
-from raysim.runtime.checkpoint_timer import CheckpointTimer
-from raysim.runtime.cohort_table import cohort_table, losses
-from raysim.runtime.evaluating import before_evaluation, measure, require_apart
-from raysim.runtime.events import EventLog
-from raysim.runtime.examples_seen import examples_seen
+from raysim.runtime.folder.checkpoint_timer import CheckpointTimer
 from raysim.runtime.folder.run_folder import RunRecord
-from raysim.runtime.function_evaluating import evaluator_of
-from raysim.runtime.guarantee import Guarantee
+from raysim.runtime.listeners.events import EventLog
+from raysim.runtime.measuring.cohort_table import cohort_table, losses
+from raysim.runtime.measuring.evaluating import before_evaluation, measure, require_apart
+from raysim.runtime.measuring.examples_seen import examples_seen
+from raysim.runtime.measuring.function_evaluating import evaluator_of
 from raysim.runtime.outcome import Outcome, Tally
+from raysim.runtime.preparation.server_hardware import stepper_for
 from raysim.runtime.prepare import Prepared
-from raysim.runtime.ring_rounds import RingRounds
-from raysim.runtime.rounds import Rounds
-from raysim.runtime.server_hardware import stepper_for
-from raysim.runtime.timed_round import TimedRounds
+from raysim.runtime.privacy.guarantee import Guarantee
+from raysim.runtime.rounds.asynchronous import AsynchronousRounds
+from raysim.runtime.rounds.ring_rounds import RingRounds
+from raysim.runtime.rounds.rounds import Rounds
+from raysim.runtime.rounds.timed_round import TimedRounds
 from raysim.stopping import Ending, require_counted, stops_of
 
 if TYPE_CHECKING:

@@ -44,7 +44,7 @@ def draw_run(kind: str, place: Path | str, experiment: Callable[[], Simulation],
         experiment: returns the run's experiment, if the figure needs it.
         title: as for ``draw_experiment``.
     """
-    from raysim.report.client_figures import draw_shares
+    from raysim.report.figures.client_figures import draw_shares
     from raysim.stored.outline import read_outline
 
     outline = read_outline(place)
@@ -68,7 +68,7 @@ def draw_clients(clients: DataFrame, metric: str, run: str, title: str) -> Figur
     Raises:
         ConfigError: the run did not measure clients, or not this metric.
     """
-    from raysim.report.client_figures import draw_client_metrics
+    from raysim.report.figures.client_figures import draw_client_metrics
 
     if clients.empty:
         raise ConfigError(
@@ -80,8 +80,8 @@ def draw_clients(clients: DataFrame, metric: str, run: str, title: str) -> Figur
 
 
 def _partition(simulation: Simulation, *_: object) -> Figure:
-    from raysim.data.loading import load
-    from raysim.report.client_figures import draw_partition
+    from raysim.data.common.loading import load
+    from raysim.report.figures.client_figures import draw_partition
 
     data = load(simulation.data)
     return draw_partition(data, simulation.split(data))
@@ -90,7 +90,7 @@ def _partition(simulation: Simulation, *_: object) -> Figure:
 def _topology(simulation: Simulation, _: str, recorded: Clients | None) -> Figure:
     """Draw the topology of the experiment's rule for one round's clients."""
     from raysim.core.interfaces import Topology
-    from raysim.report.topology import draw_topology
+    from raysim.report.figures.topology import draw_topology
 
     rule = simulation.rule
     topologies = [value for value in vars(rule).values() if isinstance(value, Topology)]
@@ -103,7 +103,7 @@ def _topology(simulation: Simulation, _: str, recorded: Clients | None) -> Figur
 
 
 def _clock(simulation: Simulation, title: str, _: object) -> Figure:
-    from raysim.report.client_figures import draw_timeline
+    from raysim.report.figures.client_figures import draw_timeline
     from raysim.runtime.timeline import timeline
 
     activity = timeline(simulation)
@@ -115,7 +115,7 @@ def _devices(simulation: Simulation, title: str, recorded: Clients | None) -> Fi
     from raysim.clock.kinds import SECOND
     from raysim.engine.roster import Roster
     from raysim.evaluation.held_out import trains_among
-    from raysim.report.client_figures import draw_devices
+    from raysim.report.figures.client_figures import draw_devices
     from raysim.stored.outline import clients_of
 
     if simulation.devices is None:

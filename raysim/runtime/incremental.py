@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.core.server import Server
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.network.shared_state import StateChanged
 from raysim.runtime.conduct import Conductor
-from raysim.runtime.events import EventLog
-from raysim.runtime.folder.checkpoint_choices import read_choices
+from raysim.runtime.earlier.checkpoint_choices import read_choices
 from raysim.runtime.folder.run_folder import checkpoint_facts
-from raysim.runtime.resume_choices import ResumeChoices
+from raysim.runtime.listeners.events import EventLog
+from raysim.runtime.preparation.resume_choices import ResumeChoices
 from raysim.stored import checkpoint, manifest
 
 if TYPE_CHECKING:

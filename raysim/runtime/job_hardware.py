@@ -18,21 +18,21 @@ from typing import Any, Literal, NamedTuple
 import torch
 
 from raysim import spec
-from raysim.core import portable
-from raysim.core.cores import cores
-from raysim.core.equality import same
+from raysim.core.common.equality import same
+from raysim.core.machine import portable
+from raysim.core.machine.cores import cores
 from raysim.core.placement import Placement
-from raysim.engine import gpu_memory
-from raysim.engine.gpu_choice import CORES, worth_gpu
-from raysim.engine.stack_sizes import ROOM
-from raysim.engine.threads import threads
+from raysim.engine.machine import gpu_memory
+from raysim.engine.machine.gpu_choice import CORES, worth_gpu
+from raysim.engine.machine.stack_sizes import ROOM
+from raysim.engine.machine.threads import threads
 from raysim.files.file_systems import reason
 from raysim.report.events import Event, Ready
 from raysim.report.units import counted
-from raysim.runtime.device import find_obstacle, gpus_around, own_gpu, written_for_gpu
+from raysim.runtime.preparation.device import find_obstacle, gpus_around, own_gpu, written_for_gpu
+from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers, processes
-from raysim.runtime.reuse import Reuse
 from raysim.simulation import Simulation
 
 MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only while it waits for their launches

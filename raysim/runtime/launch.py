@@ -15,17 +15,17 @@ from typing import Any
 from raysim.core.interfaces import DataError
 from raysim.core.placement import IN_JOB, Placement
 from raysim.core.plugin import ConfigError
-from raysim.engine.personal_layers import whole_model
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim.engine.rows.personal_layers import whole_model
 from raysim.experiment_file import read_file
 from raysim.files.file_paths import absolute, paths
 from raysim.files.folder_names import command, expanded
 from raysim.report.progress import Progress
 from raysim.result import Result
 from raysim.runtime.conduct import conduct
-from raysim.runtime.events import EventLog, Hook, Listeners, Watch, Watcher, interruptible
 from raysim.runtime.folder import resuming, run_folder
-from raysim.runtime.logged_runs import Loggers, RunLogging
+from raysim.runtime.listeners.events import EventLog, Hook, Listeners, Watch, Watcher, interruptible
+from raysim.runtime.listeners.logged_runs import Loggers, RunLogging
 from raysim.runtime.outcome import Outcome
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, reading, same_experiment, storage

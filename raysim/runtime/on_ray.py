@@ -32,8 +32,8 @@ from raysim.runtime.actors.waiting_actors import Started
 from raysim.runtime.cluster import placement_groups, reserving
 from raysim.runtime.cluster.survey import SEEING
 from raysim.runtime.coordinator import RETRIES
-from raysim.runtime.events import STOP, Watch, interruptible
 from raysim.runtime.folder import abandoned
+from raysim.runtime.listeners.events import STOP, Watch, interruptible
 from raysim.runtime.outcome import Outcome
 from raysim.stored import checkpoint, storage
 from raysim.stored.manifest import STATUS

@@ -11,18 +11,18 @@ from torch import Tensor
 
 from raysim.channel.channel import Channel
 from raysim.clock.client_times import ClientTimes
-from raysim.core import streams, vectors
+from raysim.core import streams
 from raysim.core.interfaces import Dataset
-from raysim.engine.allocator import give_back
-from raysim.engine.blocks import shares_of
+from raysim.core.machine import vectors
 from raysim.engine.execution import first_form
-from raysim.engine.gpu_choice import training_flops
+from raysim.engine.forms.blocks import shares_of
 from raysim.engine.host import Setup
-from raysim.engine.kernels import require_portable
 from raysim.engine.kinds import Kinds
 from raysim.engine.layout import Layout
-from raysim.engine.memory import visitors
-from raysim.engine.personal_layers import kept_by_rule, layout_of
+from raysim.engine.machine.allocator import give_back
+from raysim.engine.machine.gpu_choice import training_flops
+from raysim.engine.machine.kernels import require_portable
+from raysim.engine.machine.memory import visitors
 from raysim.engine.round_plan import (
     ALIKE,
     RoundPlan,
@@ -32,6 +32,7 @@ from raysim.engine.round_plan import (
     number_of_blocks,
     plan_round,
 )
+from raysim.engine.rows.personal_layers import kept_by_rule, layout_of
 from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.held_out import who_trains
 from raysim.experiment_data import fit_shards, fit_stop_rules
@@ -39,16 +40,17 @@ from raysim.network.function import NetworkFunction
 from raysim.network.shared_state import SharedState
 from raysim.rule import Rule
 from raysim.rules.asynchronous import pace_of
-from raysim.runtime import least_memory, restarts, reuse
-from raysim.runtime.client_kinds import kinds_of
-from raysim.runtime.example_privacy import with_example_noise
-from raysim.runtime.execution_stage import choose_computing
-from raysim.runtime.message_stage import build_channel, build_times
-from raysim.runtime.network_choice import tell_of_plain_copies
-from raysim.runtime.network_stage import Networks, build_network
-from raysim.runtime.resume_choices import ResumeChoices
-from raysim.runtime.sizes import Sizes, sizes_of, state_width
-from raysim.runtime.statistics_fit import fit_statistics
+from raysim.runtime import restarts
+from raysim.runtime.preparation import least_memory, reuse
+from raysim.runtime.preparation.client_kinds import kinds_of
+from raysim.runtime.preparation.execution_stage import choose_computing
+from raysim.runtime.preparation.message_stage import build_channel, build_times
+from raysim.runtime.preparation.network_choice import tell_of_plain_copies
+from raysim.runtime.preparation.network_stage import Networks, build_network
+from raysim.runtime.preparation.resume_choices import ResumeChoices
+from raysim.runtime.preparation.sizes import Sizes, sizes_of, state_width
+from raysim.runtime.preparation.statistics_fit import fit_statistics
+from raysim.runtime.privacy.example_privacy import with_example_noise
 from raysim.simulation import Simulation
 from raysim.stopping import stops_of
 

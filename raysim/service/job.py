@@ -30,7 +30,7 @@ from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.report.events import Evaluated, Event, Resumed, RoundDone, Saved, Warned
-from raysim.runtime import log_lines
+from raysim.runtime.listeners import log_lines
 from raysim.service import job_kinds
 from raysim.service.packing import REQUEST
 from raysim.spec.dotted_paths import override

@@ -1,4 +1,4 @@
-"""Read a job's log: JSON lines with time, run, event, round and loss (see ``runtime/log_lines.py``).
+"""Read a job's log: JSON lines with time, run, event, round and loss (see ``runtime/listeners/log_lines.py``).
 
 Other lines, such as a traceback of the interpreter, are passed on unchanged.
 """
@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Any
 
 from raysim.report.units import shown
-from raysim.runtime import log_lines
+from raysim.runtime.listeners import log_lines
 
 _FROM_RAY = re.compile(r"Running entrypoint for job |\S+ \S+\tINFO job_manager\.py")
 

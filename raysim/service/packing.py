@@ -14,7 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from raysim.core import portable
+from raysim.core.machine import portable
 from raysim.core.plugin import ConfigError
 from raysim.files import installed
 from raysim.files.file_paths import matching

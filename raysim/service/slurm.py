@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from raysim.core.cores import cores
+from raysim.core.machine.cores import cores
 
 PATIENCE = 600.0  # seconds for all nodes to join
 

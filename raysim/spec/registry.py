@@ -31,8 +31,8 @@ import raysim.selection
 import raysim.topologies
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.kinds import Availability, Distribution, Waiting
-from raysim.core import flower_names
 from raysim.core.callable_parts import called
+from raysim.core.common import flower_names
 from raysim.core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim.core.losses import OwnLoss
 from raysim.core.own_code import OwnEvaluation, OwnOptimizer, OwnScheduler, OwnTraining

@@ -7,7 +7,7 @@ identity.py         decides whether a stored result belongs to an experiment
 digests.py          digests what many experiments read, each thing once
 origin.py           records what a run begins with: experiment, data, network
 effects.py          says what each field of an experiment changes
-earlier_outline.py  infers the form of the examples from the records of earlier releases
+earlier/            what folders of earlier formats lack, inferred from what they have
 outline.py          records what networks and figures need of the data
 moved_files.py      finds data and code that have moved with a result's folder
 client_models.py    reads one client's own model from a checkpoint

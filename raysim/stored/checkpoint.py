@@ -28,10 +28,11 @@ import torch
 from safetensors import SafetensorError
 from safetensors.torch import load_file as load_tensors, save_file as save_tensors
 
-from raysim.core import plain_values, vectors
+from raysim.core.common import plain_values
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
-from raysim.engine.row_store import Kept, RowStore
+from raysim.engine.rows.row_store import Kept, RowStore
 from raysim.files.file_systems import StorageError, reason
 from raysim.files.folder_names import command
 from raysim.stored import owner, row_files, storage

@@ -13,13 +13,13 @@ import torch
 from safetensors import safe_open
 from torch import Tensor
 
-from raysim.channel.by_kind import cut
+from raysim.channel.at_server.by_kind import cut
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort
-from raysim.engine.kind_rows import stored_name
 from raysim.engine.kinds import Kinds
-from raysim.engine.personal_layers import ROWS, whole_model
+from raysim.engine.rows.kind_rows import stored_name
+from raysim.engine.rows.personal_layers import ROWS, whole_model
 from raysim.evaluation.kind_models import model_of_kind
 from raysim.rule import Rule, predicts
 from raysim.stored import checkpoint, storage

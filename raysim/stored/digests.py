@@ -9,11 +9,12 @@ from typing import Any
 
 from torch.utils import data as torch_data
 
-from raysim.core.equality import same
+from raysim.core.common.equality import same
 from raysim.core.interfaces import Data
 from raysim.core.plugin import field_types
-from raysim.data import Loaders, TorchDataset, loading
-from raysim.engine import global_generators
+from raysim.data import Loaders, TorchDataset
+from raysim.data.common import loading
+from raysim.engine.machine import global_generators
 from raysim.files.folder_names import expanded
 from raysim.simulation import Simulation
 from raysim.stored import origin

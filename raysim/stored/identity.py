@@ -15,7 +15,7 @@ from typing import Any
 
 from raysim import spec
 from raysim.core.callable_parts import Called
-from raysim.core.equality import same
+from raysim.core.common.equality import same
 from raysim.core.plugin import Opaque, Plugin, field_types, rebuilt_by_name, shown
 from raysim.data.loaders import Loaders
 from raysim.files import file_paths

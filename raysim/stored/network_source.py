@@ -18,9 +18,10 @@ from torch import nn
 from raysim.core.interfaces import DataError, Dataset, Model
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
-from raysim.data import Text, loading
-from raysim.engine import global_generators
+from raysim.data import Text
+from raysim.data.common import loading
 from raysim.engine.kinds import Kinds
+from raysim.engine.machine import global_generators
 from raysim.evaluation.client_names import client_names
 from raysim.experiment_data import unsplit
 from raysim.files.folder_names import expanded
@@ -29,7 +30,8 @@ from raysim.models.custom import OwnNetwork, is_users
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
 from raysim.simulation import Simulation, seeded_network
-from raysim.stored import earlier_outline, origin, same_experiment
+from raysim.stored import origin, same_experiment
+from raysim.stored.earlier import inferred_outline as earlier_outline
 from raysim.stored.manifest import Origin
 from raysim.stored.moved_files import new_place
 from raysim.stored.outline import Examples, Outline, examples_of, made_up, read_outline

@@ -38,21 +38,21 @@ from raysim.core.named import names_of
 from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.core.traits import trait
-from raysim.data.given_loaders import GivenLoaders, marks_of
+from raysim.data.common.loading import load
 from raysim.data.loaders import Loaders
-from raysim.data.loading import load
 from raysim.data.public import Public
-from raysim.engine import kernels
-from raysim.engine.file_array import AnyArray, FileArray
+from raysim.data.pytorch.given_loaders import GivenLoaders, marks_of
+from raysim.engine.examples.file_array import AnyArray, FileArray
 from raysim.engine.host import Setup
+from raysim.engine.machine import kernels
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.test_set import TestSet
 from raysim.files import file_paths
 from raysim.files.file_paths import existing
 from raysim.network import torch_generator
+from raysim.network.checks.errors import tensors_in
 from raysim.network.copying import deep_copy
-from raysim.network.errors import tensors_in
 from raysim.network.packed_inputs import arguments, unpack
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml

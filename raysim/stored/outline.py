@@ -21,7 +21,7 @@ from raysim.evaluation.client_names import client_names, roster_of
 from raysim.evaluation.held_out import UNSEEN, who_trains
 from raysim.experiment import Experiment
 from raysim.network.packed_inputs import columns, pack
-from raysim.report.client_figures import label_counts
+from raysim.report.figures.client_figures import label_counts
 from raysim.stored import manifest
 from raysim.stored.manifest import OUTLINE
 

@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 
 import numpy as np
 
-from raysim.engine.row_store import RowStore, pieces
+from raysim.engine.rows.row_store import RowStore, pieces
 
 LENGTH = 8  # bytes that hold the length of the header, which is padded to a multiple of this
 TYPES = {"BOOL": np.dtype(bool)} | {

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pandas as pd
 
-from raysim.core.equality import same
+from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError
 from raysim.files import file_paths
 from raysim.files.folder_names import command
 from raysim.report.headline import is_personal, metrics_table
 from raysim.runtime import launch
-from raysim.runtime.events import Watch
+from raysim.runtime.earlier.reused_runs import may_be_wrong, warn_of_reused
 from raysim.runtime.folder import resuming
-from raysim.runtime.folder.reused_runs import may_be_wrong, warn_of_reused
-from raysim.runtime.logged_runs import Loggers
+from raysim.runtime.listeners.events import Watch
+from raysim.runtime.listeners.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stopping import written
 from raysim.stored import checkpoint, identity, origin, owner, reading, same_experiment, storage

@@ -14,20 +14,20 @@ from typing_extensions import Unpack
 
 from raysim import spec
 from raysim.core.plugin import ConfigError
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchored
 from raysim.files.folder_names import require_folder_name
 from raysim.report.bandwidth import tables_of_times
+from raysim.report.figures.plots import literal
 from raysim.report.headline import caution, headline, headlines, meant, notes
 from raysim.report.notebook import image
-from raysim.report.plots import literal
 from raysim.report.tables import all_tables, final_values, shown_columns, summarised
 from raysim.report.units import is_cost, is_total
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
-from raysim.runtime.events import like_ctrl_c
-from raysim.runtime.logged_runs import grouped
-from raysim.runtime.warning_once import each_warning_once
+from raysim.runtime.listeners.events import like_ctrl_c
+from raysim.runtime.listeners.logged_runs import grouped
+from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.simulation import Simulation
 from raysim.stored.storage import located
 from raysim.study import colours, run_folders, shipped, study_runs, summary, variants as written

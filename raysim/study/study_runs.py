@@ -15,10 +15,10 @@ from raysim.loggers.logger import RunInfo
 from raysim.report.events import STOP, Event, Warned
 from raysim.report.tables import diverged
 from raysim.result import run_name
-from raysim.runtime.events import Watch
 from raysim.runtime.folder import resuming
 from raysim.runtime.job_hardware import Job, choose_hardware
-from raysim.runtime.logged_runs import Loggers, configuration
+from raysim.runtime.listeners.events import Watch
+from raysim.runtime.listeners.logged_runs import Loggers, configuration
 from raysim.runtime.processes import AS_PLACED, Hardware, processes
 from raysim.simulation import Simulation
 from raysim.stored import origin

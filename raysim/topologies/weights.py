@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from scipy.sparse import csr_array
 
-from raysim.engine import memory
+from raysim.engine.machine import memory
 
 Maker = Callable[..., csr_array]
 

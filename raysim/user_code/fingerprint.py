@@ -30,6 +30,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
+from raysim import old_names
 from raysim.core.named import Named
 from raysim.user_code.import_paths import is_own
 
@@ -97,8 +98,9 @@ def _description(value: Any) -> str:
 
 
 def module_of(thing: Any) -> str:
-    """Return the name of the module that defines a function or class."""
-    return _NAMES.get().get(thing.__module__, thing.__module__)
+    """Return the name of the module that defines a function or class; for raysim's, as in stored digests."""
+    module = thing.__module__
+    return _NAMES.get().get(module, module and old_names.released_module(module))
 
 
 def first_home(thing: Any) -> str:

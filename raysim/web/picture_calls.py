@@ -61,7 +61,7 @@ def draw(kind: str, place: str, metric: str) -> str:
 
 
 def _last_round(place: str, title: str) -> Figure:
-    from raysim.report.client_figures import draw_round
+    from raysim.report.figures.client_figures import draw_round
     from raysim.stored.reading import read_cohorts
 
     cohorts = read_cohorts(place)
@@ -78,7 +78,8 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
         place: the sweep's folder.
         most: maximum number of rows.
     """
-    from raysim.tuning import sweep_outline, table, verdict
+    from raysim.tuning import sweep_outline
+    from raysim.tuning.results import table, verdict
 
     runs, outline = sweep_outline.read_sweep(Path(place))
     printed = table.printed(table.summarised(runs, outline).head(most), outline)
@@ -87,7 +88,8 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
 
 
 def _sweep(kind: str, folder: Path) -> Figure:
-    from raysim.tuning import figures, sweep_outline
+    from raysim.tuning import sweep_outline
+    from raysim.tuning.results import figures
 
     draw = figures.figure if kind == "sweep" else figures.parallel_coordinates
     return draw(*sweep_outline.read_sweep(folder))

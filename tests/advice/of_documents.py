@@ -6,7 +6,7 @@ import numpy as np
 import pandas as pd
 
 from raysim.data import Corpus
-from raysim.data.tokenizing import tokenize
+from raysim.data.tokens.tokenizing import tokenize
 from raysim.proposal.proposing import propose
 from tests.advice.cases import HEARD, advised, follows, said
 from tests.advice.of_tables import new_says

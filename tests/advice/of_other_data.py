@@ -16,7 +16,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import raysim as rs
 from raysim.data import TFF, Arrays, Corpus, HuggingFace, Leaf, Loaders, Text, TorchDataset
 from raysim.data.tokenizers import Bytes
-from raysim.engine import memory
+from raysim.engine.machine import memory
 from tests.advice.cases import advised, experiment, follows, said, same, settings, with_test_set
 from tests.advice.of_tables import more, new_says
 from tests.proposal.test_by_content import FORMS, PROSE, ROWS, new, write_leaf

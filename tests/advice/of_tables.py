@@ -12,7 +12,7 @@ import raysim as rs
 from raysim.data import Table
 from raysim.data.tokenizers import Bytes
 from raysim.devices.table_files import require_clients, table_of
-from raysim.engine import memory
+from raysim.engine.machine import memory
 from raysim.proposal.proposing import propose
 from tests.advice.cases import HEARD, advised, experiment, follows, said, same, settings, with_test_set
 from tests.files.tables.written_forms import workbook, zstandard

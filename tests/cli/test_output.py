@@ -15,7 +15,7 @@ import pytest
 from raysim.report.events import RoundDone, Warned
 from raysim.report.output import Tolerant, lasting
 from raysim.report.progress import Progress
-from raysim.runtime import events
+from raysim.runtime.listeners import events
 from tests.cli.small import THREE_CLIENTS
 from tests.commands import call
 

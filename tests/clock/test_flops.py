@@ -8,7 +8,7 @@ from torch.nn import functional as F
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
 import raysim as rs
-from raysim.engine.gpu_choice import _counting
+from raysim.engine.machine.gpu_choice import _counting
 
 GENERATOR = torch.Generator().manual_seed(0)
 RING = (torch.eye(8) + torch.eye(8).roll(1, 0)).to_sparse()  # 16 entries

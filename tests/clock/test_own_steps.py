@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.engine import blocks
+from raysim.engine.forms import blocks
 from tests.experiments import arrays
 
 d = rs.devices

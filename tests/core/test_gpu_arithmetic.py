@@ -95,7 +95,9 @@ def by_stack(sim):
 
 @pytest.mark.parametrize("runs", [alone, by_actor, by_trial, by_stack])
 def test_clients_and_evaluation_compute_as_asked(runs, monkeypatch):
-    monkeypatch.setattr("raysim.engine.agreement.disagreement", lambda *_: None)  # always compares in float32
+    monkeypatch.setattr(
+        "raysim.engine.forms.agreement.disagreement", lambda *_: None
+    )  # always compares in float32
     monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)  # likewise
     backends.cudnn.benchmark = True
     before = settings()

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.engine import memory
+from raysim.engine.machine import memory
 from tests.experiments import digits
 
 IID, SGD = rs.partitions.IID, rs.optimizers.SGD
@@ -70,7 +70,7 @@ def test_a_depth_of_millions_is_refused_by_its_field():
 def test_the_size_check_does_not_change_a_network(monkeypatch):
     sim = digits(model=rs.models.MLP(hidden=(200,)))
     plain = sim.initial_model()
-    monkeypatch.setattr("raysim.engine.network_size.UNCOUNTED", 100)
+    monkeypatch.setattr("raysim.engine.machine.network_size.UNCOUNTED", 100)
     before = torch.get_rng_state()
     looked = sim.initial_model()
     assert torch.equal(before, torch.get_rng_state())

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import torch
 
-from raysim.core import portable
-from raysim.engine.kernels import difference, kernels, unlike
+from raysim.core.machine import portable
+from raysim.engine.machine.kernels import difference, kernels, unlike
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +19,7 @@ STUDY = """
 import hashlib, sys
 import raysim as rs
 import torch
-from raysim.engine.kernels import kernels, require_portable
+from raysim.engine.machine.kernels import kernels, require_portable
 torch.set_num_threads(1)
 require_portable()
 found = [kernels()["vectors"], kernels()["processor"]]

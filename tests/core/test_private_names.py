@@ -7,7 +7,7 @@ import pytest
 import torch
 from ray.tune import Trainable
 
-from raysim.core import torch_internals
+from raysim.core.machine import torch_internals
 from raysim.runtime.cluster import ray_internals
 
 ROOT = Path(__file__).parents[2]

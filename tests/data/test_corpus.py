@@ -12,11 +12,11 @@ import torch
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.data import token_files
-from raysim.engine import memory
+from raysim.data.tokens import token_files
 from raysim.engine.batches import Batches
-from raysim.engine.computed_order import ComputedOrder, shuffled_at
-from raysim.engine.examples_on_disk import examples_of
+from raysim.engine.examples.computed_order import ComputedOrder, shuffled_at
+from raysim.engine.examples.examples_on_disk import examples_of
+from raysim.engine.machine import memory
 from raysim.engine.round_plan import Shards
 from raysim.files import file_paths
 from tests.experiments import same

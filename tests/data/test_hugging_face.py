@@ -12,7 +12,7 @@ from raysim.core.plugin import ConfigError
 from raysim.data import HuggingFace
 from raysim.data.tokenizers import Bytes, Words
 from raysim.network.packed_inputs import unpack
-from tests.data.test_client_sets import experiment
+from tests.data.pytorch.test_client_sets import experiment
 from tests.data.test_tokenizers import small
 
 PIXELS = streams.integers(streams.key(1), 256, 6, 5, 4, 3).numpy().astype(np.uint8)

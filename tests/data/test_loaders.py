@@ -11,11 +11,11 @@ from torch.utils import data as td
 
 import raysim as rs
 from raysim.data import Loaders, TorchDataset
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, TEST, VALIDATION
 from raysim.engine.host import Host
-from raysim.engine.measured_sets import CLIENTS_TEST, TEST, VALIDATION
 from raysim.evaluation.held_out import who_trains
 from raysim.planning.dry_run import dry_run
-from raysim.runtime.folder.corrections import wrong_in_format_4
+from raysim.runtime.earlier.corrections import wrong_in_format_4
 from raysim.runtime.prepare import prepare
 from raysim.stored.origin import comparable_yaml
 

@@ -13,11 +13,11 @@ import raysim as rs
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError
-from raysim.data import plain_copies
 from raysim.data.arrays import Arrays
-from raysim.data.loading import load
+from raysim.data.common import plain_copies
+from raysim.data.common.loading import load
 from raysim.data.on_disk import OnDisk
-from raysim.engine.file_array import FileArray
+from raysim.engine.examples.file_array import FileArray
 
 RNG = np.random.default_rng(0)
 PIXELS = RNG.integers(0, 256, (700, 6, 5, 3), np.uint8)  # channels last, as image files are read

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim.core.plugin import ConfigError
-from tests.data.test_client_sets import experiment, weights
+from tests.data.pytorch.test_client_sets import experiment, weights
 
 datasets = pytest.importorskip("datasets")
 DRAWS = np.random.default_rng(0)

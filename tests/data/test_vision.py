@@ -12,7 +12,7 @@ from raysim import vision
 from raysim.core import streams
 from raysim.core.interfaces import DataError
 from raysim.data import CIFAR10, CIFAR100, MNIST, FashionMNIST
-from raysim.data.idx_files import READERS
+from raysim.data.pixels.idx_files import READERS
 
 
 def pixels(purpose, *shape):

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 from raysim import doctor
-from raysim.core.cores import cores
+from raysim.core.machine.cores import cores
 from raysim.doctor import machine
 from raysim.doctor.finding import NoAnswer
 

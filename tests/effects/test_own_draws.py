@@ -15,7 +15,7 @@ from raysim.clock.kinds import Distribution
 from raysim.core.interfaces import Aggregator, Optimizer, Partition, Probe, Rule
 from raysim.core.plugin import Rate
 from raysim.data.augmentations import Augmentation
-from raysim.engine import global_generators
+from raysim.engine.machine import global_generators
 from tests.effects.places import ARRAYS, experiment
 from tests.experiments import same
 from tuning.population.merging import NotStackable

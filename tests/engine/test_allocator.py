@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from raysim.engine import allocator
+from raysim.engine.machine import allocator
 
 # In a new process, whose heap has no free room yet; the module is loaded without torch.
 FAULTS = f"""

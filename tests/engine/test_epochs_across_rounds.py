@@ -10,10 +10,10 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
 from raysim.engine.batches import Batches, Examples
+from raysim.engine.examples.stored_order import order_keys
 from raysim.engine.round_plan import Shards
-from raysim.engine.stored_order import order_keys
 from raysim.runtime.audit.schedule import Auditor
-from raysim.runtime.first_message import FirstMessage
+from raysim.runtime.rounds.first_message import FirstMessage
 from tests.experiments import digits
 from tests.rules.test_laws import RULES
 

@@ -11,8 +11,8 @@ from torch import nn
 import raysim as rs
 from raysim.channel.answer import answer
 from raysim.channel.exchange import Exchange
-from raysim.engine.blocks import choose_block
 from raysim.engine.forms import Form, compiled
+from raysim.engine.forms.blocks import choose_block
 from raysim.engine.host import Host, Setup
 from raysim.engine.round_plan import plan_round
 from raysim.runtime.conduct import coordinator_of

@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from raysim.core.plugin import ConfigError
-from raysim.engine import memory
+from raysim.engine.machine import memory
 from tests.experiments import digits
 
 FEW = {

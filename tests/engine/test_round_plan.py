@@ -8,7 +8,7 @@ from hypothesis import given, settings, strategies as st
 
 import raysim as rs
 from raysim.core.local import Local
-from raysim.engine.blocks import choose_block, idle_actors, shares_of
+from raysim.engine.forms.blocks import choose_block, idle_actors, shares_of
 from raysim.engine.round_plan import Shards, Tasks, blocks_by_actor, number_of_blocks, plan_round, plan_tasks
 from raysim.optimizers import SGD
 from tests.experiments import digits

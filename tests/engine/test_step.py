@@ -8,7 +8,7 @@ import torch
 import raysim as rs
 from raysim.engine import cohort
 from raysim.engine.forms import FORMS, step as step_module
-from raysim.engine.local_training import LocalStep
+from raysim.engine.training.local_training import LocalStep
 from raysim.parts import Rule
 from tests.experiments import digits
 

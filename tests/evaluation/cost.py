@@ -13,9 +13,9 @@ import raysim as rs
 from raysim.core import streams
 from raysim.core.losses import CrossEntropy
 from raysim.engine.cohort import Cohort
+from raysim.engine.examples.measured_sets import CLIENTS_TEST
 from raysim.engine.forms import FORMS
-from raysim.engine.measured_sets import CLIENTS_TEST
-from raysim.evaluation import own_models
+from raysim.evaluation import personal_models as own_models
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 from raysim.runtime.conduct import coordinator_of

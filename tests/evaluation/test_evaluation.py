@@ -11,8 +11,8 @@ from torch.nn import functional as F
 from torch.nn.utils import vector_to_parameters
 
 import raysim as rs
-from raysim.engine import memory
-from raysim.engine.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
+from raysim.engine.machine import memory
 from raysim.evaluation.metric import fit_metrics
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
 from raysim.runtime.coordinator import Coordinator

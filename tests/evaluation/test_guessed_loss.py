@@ -7,10 +7,10 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.runtime import evaluating
-from raysim.runtime.folder.cost_corrections import wrong_metrics_in_format_4
-from raysim.runtime.folder.name_corrections import wrong_own_code_in_format_5
-from raysim.runtime.guessed_loss import Doubt
+from raysim.runtime.earlier.format_4_training import wrong_metrics_in_format_4
+from raysim.runtime.earlier.format_5_clients import wrong_own_code_in_format_5
+from raysim.runtime.measuring import evaluating
+from raysim.runtime.measuring.guessed_loss import Doubt
 from raysim.runtime.prepare import prepare
 from raysim.stored import manifest
 from tests.study.families import INPUTS, one_output, with_function, yes_or_no

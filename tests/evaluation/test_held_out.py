@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import raysim as rs
-from raysim.engine.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION
 from tests.experiments import arrays, digits
 
 ALL = rs.Evaluation(validation=0.2, test=0.1, unseen=0.1)

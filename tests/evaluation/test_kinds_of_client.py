@@ -11,7 +11,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim.doctor import form
 from raysim.doctor.experiment import need
-from raysim.engine.measured_sets import CLIENTS_TEST
+from raysim.engine.examples.measured_sets import CLIENTS_TEST
 from raysim.models import MLP, ByClient, Widths
 from raysim.planning.measuring import calibrate
 from raysim.report.columns import explaining

@@ -1,7 +1,7 @@
 """Examples that are read when they are needed reach a GPU."""
 
 import raysim as rs
-from tests.data.test_client_sets import experiment, of_client
+from tests.data.pytorch.test_client_sets import experiment, of_client
 from tests.gpu.both import agree
 
 

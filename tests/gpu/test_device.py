@@ -11,10 +11,10 @@ from torch import nn
 
 import raysim as rs
 from raysim.doctor import machine
-from raysim.engine.kernels import kernels, unlike
-from raysim.runtime import device, device_advice
-from raysim.runtime.folder.checkpoint_choices import read_choices
+from raysim.engine.machine.kernels import kernels, unlike
+from raysim.runtime.earlier.checkpoint_choices import read_choices
 from raysim.runtime.incremental import IncrementalRun
+from raysim.runtime.preparation import device, device_advice
 from raysim.runtime.prepare import prepare
 from tests.commands import call
 from tests.experiments import digits, same

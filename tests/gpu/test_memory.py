@@ -14,8 +14,8 @@ from raysim.tuning.tune.trainable import SweepTrial
 from torch import nn
 
 import raysim as rs
-from raysim.engine import gpu_memory, stack_sizes
-from raysim.engine.stack_sizes import FEW
+from raysim.engine.machine import gpu_memory, stack_sizes
+from raysim.engine.machine.stack_sizes import FEW
 from raysim.report.events import Warned
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.conduct import Coordinator

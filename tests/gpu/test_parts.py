@@ -8,7 +8,7 @@ from raysim.core.interfaces import Optimizer, Probe
 from tests import laws
 from tests.channel.test_transforms import TRANSFORMS, experiment
 from tests.engine import recipe_by_hand
-from tests.engine.test_recipe import CASES
+from tests.engine.training.test_recipe import CASES
 from tests.experiments import digits
 from tests.gpu.both import agree, run
 from tests.rules.test_laws import FEW, RULES

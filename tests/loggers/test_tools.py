@@ -12,7 +12,7 @@ import raysim as rs
 from raysim.core.plugin import ConfigError
 from raysim.loggers import MLflow, TensorBoard, Trackio, WandB
 from raysim.loggers.logger import RunInfo
-from raysim.runtime import logged_runs
+from raysim.runtime.listeners import logged_runs
 from tests.experiments import digits
 from tests.loggers import read_back
 

@@ -11,7 +11,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import losses
 from raysim.core.interfaces import Loss
-from raysim.engine.examples_on_disk import examples_of
+from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.execution import choose_form
 from raysim.engine.forms.fused import lacks
 from raysim.network.chain import has_gradient
@@ -261,7 +261,7 @@ def test_a_users_loss_with_a_gradient_trains_in_place():
 
 
 def test_two_classes_with_one_output_work_with_flips_and_figures():
-    from raysim.report.client_figures import label_counts
+    from raysim.report.figures.client_figures import label_counts
 
     flip = rs.attacks.LabelFlip(hostile=[0])
     sim = sim_of(losses.BinaryCrossEntropy(), "two labels", uplink=(flip,))

@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.data.augment import crop_and_flip
+from raysim.data.pixels.augment import crop_and_flip
 from raysim.losses import ModelLoss
 from tests.experiments import same
 from tests.plain import X, Y, by_hand, data, sim, with_batches
@@ -34,7 +34,7 @@ def test_training_equals_plain_torch(form):
 
 
 def test_dropout_differs_between_examples():
-    from raysim.network.proof import prove_network
+    from raysim.network.checks.proof import prove_network
 
     network = prove_network(Judge(0.5), ModelLoss().applied_to(data(torch.ones(60, 6), Y * 0).load()))
     network.train(True)

@@ -11,7 +11,7 @@ import torch
 import raysim as rs
 from raysim.data import Corpus, Text
 from raysim.data.tokenizers import Bytes, Characters, Pretrained, Words
-from raysim.data.tokenizing import tokenize
+from raysim.data.tokens.tokenizing import tokenize
 from raysim.models import Decoder
 from tests.data.tiny_tokenizer import TEXTS, lines, tiny_tokenizer, written
 

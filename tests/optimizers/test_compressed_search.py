@@ -9,8 +9,8 @@ import raysim as rs
 from raysim.core.losses import CrossEntropy
 from raysim.engine.forms import FORMS, Form, compiled
 from raysim.engine.forms.step import BatchObjective
-from raysim.engine.local_training import LocalStep
 from raysim.engine.terms import Term
+from raysim.engine.training.local_training import LocalStep
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 from raysim.optimizers import Armijo, PolyakStep

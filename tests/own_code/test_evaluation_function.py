@@ -15,7 +15,7 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim.core.metric_names import BUILT_IN
+from raysim.core.common.metric_names import BUILT_IN
 from raysim.engine.host import ClientError
 from raysim.evaluation.returned import numbers_of
 from raysim.report import tables

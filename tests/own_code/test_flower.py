@@ -8,7 +8,7 @@ import torch
 import yaml
 
 import raysim as rs
-from raysim.core import flower_names
+from raysim.core.common import flower_names
 from raysim.core.plugin import fields_of
 from tests.experiments import digits, same
 from tests.own_code.test_evaluation_function import judged, measure

@@ -13,7 +13,7 @@ from torch.utils import data as td
 import raysim as rs
 from raysim.data import Loaders, TorchDataset
 from raysim.engine.own import generators
-from raysim.runtime.folder.name_corrections import wrong_own_code_in_format_5
+from raysim.runtime.earlier.format_5_clients import wrong_own_code_in_format_5
 from raysim.runtime.prepare import prepare
 from tests.own_code.usual import sgd
 

@@ -13,10 +13,10 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, Subset
 
 import raysim as rs
-from raysim.engine.blocks import choose_block
 from raysim.engine.client_state import ClientState
+from raysim.engine.forms.blocks import choose_block
 from raysim.engine.own import client as states
-from raysim.engine.row_store import RowStore
+from raysim.engine.rows.row_store import RowStore
 from raysim.planning import measuring, predicting
 from tests.experiments import same
 from tests.own_code.usual import assert_close, by_hand, experiment, net, recipe, remembering, sgd

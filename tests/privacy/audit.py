@@ -17,7 +17,7 @@ from torch import nn
 
 import raysim as rs
 from raysim import parts
-from raysim.engine.personal_layers import whole_model
+from raysim.engine.rows.personal_layers import whole_model
 from raysim.runtime.conduct import coordinator_of
 
 DELTA = 0.05

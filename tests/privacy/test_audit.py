@@ -7,7 +7,7 @@ import pytest
 
 from raysim.channel.ledger import Ledger
 from raysim.privacy import GaussianMechanism
-from raysim.runtime.guarantee import Guarantee
+from raysim.runtime.privacy.guarantee import Guarantee
 from tests.privacy import audit
 
 

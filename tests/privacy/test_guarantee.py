@@ -8,9 +8,9 @@ import torch
 
 import raysim as rs
 from raysim import parts
-from raysim.runtime.folder.privacy_corrections import wrong_privacy_in_format_4
-from raysim.runtime.guarantee import Guarantee
+from raysim.runtime.earlier.format_4_privacy import wrong_privacy_in_format_4
 from raysim.runtime.prepare import prepare
+from raysim.runtime.privacy.guarantee import Guarantee
 from raysim.stopping import Ending
 from tests.experiments import digits
 from tests.privacy.own_parts import Adding, update

@@ -13,9 +13,9 @@ from torch import nn
 
 import raysim as rs
 from raysim import parts, spec
-from raysim.engine.personal_layers import whole_model
+from raysim.engine.rows.personal_layers import whole_model
 from raysim.runtime.conduct import coordinator_of
-from raysim.runtime.guarantee import Guarantee
+from raysim.runtime.privacy.guarantee import Guarantee
 from tests.laws import local_for
 from tests.privacy import own_parts
 

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from raysim.runtime.folder.rule_corrections import wrong_rules_in_format_5
+from raysim.runtime.earlier.format_5_rules import wrong_rules_in_format_5
 from raysim.runtime.prepare import prepare
 from tests.rules.test_loss_laws import experiment
 

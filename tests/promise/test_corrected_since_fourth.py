@@ -6,7 +6,7 @@ import warnings
 import pytest
 
 import raysim as rs
-from raysim.runtime.folder.reader_corrections import wrong_augmentation_in_format_4
+from raysim.runtime.earlier.reader_corrections import wrong_augmentation_in_format_4
 from raysim.stored import manifest
 from tests.clock.test_nothing_is_free import SGD, experiment, frozen_body, plain
 from tests.losses.test_ignored_tokens import Tagger, X, Y

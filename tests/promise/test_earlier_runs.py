@@ -11,7 +11,7 @@ from raysim import tuning
 from raysim.stored.manifest import FORMAT, trial_digest
 from tests.experiments import digits
 from tests.rules.test_hierarchical import FromTable
-from tuning.earlier_runs import EarlierRuns
+from tuning.earlier.runs import EarlierRuns
 from tuning.run_cache import RunCache
 
 r, LR = rs.rules, "local.optimizer.lr"

@@ -15,7 +15,7 @@ from safetensors.torch import load_file
 
 import raysim as rs
 from raysim import tuning, vision
-from raysim.data import loading, plain_copies
+from raysim.data.common import loading, plain_copies
 from raysim.user_code import import_paths
 from tests.commands import call
 from tests.data.test_vision import write_cifar

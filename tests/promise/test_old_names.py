@@ -2,10 +2,12 @@
 
 import importlib
 import pickle
+import re
 import runpy
 import subprocess
 import sys
 import warnings
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -16,6 +18,7 @@ from raysim.core import interfaces
 from raysim.core.interfaces import Dataset
 from raysim.engine import terms as engine_terms
 from raysim.losses import CrossEntropy
+from raysim.user_code.fingerprint import fingerprint
 
 SGD = rs.optimizers.SGD(lr=0.1)
 
@@ -105,3 +108,30 @@ def test_arguments_keep_their_places():
     assert rs.Local(SGD, 3, None, 8, True, False, None) == rs.Local(SGD, steps=3, batch_size=8)
     with pytest.raises(rs.ConfigError, match="head_steps"):
         rs.Local(SGD, 3, None, 8, True, False, "1")
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+@pytest.mark.parametrize(
+    ("module", "name"),
+    [
+        ("raysim.core.norms", "norms"),
+        ("raysim.engine.phases", "Phase"),
+        ("raysim.engine.blocks", "cpu_block"),
+        ("raysim.rules.own", "kept"),
+        ("raysim.tuning.ranking", "is_of_clients"),
+    ],
+)
+def test_a_module_in_a_sub_folder_keeps_its_name_for_imports_and_digests(module, name):
+    thing = getattr(importlib.import_module(module), name)
+    assert thing.__module__ != module
+    assert fingerprint(thing).startswith(f"{module}.{name} ")
+
+
+def test_no_two_modules_had_one_name():
+    root = Path(rs.__file__).parents[1]
+    files = [file for folder in ("raysim", "tuning") for file in (root / folder).rglob("*.py")]
+    modules = [
+        ".".join(file.relative_to(root).with_suffix("").parts) for file in files if file.stem != "__init__"
+    ]
+    released = [old_names.released_module(re.sub("^tuning", "raysim.tuning", module)) for module in modules]
+    assert len(set(released)) == len(modules)

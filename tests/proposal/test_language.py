@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 import raysim as rs
-from raysim.data import tokenizing
+from raysim.data.tokens import tokenizing
 from raysim.proposal.proposing import propose
 from tests.data.tiny_tokenizer import TEXTS, lines, tiny_tokenizer, tokens_in, tokens_of, written
 from tests.proposal.test_by_content import call, new

@@ -4,7 +4,7 @@ import itertools
 
 import torch
 
-from raysim.runtime.initial_models import initial_models
+from raysim.runtime.preparation.initial_models import initial_models
 from raysim.runtime.prepare import prepare
 
 

@@ -14,7 +14,7 @@ import raysim as rs
 from raysim.clock.client_times import ClientTimes
 from raysim.clock.task_draws import TaskDraws
 from raysim.core import streams
-from raysim.engine.computed_order import ComputedOrder
+from raysim.engine.examples.computed_order import ComputedOrder
 from raysim.selection.chosen import Roll
 from raysim.selection.pool import Pool
 from raysim.selection.reach import Reach

@@ -7,7 +7,7 @@ import pytest
 import raysim as rs
 from raysim.report.headline import meant, ranks_clients
 from raysim.result import was_personal
-from raysim.runtime.folder.cost_corrections import wrong_metrics_in_format_4
+from raysim.runtime.earlier.format_4_training import wrong_metrics_in_format_4
 from raysim.runtime.prepare import prepare
 from tests.study.families import LR, experiment, gossip, held_out
 from tuning.records import written

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.runtime.folder.checkpoint_choices import with_rounds_as_begun
+from raysim.runtime.earlier.checkpoint_choices import with_rounds_as_begun
 from raysim.stored import checkpoint
 from tests.experiments import arrays, same
 from tests.rules.event_loop import Fleet, close, speeds

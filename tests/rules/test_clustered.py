@@ -11,9 +11,9 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.engine.measured_sets import CLIENTS_TEST
+from raysim.engine.examples.measured_sets import CLIENTS_TEST
 from raysim.parts import Rule, local_update
-from raysim.runtime.initial_models import initial_models
+from raysim.runtime.preparation.initial_models import initial_models
 from raysim.runtime.prepare import prepare
 
 R = rs.rules

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raysim.runtime import telemetry
+from raysim.runtime.listeners import telemetry
 
 pytestmark = pytest.mark.slow
 

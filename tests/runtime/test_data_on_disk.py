@@ -14,8 +14,8 @@ import pytest
 
 import raysim as rs
 from raysim.core.interfaces import DataError
-from raysim.engine.file_array import in_file
-from raysim.engine.row_file import SamePath
+from raysim.engine.examples.file_array import in_file
+from raysim.engine.examples.row_file import SamePath
 from tests.experiments import same
 from tests.runtime.client_actors import KEPT, conducted, on
 

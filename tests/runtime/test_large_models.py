@@ -20,12 +20,12 @@ import raysim as rs
 from raysim.bench import large
 from raysim.channel.exchange import Tree, sums_sent
 from raysim.core.plugin import ConfigError
-from raysim.engine import memory
-from raysim.engine.row_store import RowStore
+from raysim.engine.machine import memory
+from raysim.engine.rows.row_store import RowStore
 from raysim.report.events import Ready
-from raysim.runtime import footprint
 from raysim.runtime.actors import transport
 from raysim.runtime.conduct import coordinator_of
+from raysim.runtime.preparation import footprint
 from raysim.runtime.prepare import prepare
 from raysim.stored import checkpoint, row_files
 from raysim.stored.manifest import CheckpointError

@@ -10,7 +10,7 @@ import raysim as rs
 from raysim import spec
 from raysim.parts import Selection
 from raysim.runtime.prepare import prepare
-from raysim.runtime.rounds import Rounds
+from raysim.runtime.rounds.rounds import Rounds
 from tests import laws
 from tests.experiments import digits, same, stop_after
 from tests.selection.small import clients, cohorts

@@ -8,8 +8,8 @@ import pytest
 
 import raysim as rs
 from raysim.runtime.conduct import conduct
-from raysim.runtime.events import EventLog
 from raysim.runtime.folder.run_folder import begin
+from raysim.runtime.listeners.events import EventLog
 from raysim.service import fetching, pack_folder
 from raysim.stored.reading import read_metrics
 from tests.experiments import digits, same

@@ -7,7 +7,7 @@ import pytest
 import raysim as rs
 from raysim.experiment_file import read_file
 from raysim.report.events import Ended
-from raysim.runtime import log_lines
+from raysim.runtime.listeners import log_lines
 from raysim.service import submitting
 from tests.experiments import arrays, digits
 from tests.runtime.config_errors import refused

@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.engine.measured_sets import CLIENTS_TEST
+from raysim.engine.examples.measured_sets import CLIENTS_TEST
 
 LR = "local.optimizer.lr"
 

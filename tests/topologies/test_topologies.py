@@ -12,7 +12,7 @@ from scipy.sparse.csgraph import connected_components
 from raysim import spec, topologies as T
 from raysim.core.interfaces import Topology
 from raysim.core.plugin import ConfigError
-from raysim.engine.mixing import Mixing
+from raysim.engine.rows.mixing import Mixing
 from raysim.topologies import random_graphs, random_push
 from raysim.topologies.random_graphs import _independent_edges
 

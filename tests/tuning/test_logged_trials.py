@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from raysim.core.plugin import ConfigError
-from raysim.runtime import logged_runs
+from raysim.runtime.listeners import logged_runs
 from tests.experiments import digits
 from tests.runtime.recording_logger import RecordingLogger
 from tuning import sweep

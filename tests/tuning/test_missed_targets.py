@@ -8,11 +8,11 @@ import tuning
 from tests.commands import call
 from tests.tuning.fakes import EXPERIMENT, laws
 from tests.tuning.parts import LR, TEXT, defined, shown, tiny
-from tuning import figures
 from tuning.records import Run
 from tuning.regimes import Regimes
+from tuning.results import figures
+from tuning.results.table import line, printed, summarised
 from tuning.sweep import NoBest, Sweep
-from tuning.table import line, printed, summarised
 
 OPTIONS = {"metric": "client_updates", "at": {"accuracy": 0.87}, "seeds": 3}
 

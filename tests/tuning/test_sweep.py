@@ -13,11 +13,11 @@ import raysim as rs
 import tuning
 from tests.commands import call
 from tests.tuning.parts import LR, TEXT, Brittle, defined, refused, shown, tiny, training
-from tuning import figures
 from tuning.definition import SweepDefinition
 from tuning.records import Run, reached
+from tuning.results import figures
+from tuning.results.table import printed, summarised
 from tuning.sweep import Sweep
-from tuning.table import printed, summarised
 
 
 @pytest.fixture

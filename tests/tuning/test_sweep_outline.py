@@ -9,10 +9,10 @@ import torch
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, refused, tiny
-from tuning import table
+from tuning.results import table
+from tuning.results.verdict import Verdict
 from tuning.sweep import Sweep
 from tuning.sweep_outline import SweepOutline, read_sweep
-from tuning.verdict import Verdict
 
 
 def printed(folder):

@@ -13,8 +13,8 @@ import pytest
 from tests.commands import call
 from tests.tuning.parts import interrupt, shown
 from tuning.definition import SweepDefinition
-from tuning.progress import Watch
 from tuning.records import Run
+from tuning.results.progress import Watch
 from tuning.sweep import Sweep
 
 pytestmark = pytest.mark.usefixtures("blank_figures")

@@ -5,8 +5,8 @@ import pytest
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, defined, interrupt, refused, shown, tiny
+from tuning.results.table import printed, summarised
 from tuning.sweep import Sweep
-from tuning.table import printed, summarised
 from tuning.tune import runner
 
 

@@ -4,8 +4,8 @@ import pytest
 
 import raysim as rs
 from tests.tuning.parts import LR, tiny
-from tuning import figures
 from tuning.records import Run
+from tuning.results import figures
 from tuning.sweep import sweep
 
 ODD = ["price $_$", "λ = 1", "_hidden", r"a\b$x^$", "50 % & more"]

@@ -6,8 +6,8 @@ import torch
 
 import raysim as rs
 from raysim.core import streams
-from raysim.engine import global_generators
-from raysim.engine.measured_sets import CLIENTS_TEST, TEST
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, TEST
+from raysim.engine.machine import global_generators
 from tests.zoo.catalogue import SIZES
 from tests.zoo.plain_loop import PlainLoop, precise
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import torch
 
 from raysim.core.plugin import ConfigError
-from raysim.engine.kernels import processor
+from raysim.engine.machine.kernels import processor
 from raysim.files.staging import staged_file
 
 from .paper import Results

@@ -9,7 +9,7 @@ import torch
 
 from raysim import spec
 from raysim.channel.transforms import ALL_ROUNDS, Transform
-from raysim.core.equality import same
+from raysim.core.common.equality import same
 from raysim.core.kinds import ModelWithKinds
 from raysim.core.plugin import Plugin, Schedule, fields_of, shown
 from raysim.core.traits import trait

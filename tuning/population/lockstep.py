@@ -13,12 +13,12 @@ import numpy as np
 import torch
 
 from raysim.channel.exchange import Exchange
-from raysim.core.equality import same
+from raysim.core.common.equality import same
 from raysim.core.server import Server
-from raysim.engine import global_generators
-from raysim.engine.measured_sets import TEST, VALIDATION, named_sets
+from raysim.engine.examples.measured_sets import TEST, VALIDATION, named_sets
+from raysim.engine.machine import global_generators
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.torch_defaults import torch_defaults
 from raysim.network.shared_state import NeedsPlainCopies
 from raysim.runtime.actors.local_fleet import pooled
 from raysim.runtime.audit.on_host import find_fault

@@ -14,10 +14,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.core.equality import same
+from raysim.core.common.equality import same
 from raysim.core.plugin import Plugin, fields_of
-from raysim.engine.per_row import varied
 from raysim.engine.table import Table
+from raysim.engine.training.per_row import varied
 
 
 class NotStackable(Exception):

@@ -14,17 +14,17 @@ from dataclasses import replace
 
 import pandas as pd
 
-from raysim.engine.blocks import largest_block
 from raysim.engine.execution import suits_a_stack, usual_batch
 from raysim.engine.forms import FORMS
-from raysim.engine.gpu_memory import emptying_cache
+from raysim.engine.forms.blocks import largest_block
+from raysim.engine.machine.gpu_memory import emptying_cache
+from raysim.engine.machine.threads import threads
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.threads import threads
-from raysim.engine.torch_defaults import torch_defaults
 from raysim.result import Result
 from raysim.runtime.job_hardware import advice_in
+from raysim.runtime.preparation.sizes import state_width
 from raysim.runtime.prepare import Prepared, prepare
-from raysim.runtime.sizes import state_width
 from raysim.simulation import Simulation
 
 from .limits import differences, grouped, stackable

@@ -23,18 +23,18 @@ from raysim.core.gpu_arithmetic import with_gpu_arithmetic
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
 from raysim.core.plugin import Rate, counts_steps
-from raysim.engine import threads
 from raysim.engine.batches import Batches
-from raysim.engine.by_layer import with_layers
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
+from raysim.engine.examples.measured_sets import chunks
 from raysim.engine.host import Host, Setup
-from raysim.engine.measured_sets import chunks
-from raysim.engine.mixing import Mixing
-from raysim.engine.per_row import varied
+from raysim.engine.machine import threads
+from raysim.engine.machine.stack_sizes import stack_size
+from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import RoundPlan
-from raysim.engine.stack_sizes import stack_size
-from raysim.engine.stacks import out_of_memory
+from raysim.engine.rows.mixing import Mixing
+from raysim.engine.training.by_layer import with_layers
+from raysim.engine.training.per_row import varied
 from raysim.engine.work import Work
 from raysim.network.chain import loss_and_gradient
 from raysim.network.function import NetworkFunction

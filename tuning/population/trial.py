@@ -20,17 +20,17 @@ from torch import Tensor
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import Exchange, Partial
 from raysim.core.server import Server
-from raysim.engine.measured_sets import TEST, Scores
-from raysim.engine.mixing import Mixing
+from raysim.engine.examples.measured_sets import TEST, Scores
 from raysim.engine.round_plan import RoundPlan, lr_of_round
+from raysim.engine.rows.mixing import Mixing
 from raysim.report.events import Event, Warned
 from raysim.result import Result
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
 from raysim.runtime.audit.on_host import Audit
 from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.events import EventLog
-from raysim.runtime.guarantee import Guarantee
+from raysim.runtime.listeners.events import EventLog
 from raysim.runtime.prepare import Prepared
+from raysim.runtime.privacy.guarantee import Guarantee
 from raysim.stored.checkpoint import Checkpoint
 
 from .merging import NotStackable

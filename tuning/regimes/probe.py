@@ -38,26 +38,26 @@ from typing import TYPE_CHECKING, Any
 import pandas as pd
 
 from raysim import old_names, spec
+from raysim.core.common.tokens import tokens_per_example
 from raysim.core.plugin import ConfigError
-from raysim.core.tokens import tokens_per_example
-from raysim.engine.torch_defaults import torch_defaults
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchored
 from raysim.files.folder_names import require_folder_name
 from raysim.optimizers.mass import MaSS
 from raysim.privacy.planned import plans_noise
 from raysim.report.headline import caution
 from raysim.report.written_table import WrittenTable, csv
-from raysim.runtime.events import like_ctrl_c
 from raysim.runtime.job_hardware import Job, choose_hardware
+from raysim.runtime.listeners.events import like_ctrl_c
+from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.processes import AS_PLACED, Hardware, Processes, processes
-from raysim.runtime.warning_once import each_warning_once
 from raysim.simulation import Simulation
 from raysim.stored import owner, storage
 from raysim.stored.mirror import working_folder
 from raysim.stored.storage import write
 from raysim.study.variants import require_few, variant
 
-from ..earlier_runs import warn_of_earlier_costs
+from ..earlier.runs import warn_of_earlier_costs
 from ..population import grouped
 from ..records import in_common
 from ..run_cache import RunCache

@@ -23,7 +23,7 @@ from raysim.report.units import Mode, better, is_total
 from raysim.rules import Averaging
 from raysim.simulation import Simulation
 
-from ..ranking import is_of_clients
+from ..results.ranking import is_of_clients
 from .stepsize import HOW, Grid
 
 COSTS = {"iterations": "iterations", "rounds": "rounds", "sim_seconds": "simulated seconds"}

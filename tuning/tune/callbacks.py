@@ -17,8 +17,8 @@ from raysim.core.plugin import ConfigError
 from raysim.stored.owner import Superseded
 
 from ..definition import SweepDefinition
-from ..progress import Watch
 from ..records import Run, status_of
+from ..results.progress import Watch
 from ..spaces import label
 from .judging import JUDGED
 from .supervision import Supervisor

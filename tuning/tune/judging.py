@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ray.tune.experiment import Trial
 from ray.tune.schedulers import AsyncHyperBandScheduler, MedianStoppingRule, TrialScheduler
 
-from ..ranking import Row, number, reached
+from ..results.ranking import Row, number, reached
 
 if TYPE_CHECKING:
     from ..definition import SweepDefinition

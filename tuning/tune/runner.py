@@ -26,11 +26,11 @@ from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.stored import storage
 
 from ..definition import SweepDefinition
-from ..earlier_runs import warn_of_earlier
+from ..earlier.runs import warn_of_earlier
 from ..population.limits import divided
-from ..progress import Watch
-from ..ranking import number
 from ..records import Run, group_by_trial
+from ..results.progress import Watch
+from ..results.ranking import number
 from ..spaces import Range, share
 from ..sweep_work import Key, stacks_of
 from .callbacks import Keep, Recorder, Refusal, Sink, listening

@@ -9,7 +9,7 @@ from typing import Any
 from ray.exceptions import RayError
 
 from raysim.report.events import Warned
-from raysim.runtime.events import EventLog
+from raysim.runtime.listeners.events import EventLog
 
 from ..population.lockstep import Lockstep
 from ..population.population import Population, describe_failure, describe_stack

@@ -13,7 +13,7 @@ import ray
 
 from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster import capacity, ray_internals, reserving
-from raysim.runtime.events import interruptible
+from raysim.runtime.listeners.events import interruptible
 
 GRACE = 10.0
 """Seconds after a signal in which running trials may reach a checkpoint. Slurm usually kills after 30."""

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 import torch
 from ray import tune
 
-from raysim.engine import gpu_memory
-from raysim.engine.threads import use
-from raysim.runtime.checkpoint_timer import CheckpointTimer
+from raysim.engine.machine import gpu_memory
+from raysim.engine.machine.threads import use
 from raysim.runtime.cluster import local_ray, ray_internals
 from raysim.runtime.cluster.driver_node import DriverNode
+from raysim.runtime.folder.checkpoint_timer import CheckpointTimer
+from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.processes import AS_PLACED, Hardware
-from raysim.runtime.reuse import Reuse
 from raysim.stored.manifest import CheckpointError
 
 from .single_trial import SingleTrial

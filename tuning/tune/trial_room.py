@@ -9,7 +9,7 @@ from typing import Any
 import ray
 from ray import tune
 
-from raysim.core.cores import cores
+from raysim.core.machine.cores import cores
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.runtime.actors import waiting_actors

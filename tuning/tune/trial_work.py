@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster.driver_node import DriverNode
+from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.processes import Hardware
-from raysim.runtime.reuse import Reuse
 from raysim.simulation import Simulation
 from raysim.stored import storage
 from raysim.stored.manifest import CheckpointError, Damaged, parse_json

@@ -14,7 +14,7 @@ from torch import Tensor
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError, Plugin
-from raysim.engine import global_generators
+from raysim.engine.machine import global_generators
 
 TRIED = 8  # images that are changed before a run; a random transform may fail for some draws only
 OVERSHOOT = 0.1  # beyond 0 and 1, as after bicubic resizing

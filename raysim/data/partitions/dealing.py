@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 
 from raysim.core import streams
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
-from raysim.core.unread import require_arrays
 from raysim.engine.round_plan import IndexVectors
 
 

@@ -10,8 +10,8 @@ from raysim.core import streams
 from raysim.core.interfaces import Dataset, Partition
 from raysim.core.plugin import Count
 from raysim.data.partitions.dealing import index_vectors, require_examples, shuffled
-from raysim.engine.computed_order import ComputedOrder
-from raysim.engine.file_array import CorpusArray
+from raysim.engine.examples.computed_order import ComputedOrder
+from raysim.engine.examples.file_array import CorpusArray
 from raysim.engine.round_plan import IndexVectors
 
 

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 
 from raysim.core.named import names_of
-from raysim.engine.computed_order import AnyOrder
-from raysim.engine.measured_sets import UNSEEN
+from raysim.engine.examples.computed_order import AnyOrder
+from raysim.engine.examples.measured_sets import UNSEEN
 from raysim.engine.round_plan import Shards
 
 

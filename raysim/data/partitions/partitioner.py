@@ -11,8 +11,8 @@ import numpy as np
 from raysim.core.callable_parts import Called
 from raysim.core.interfaces import Dataset, Partition
 from raysim.core.plugin import ConfigError, Opaque
-from raysim.data.extras import import_optional
-from raysim.engine.file_array import LazyArray
+from raysim.data.common.extras import import_optional
+from raysim.engine.examples.file_array import LazyArray
 
 _POSITION = "position in raysim"
 _USUAL = {"y_train": "label", "groups": "client"}  # names of columns in data that give them none

@@ -12,7 +12,7 @@ from torch.nn import functional as F
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
 from raysim.data.partitions.shifted import Shifted
-from raysim.engine.file_array import FileArray
+from raysim.engine.examples.file_array import FileArray
 
 AT_ONCE = 1024  # images
 SMALLEST = 8  # pixels along the side of a square image that is recognised in a flat row

@@ -10,12 +10,12 @@ import numpy as np
 from pydantic import BeforeValidator
 
 from raysim.core import streams
+from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Dataset, Partition
 from raysim.core.plugin import ConfigError, Count
-from raysim.core.unread import require_arrays
 from raysim.data.partitions.partitioner import as_partition
-from raysim.engine.file_array import FileArray
-from raysim.engine.measured_sets import UNSEEN
+from raysim.engine.examples.file_array import FileArray
+from raysim.engine.examples.measured_sets import UNSEEN
 from raysim.engine.round_plan import Shards
 
 

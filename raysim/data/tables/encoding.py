@@ -17,15 +17,15 @@ import numpy as np
 from raysim.core.interfaces import DataError, Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, SquaredError, Standardized
 from raysim.core.plugin import ConfigError
-from raysim.data.convert import warn_of_large_targets
+from raysim.data.common.convert import warn_of_large_targets
+from raysim.data.common.usage import counted
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Encode, Missing, Standardize
 from raysim.data.tables.prediction_rows import category_numbers, label_type
 from raysim.data.tables.splits import Split
-from raysim.data.token_rows import padded, to_classify
 from raysim.data.tokenizers import Tokenizer, Vocabulary
-from raysim.data.usage import counted
-from raysim.engine import memory
+from raysim.data.tokens.token_rows import padded, to_classify
+from raysim.engine.machine import memory
 from raysim.files.tables.columns import Numbers, Words
 from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.rows import Rows

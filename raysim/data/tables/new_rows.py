@@ -19,12 +19,12 @@ from raysim.data.tables import prediction_rows
 from raysim.data.tables.encoding import encode_new, text_rows, vocabulary_of
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.rows import open_sources
-from raysim.data.token_rows import to_classify
 from raysim.data.tokenizers import Vocabulary
+from raysim.data.tokens.token_rows import to_classify
 from raysim.files.tables.columns import Texts, as_texts
 from raysim.files.tables.rows import without_fields
 from raysim.files.tables.sources import Progress
-from raysim.network.errors import tensors_in
+from raysim.network.checks.errors import tensors_in
 from raysim.network.packed_inputs import arguments, unpack
 
 if TYPE_CHECKING:

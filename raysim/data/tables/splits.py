@@ -10,10 +10,10 @@ from dataclasses import dataclass
 import numpy as np
 
 from raysim.core.interfaces import DataError
-from raysim.data.examples import draw_test_examples
+from raysim.data.common.examples import draw_test_examples
+from raysim.data.common.usage import LeftOut
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Missing
-from raysim.data.usage import LeftOut
 from raysim.files.tables.columns import Numbers, Words, as_column
 from raysim.files.tables.names import TOTAL
 from raysim.files.tables.rows import Rows

@@ -12,9 +12,10 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
+from raysim.data.common.owners import value_of_owners
+from raysim.data.common.spelling import warn_of_letter_case
+from raysim.data.common.usage import LeftOut, counted
 from raysim.data.image_folder import files_below
-from raysim.data.owners import value_of_owners
-from raysim.data.spelling import warn_of_letter_case
 from raysim.data.tables.fields import (
     DataFrame,
     Encode,
@@ -26,7 +27,6 @@ from raysim.data.tables.fields import (
     TestFile,
 )
 from raysim.data.tokenizers import AnyTokenizer
-from raysim.data.usage import LeftOut, counted
 from raysim.files.file_paths import matching
 from raysim.files.folder_names import expanded
 from raysim.files.tables.endings import EXCEL

@@ -15,7 +15,7 @@ from raysim.data.tables.encoding import encode_new, vocabulary_of
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.new_rows import complete
 from raysim.data.tables.rows import open_sources
-from raysim.data.token_rows import padded, to_classify
+from raysim.data.tokens.token_rows import padded, to_classify
 from raysim.evaluation.class_names import class_numbers, has_classes
 from raysim.files.tables.columns import Numbers, Texts, Words, as_column, as_texts, as_words
 from raysim.files.tables.rows import Rows, without_fields

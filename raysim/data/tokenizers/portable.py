@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim.core.interfaces import DataError
-from raysim.data.extras import import_optional
+from raysim.data.common.extras import import_optional
 from raysim.data.tokenizers.pretrained import encoded
 
 TRIED = ("A first text.", ' Then "Another", it\'s longer:  12345 cafés!\n\n\tIt ends 日本語 🙂 so\n')

@@ -13,7 +13,7 @@ from pydantic import BeforeValidator
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError, Opaque, shown
-from raysim.data.extras import import_optional, require_one
+from raysim.data.common.extras import import_optional, require_one
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded

@@ -20,14 +20,14 @@ import torch
 from torch import Tensor, nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
-from raysim.core import torch_internals
+from raysim.core.machine import torch_internals
 from raysim.core.optimizer import Coefficient, Optimizer, Rows
 from raysim.engine.batches import Batches
 from raysim.engine.forms.form import Form
 from raysim.engine.forms.stacked import Stacked
 from raysim.engine.forms.step import BatchObjective
-from raysim.engine.local_training import LocalStep
 from raysim.engine.terms import Term
+from raysim.engine.training.local_training import LocalStep
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 

@@ -15,7 +15,7 @@ from raysim.engine.forms import accumulation
 from raysim.engine.forms.gradients import Gradients
 from raysim.engine.forms.step import BatchObjective
 from raysim.engine.formulas import passes_vary
-from raysim.engine.local_training import LocalStep, LocalTraining, Trained
+from raysim.engine.training.local_training import LocalStep, LocalTraining, Trained
 from raysim.engine.work import PASSES
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction

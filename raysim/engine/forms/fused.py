@@ -1,6 +1,6 @@
 """The form ``fused``: small networks, client by client, in loops compiled by Numba.
 
-They are graphs of the layers in ``network/stage_table.py``.
+They are graphs of the layers in ``network/tracing/stage_table.py``.
 
 A stack of clients passes through memory at every operation, while a single client with its gradient and batch stays in
 the core's cache from its first step to its last. Clients share nothing, so any number of threads may train them, with
@@ -23,10 +23,8 @@ from raysim.core import streams
 from raysim.core.losses import CrossEntropy, SquaredError, name_of
 from raysim.core.optimizer import Objective, Rows
 from raysim.core.plugin import ConfigError
-from raysim.engine import threads
 from raysim.engine.batches import Batches, Examples
-from raysim.engine.by_layer import ByLayer
-from raysim.engine.examples_on_disk import gathered
+from raysim.engine.examples.examples_on_disk import gathered
 from raysim.engine.forms.accumulation import key_of
 from raysim.engine.forms.form import Form, mean_loss
 from raysim.engine.forms.fused_formulas import (
@@ -42,14 +40,16 @@ from raysim.engine.forms.fused_formulas import (
 from raysim.engine.forms.inplace import InPlace
 from raysim.engine.forms.loop import Loop
 from raysim.engine.formulas import Velocity
-from raysim.engine.local_training import LocalStep, LocalTraining, Models, Trained
-from raysim.engine.per_row import VARIED
+from raysim.engine.machine import threads
 from raysim.engine.terms import Term
+from raysim.engine.training.by_layer import ByLayer
+from raysim.engine.training.local_training import LocalStep, LocalTraining, Models, Trained
+from raysim.engine.training.per_row import VARIED
 from raysim.network.batch import Batch
 from raysim.network.chain import chain_of
 from raysim.network.function import NetworkFunction
-from raysim.network.recording import NoStages, find_stages
-from raysim.network.stages import Dropout, Embedding, Graph, Selection, Shift
+from raysim.network.tracing.recording import NoStages, find_stages
+from raysim.network.tracing.stages import Dropout, Embedding, Graph, Selection, Shift
 
 if TYPE_CHECKING:
     from raysim.engine.fused.program import Program

@@ -10,10 +10,10 @@ from numpy.lib.stride_tricks import as_strided
 from torch import Tensor
 
 from raysim.core.optimizer import Coefficient, Formula, Optimizer, Rows, Velocity
-from raysim.engine.by_layer import ByLayer
 from raysim.engine.formulas import declares, takes_any_lr
-from raysim.engine.local_training import LocalStep
-from raysim.engine.per_row import cut
+from raysim.engine.training.by_layer import ByLayer
+from raysim.engine.training.local_training import LocalStep
+from raysim.engine.training.per_row import cut
 
 HELD, PLAIN, VELOCITY = -1, 0, 1
 SQUARES = ("", "", "mean", "bounded", "sum")

@@ -6,9 +6,9 @@ import torch
 from torch import Tensor
 
 from raysim.core.optimizer import Optimizer, Rows
-from raysim.engine.by_layer import by_layer_in
-from raysim.engine.local_training import weighted_sum
 from raysim.engine.rule_loss import BlockLoss
+from raysim.engine.training.by_layer import by_layer_in
+from raysim.engine.training.local_training import weighted_sum
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 

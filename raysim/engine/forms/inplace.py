@@ -11,13 +11,13 @@ import torch
 from torch import Tensor
 
 from raysim.core.optimizer import Accumulation, Coefficient, Objective, Rows
-from raysim.engine.arithmetic import add, is_one, is_zero
 from raysim.engine.batches import Batches
 from raysim.engine.forms.form import Form, mean_loss
 from raysim.engine.formulas import declares
-from raysim.engine.local_training import LocalStep, LocalTraining, Models, Trained
-from raysim.engine.per_row import cut
 from raysim.engine.terms import Term
+from raysim.engine.training.arithmetic import add, is_one, is_zero
+from raysim.engine.training.local_training import LocalStep, LocalTraining, Models, Trained
+from raysim.engine.training.per_row import cut
 from raysim.network.batch import Batch
 from raysim.network.chain import Chain, joint_gradient
 from raysim.network.function import NetworkFunction

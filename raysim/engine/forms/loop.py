@@ -10,15 +10,15 @@ import torch
 from torch import Tensor
 
 from raysim.core.optimizer import Optimizer, Rows
-from raysim.engine.by_layer import ByLayer
 from raysim.engine.forms.accumulation import batches_of
 from raysim.engine.forms.client_batches import client_by_client
 from raysim.engine.forms.form import Form, mean_loss
 from raysim.engine.forms.pieces import LayerPieces, Pieces
 from raysim.engine.forms.step import finish_step, skips_unused
 from raysim.engine.formulas import by_coordinate
-from raysim.engine.local_training import LocalStep, LocalTraining, Trained
 from raysim.engine.rule_loss import BlockLoss, loss_of_client
+from raysim.engine.training.by_layer import ByLayer
+from raysim.engine.training.local_training import LocalStep, LocalTraining, Trained
 from raysim.network.batch import Batch
 from raysim.network.function import ClientLoss
 

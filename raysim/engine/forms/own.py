@@ -18,10 +18,9 @@ from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.core.local import Local
 from raysim.core.own_code import NOT_ON_ROWS, OwnOptimizer
 from raysim.core.plugin import ConfigError, Schedule
-from raysim.engine import global_generators
 from raysim.engine.forms.client_batches import client_by_client
 from raysim.engine.forms.loop import Loop
-from raysim.engine.local_training import LocalStep, LocalTraining, Trained, state_name
+from raysim.engine.machine import global_generators
 from raysim.engine.own import client as states
 from raysim.engine.own.additions import Additions
 from raysim.engine.own.calling import Caller
@@ -31,6 +30,7 @@ from raysim.engine.own.function_device import Devices, FunctionDevice
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.received import Received
 from raysim.engine.own.stepping import Stepper
+from raysim.engine.training.local_training import LocalStep, LocalTraining, Trained, state_name
 from raysim.engine.work import PASSES, STEPS
 from raysim.network.function import NetworkFunction, tensor_named
 from raysim.network.shared_state import as_real

@@ -13,9 +13,9 @@ import torch
 from torch import Tensor
 
 from raysim.core.optimizer import Rows
-from raysim.engine.by_layer import ByLayer
 from raysim.engine.forms.step import finish_gradient
-from raysim.engine.local_training import LocalStep
+from raysim.engine.training.by_layer import ByLayer
+from raysim.engine.training.local_training import LocalStep
 from raysim.network.function import NetworkFunction
 
 LARGE = 1 << 15

@@ -9,8 +9,8 @@ import torch
 from raysim.core.optimizer import Objective
 from raysim.engine.forms.form import Form
 from raysim.engine.forms.loop import Loop
-from raysim.engine.local_training import LocalTraining, Trained
 from raysim.engine.own.plain_network import PlainNetwork
+from raysim.engine.training.local_training import LocalTraining, Trained
 from raysim.network.function import NetworkFunction
 
 

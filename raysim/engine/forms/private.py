@@ -15,15 +15,15 @@ from torch import Tensor
 from raysim.core import streams
 from raysim.core.interfaces import Loss
 from raysim.core.losses import name_of
+from raysim.core.machine.torch_internals import BatchNorm
 from raysim.core.plugin import ConfigError
-from raysim.core.torch_internals import BatchNorm
 from raysim.engine.forms.form import Form
 from raysim.engine.forms.loop import Loop
-from raysim.engine.local_training import LocalTraining, Trained
 from raysim.engine.private.clipped import NUMBERS, TRIED, ClippedSums
 from raysim.engine.private.draws import write_noise
 from raysim.engine.private.lots import Drawn, Lot, Sampler
 from raysim.engine.rule_loss import BlockLoss
+from raysim.engine.training.local_training import LocalTraining, Trained
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 
@@ -156,7 +156,7 @@ def _examples(sampler: Sampler, index: np.ndarray) -> tuple[Tensor, Tensor]:
 def require_separate_examples(network: NetworkFunction) -> None:
     """Refuse layers and losses through which one example changes the gradients of others.
 
-    ``network/purity.py`` has already refused all other networks that mix the examples of a batch.
+    ``network/checks/purity.py`` has already refused all other networks that mix the examples of a batch.
     """
     network.train(True)
     for name, layer in network.module.named_modules():

@@ -13,8 +13,8 @@ from torch.func import grad, grad_and_value, vmap
 
 from raysim.engine.forms.form import Form
 from raysim.network.batch import Batch
-from raysim.network.stacked_attention import leave_masks_unread
-from raysim.network.stacked_functions import stackable
+from raysim.network.layers.stacked_attention import leave_masks_unread
+from raysim.network.layers.stacked_functions import stackable
 
 T = TypeVar("T")
 

@@ -13,10 +13,10 @@ from torch.func import vmap
 from raysim.engine.forms.form import Form
 from raysim.engine.forms.loop import Loop
 from raysim.engine.forms.stacked import Stacked
+from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.rule_loss import BlockLoss
-from raysim.engine.stacks import out_of_memory
 from raysim.network.batch import Batch
-from raysim.network.stacked_functions import stackable
+from raysim.network.layers.stacked_functions import stackable
 
 FEWEST = 4
 """Clients from which a stack is faster than a loop on a CPU."""

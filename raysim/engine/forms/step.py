@@ -16,12 +16,12 @@ from torch.linalg import vector_norm
 
 from raysim.core import streams
 from raysim.core.optimizer import Optimizer, Rows
-from raysim.engine.arithmetic import is_zero
 from raysim.engine.forms import accumulation
 from raysim.engine.forms.gradients import Gradients, Saved
-from raysim.engine.local_training import LocalStep, held
 from raysim.engine.private.lots import Lot
 from raysim.engine.terms import Term
+from raysim.engine.training.arithmetic import is_zero
+from raysim.engine.training.local_training import LocalStep, held
 from raysim.engine.work import FORWARD
 from raysim.network.batch import Batch
 

@@ -3,12 +3,8 @@
 training.py       all local steps of some clients, or the sum of their gradients; steps.py takes a step of an optimiser
 whole_gradient.py the same for steps with clipping, several batches or settings by layer
 passes.py         the forward and backward pass through the stages of a network; losses.py comes between them
-program.py        turns the stages of ``network/stages.py`` into records and memory, with builder.py
-
-The kinds of stages, each with a function that places it and a kernel for each pass:
-    linear.py, convolution.py, pooling.py, normalisation.py, activations.py, dropout.py, softmax.py, embedding.py
-    joining.py    functions of two operands
-    moving.py     changes the order of numbers between two stages; branches, selections and concatenations
+program.py        turns the stages of ``network/tracing/stages.py`` into records and memory, with builder.py
+layers/           the kinds of stages, each with a function that places it and a kernel for each pass
 
 tiles.py          small matrix products with a fixed order of summation, and loads into the cache
 arrays.py         addresses, views and copies
@@ -16,5 +12,5 @@ exponential.py    exp and log with the same bits on every CPU
 file_rows.py      reads rows of a file
 compile.py        decorators that compile once per machine; cache.py locates Numba's cache
 
-A new layer is an entry in ``network/stage_table.py``. A new activation also has a function in ``activations.py``.
+A new layer is an entry in ``network/tracing/stage_table.py``. An activation also needs ``layers/activations.py``.
 """

@@ -9,7 +9,7 @@ import numpy as np
 
 from raysim.engine.fused.compile import Callee
 from raysim.engine.fused.tiles import LANES
-from raysim.network.stages import NONE
+from raysim.network.tracing.stages import NONE
 
 
 def whole_number(number: int, of: int) -> int:

@@ -15,7 +15,7 @@ HERE = Path(__file__).parent
 
 def folder() -> Path | None:
     """The folder for the current state of these files; None if none can be written."""
-    sources = b"".join(path.read_bytes() for path in sorted(HERE.glob("*.py")))
+    sources = b"".join(path.read_bytes() for path in sorted(HERE.rglob("*.py")))
     name = f"raysim-{hashlib.sha256(sources).hexdigest()[:16]}"
     configured = os.environ.get("NUMBA_CACHE_DIR")
     for base in [Path(configured)] if configured else [HERE / "__pycache__", Path.home() / ".cache"]:

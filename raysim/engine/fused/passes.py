@@ -18,7 +18,7 @@ from numba.extending import intrinsic
 
 from raysim.engine.fused.arrays import address, numbers_at
 from raysim.engine.fused.compile import Callee, inlined, inner
-from raysim.network.stages import FROZEN
+from raysim.network.tracing.stages import FROZEN
 
 
 def fields(integers: str, floats: str = "") -> np.dtype:

@@ -12,7 +12,8 @@ import torch
 from torch import Tensor
 
 from raysim.core import streams
-from raysim.engine.fused import (
+from raysim.engine.fused.builder import Builder, Values
+from raysim.engine.fused.layers import (
     activations,
     convolution,
     dropout,
@@ -24,12 +25,11 @@ from raysim.engine.fused import (
     pooling,
     softmax,
 )
-from raysim.engine.fused.builder import Builder, Values
-from raysim.engine.fused.moving import arrange
+from raysim.engine.fused.layers.moving import arrange
 from raysim.engine.fused.passes import PASS
 from raysim.engine.fused.tiles import LANES
-from raysim.network import stages
-from raysim.network.stages import Activation, Convolution, Dropout, Graph, Linear, Pooling, Stage
+from raysim.network.tracing import stages
+from raysim.network.tracing.stages import Activation, Convolution, Dropout, Graph, Linear, Pooling, Stage
 
 PLACE: dict[type, Callable[..., None]] = {
     stages.Linear: linear.place,

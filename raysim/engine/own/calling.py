@@ -16,8 +16,7 @@ from torch.utils.data import DataLoader
 from raysim.core import arguments, streams
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
-from raysim.engine.local_training import LocalTraining
-from raysim.engine.measured_sets import CLIENTS_TEST, VALIDATION
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, VALIDATION
 from raysim.engine.own import generators
 from raysim.engine.own.client import Client
 from raysim.engine.own.client_loaders import ClientLoaders, length_of
@@ -25,6 +24,7 @@ from raysim.engine.own.loader import TRAIN, StoredItems
 from raysim.engine.own.passes import Passes
 from raysim.engine.own.reach import visible_state
 from raysim.engine.own.returned import read_result
+from raysim.engine.training.local_training import LocalTraining
 from raysim.engine.work import EXAMPLES, PASSES, STEPS
 
 NOT_SEEN = (

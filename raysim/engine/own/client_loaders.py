@@ -12,12 +12,12 @@ from torch import Tensor
 from torch.utils import data as torch_data
 
 from raysim.core import streams
+from raysim.core.common.unread import why_unread
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
-from raysim.core.unread import why_unread
 from raysim.engine.batches import Examples
-from raysim.engine.examples_on_disk import examples_of
-from raysim.engine.measured_sets import CHUNK, TEST, named_sets
+from raysim.engine.examples.examples_on_disk import examples_of
+from raysim.engine.examples.measured_sets import CHUNK, TEST, named_sets
 from raysim.engine.own import generators
 from raysim.engine.own.function_device import CPU
 from raysim.engine.own.loader import TRAIN, StoredItems, loader_of

@@ -14,8 +14,8 @@ import torch
 
 from raysim.core.gpu_arithmetic import Arithmetic, Strictly, gpu_arithmetic
 from raysim.core.plugin import ConfigError
-from raysim.engine.stacks import out_of_memory
-from raysim.network.errors import ON_TWO_DEVICES, first_line
+from raysim.engine.machine.stacks import out_of_memory
+from raysim.network.checks.errors import ON_TWO_DEVICES, first_line
 
 T = TypeVar("T")
 CPU, GPU = torch.device("cpu"), torch.device("cuda")

@@ -10,8 +10,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from raysim.core.machine.torch_internals import Norm
 from raysim.core.plugin import ConfigError
-from raysim.core.torch_internals import Norm
 from raysim.engine.own import generators
 from raysim.engine.own.quick_copy import copier
 from raysim.network.copying import computes_in_switch, copy_sharing, move, shareable

@@ -11,7 +11,7 @@ from typing import Any
 from torch import Tensor
 
 from raysim.engine.own.reach import parts_of, reached_from
-from raysim.network.without_gpu import is_gpu
+from raysim.network.layers.without_gpu import is_gpu
 from raysim.user_code.import_paths import is_own
 
 

@@ -16,12 +16,11 @@ from torch import Tensor, nn
 
 from raysim.core import streams
 from raysim.core.interfaces import Loss
+from raysim.core.machine.torch_internals import Norm
 from raysim.core.plugin import ConfigError
-from raysim.core.torch_internals import Norm
-from raysim.engine import global_generators
+from raysim.engine.machine import global_generators
 from raysim.engine.own.modules import Modules
 from raysim.network.batch import Batch
-from raysim.network.cpu_layers import CpuLayers
 from raysim.network.function import (
     EVALUATION,
     ClientLoss,
@@ -30,6 +29,7 @@ from raysim.network.function import (
     NetworkFunction,
     call_with,
 )
+from raysim.network.layers.cpu_layers import CpuLayers
 from raysim.network.packed_inputs import arguments
 
 LOST_CHANGE = (

@@ -15,9 +15,9 @@ from torch.optim.lr_scheduler import ReduceLROnPlateau
 from raysim.core.local import Local
 from raysim.core.own_code import OwnOptimizer
 from raysim.core.plugin import ConfigError, shown
-from raysim.engine.local_training import LocalStep
 from raysim.engine.own.additions import Additions
 from raysim.engine.own.client import Client
+from raysim.engine.training.local_training import LocalStep
 from raysim.network.function import NetworkFunction
 
 

@@ -18,12 +18,12 @@ from torch import Tensor
 from torch.func import grad_and_value, vmap
 
 from raysim.core import streams
+from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.rule_loss import BlockLoss
-from raysim.engine.stacks import out_of_memory
 from raysim.network.example_gradients import Dense, Gradients, Unsuited, example_gradients
 from raysim.network.function import ClientLoss, NetworkFunction, trial_parameters
-from raysim.network.stacked_attention import leave_masks_unread
-from raysim.network.stacked_functions import stackable
+from raysim.network.layers.stacked_attention import leave_masks_unread
+from raysim.network.layers.stacked_functions import stackable
 
 NUMBERS = {"cpu": 1 << 22, "cuda": 1 << 26}
 """Numbers in the activations and gradients of the examples that are computed at once."""

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from raysim.core import streams
-from raysim.core.portable import square_root
+from raysim.core.machine.portable import square_root
 
 PAIRS = 1 << 14  # of normal numbers that are computed at once on a CPU, where they stay in the cache
 GPU_PAIRS = 1 << 20

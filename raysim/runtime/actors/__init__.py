@@ -10,6 +10,6 @@ coordinator_actor.py  a run's coordinator in a Ray actor
 waiting_actors.py     keeps actors alive for the next run
 """
 
-from raysim.core.imports import preload
+from raysim.core.machine.imports import preload
 
 preload("raysim.channel.answer")  # only a new actor gets here without torch

@@ -24,9 +24,9 @@ from ray.exceptions import (
 from raysim.channel.exchange import HEAVY, Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
-from raysim.engine.file_array import FileArray
+from raysim.engine.examples.file_array import FileArray
 from raysim.engine.host import Setup
-from raysim.engine.kernels import unlike
+from raysim.engine.machine.kernels import unlike
 from raysim.engine.round_plan import RoundPlan
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.client_actor import ClientActor

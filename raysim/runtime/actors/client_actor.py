@@ -18,21 +18,21 @@ import ray.cloudpickle
 import torch
 
 from raysim.channel.answer import answer
+from raysim.channel.at_server.server_side import work_on
 from raysim.channel.exchange import Node, Partial
-from raysim.channel.server_side import work_on
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
-from raysim.engine import gpu_memory
-from raysim.engine.allocator import give_back, reuse_memory
-from raysim.engine.file_array import AnyArray, FileArray
+from raysim.engine.examples.file_array import AnyArray, FileArray
 from raysim.engine.host import Host, Setup
-from raysim.engine.kernels import kernels
-from raysim.engine.threads import put_back, use
-from raysim.engine.torch_defaults import torch_defaults
-from raysim.runtime import telemetry
+from raysim.engine.machine import gpu_memory
+from raysim.engine.machine.allocator import give_back, reuse_memory
+from raysim.engine.machine.kernels import kernels
+from raysim.engine.machine.threads import put_back, use
+from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.runtime.actors import transport
 from raysim.runtime.audit.on_host import Audit, find_fault
 from raysim.runtime.cluster import local_ray
+from raysim.runtime.listeners import telemetry
 from raysim.stored import checkpoint
 
 PAGE = 4096  # bytes

@@ -10,9 +10,9 @@ from torch import Tensor
 from raysim.report.events import Event
 from raysim.runtime.actors.transport import carried
 from raysim.runtime.conduct import conduct
-from raysim.runtime.events import EventLog
+from raysim.runtime.listeners.events import EventLog
+from raysim.runtime.listeners.telemetry import Telemetry, name_of
 from raysim.runtime.outcome import Outcome
-from raysim.runtime.telemetry import Telemetry, name_of
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

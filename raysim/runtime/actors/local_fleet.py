@@ -11,15 +11,15 @@ import numpy as np
 from torch import Tensor
 
 from raysim.channel.answer import answer
-from raysim.channel.by_kind import by_kind
+from raysim.channel.at_server.by_kind import by_kind
+from raysim.channel.at_server.server_side import work_on
 from raysim.channel.exchange import Exchange, Fleet, Partial
-from raysim.channel.server_side import work_on
-from raysim.engine import gpu_memory
+from raysim.engine.examples.measured_sets import TEST, Scores, chunks
 from raysim.engine.host import Host, Setup
-from raysim.engine.kernels import kernels
-from raysim.engine.measured_sets import TEST, Scores, chunks
-from raysim.engine.mixing import Mixing
+from raysim.engine.machine import gpu_memory
+from raysim.engine.machine.kernels import kernels
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.rows.mixing import Mixing
 from raysim.runtime.audit.on_host import Audit, find_fault
 from raysim.stored import checkpoint
 
@@ -40,7 +40,7 @@ class RunFleet(Fleet, Protocol):
 
     @property
     def kernels(self) -> list[dict[str, str]]:
-        """The kernels that each process uses (see ``engine/kernels.py``)."""
+        """The kernels that each process uses (see ``engine/machine/kernels.py``)."""
         ...
 
     def copy_rows(self, owners: Sequence[str], from_K: np.ndarray, to_K: np.ndarray) -> list[int]:
@@ -129,7 +129,7 @@ class LocalFleet:
         return self.host.device.type != "cpu"
 
     def on_gpu(self, *arguments: Any) -> Any:
-        """Do some of the server's work on a host's GPU; see ``channel/server_side.py``."""
+        """Do some of the server's work on a host's GPU; see ``channel/at_server/server_side.py``."""
         return work_on(self.host, *arguments)
 
     def choose_form(self, forms: Sequence[str], plan: RoundPlan) -> dict[str, float]:

@@ -17,13 +17,13 @@ import ray.cloudpickle
 import torch
 from torch import Tensor
 
-from raysim.channel.by_kind import by_kind
+from raysim.channel.at_server.by_kind import by_kind
 from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
+from raysim.engine.examples.measured_sets import TEST, Scores, chunks
 from raysim.engine.host import Setup
-from raysim.engine.measured_sets import TEST, Scores, chunks
-from raysim.engine.mixing import Mixing
 from raysim.engine.round_plan import RoundPlan, blocks_by_actor
+from raysim.engine.rows.mixing import Mixing
 from raysim.runtime.actors.actor_pool import LOST, ActorPool, warn_of
 from raysim.runtime.actors.local_fleet import HostLost, pooled
 from raysim.runtime.actors.transport import sent

@@ -33,10 +33,10 @@ import torch
 from torch import Tensor
 
 from raysim.channel.exchange import Node, Partial, Tree
-from raysim.core import vectors
+from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 from raysim.data import Loaders, TorchDataset
-from raysim.engine.alignment import aligned
+from raysim.engine.machine.alignment import aligned
 from raysim.engine.table import LazyTable, Table
 from raysim.network import gradient_hooks, parametrized
 from raysim.network.tensors import as_tensor
@@ -45,7 +45,7 @@ from raysim.runtime.cluster import placement_groups
 from raysim.user_code import import_paths
 
 SIDE = 4 << 20  # bytes of shared memory each way; for larger messages Ray's object store is as fast
-ALIGN = 64  # bytes, as in engine/alignment.py
+ALIGN = 64  # bytes, as in engine/machine/alignment.py
 PIECE = 1 << 18  # bytes that are compared at once
 KEY = 32  # bytes of the socket's authentication key
 NUMBER = 8  # bytes of a call's number, which also prefixes its answer

@@ -14,15 +14,15 @@ from torch import Tensor
 
 from raysim.core.gpu_arithmetic import gpu_arithmetic
 from raysim.core.optimizer import Velocity
-from raysim.engine import global_generators
+from raysim.engine.examples.measured_sets import TEST
 from raysim.engine.host import Host
-from raysim.engine.measured_sets import TEST
-from raysim.engine.personal_layers import PersonalLayers
-from raysim.engine.stacks import out_of_memory
-from raysim.network.errors import equal, first_line
+from raysim.engine.machine import global_generators
+from raysim.engine.machine.stacks import out_of_memory
+from raysim.engine.rows.personal_layers import PersonalLayers
+from raysim.network.checks.errors import equal, first_line
+from raysim.network.checks.plain_steps import PlainSteps
 from raysim.network.function import HALF, trial_parameters
 from raysim.network.modes import has_own_switch
-from raysim.network.plain_steps import PlainSteps
 from raysim.network.shared_state import StateChanged
 from raysim.network.tensors import as_tensor
 from raysim.runtime.audit.training import NUDGE, SAME, SAME_IN_HALF, TrainingAudit, nudge_row

@@ -14,15 +14,15 @@ from torch import Tensor, nn
 from raysim.core import streams
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
-from raysim.engine import global_generators
+from raysim.engine.machine import global_generators
 from raysim.engine.own import generators
+from raysim.network.checks.errors import equal
+from raysim.network.checks.model_loss import check_single_examples
+from raysim.network.checks.plain_steps import PlainSteps, Step
 from raysim.network.copying import copy_network
-from raysim.network.errors import equal
 from raysim.network.function import NetworkFunction, trial_parameters
-from raysim.network.own_loss import check_single_examples
-from raysim.network.plain_steps import PlainSteps, Step
+from raysim.network.layers.without_gpu import WithoutGpu
 from raysim.network.tensors import as_tensor
-from raysim.network.without_gpu import WithoutGpu
 
 EXAMPLES = 4
 SAME = 1e-4

@@ -18,8 +18,8 @@ from torch import Tensor, nn
 from raysim.core import streams
 from raysim.core.server import Server
 from raysim.engine.execution import usual_batch
+from raysim.engine.forms.fused_choice import STAGES, STEP
 from raysim.engine.formulas import as_sgd, declares
-from raysim.engine.fused_choice import STAGES, STEP
 from raysim.models.custom import is_users
 from raysim.network.shared_state import NeedsPlainCopies
 from raysim.runtime.audit.on_host import Audit

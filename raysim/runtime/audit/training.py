@@ -15,18 +15,18 @@ from torch import Tensor
 
 from raysim.core.optimizer import Velocity
 from raysim.core.plugin import ConfigError
-from raysim.engine import global_generators
 from raysim.engine.batches import Batches
 from raysim.engine.forms import Form
 from raysim.engine.forms.accumulation import batches_of
 from raysim.engine.forms.client_batches import client_by_client
 from raysim.engine.host import Host
-from raysim.engine.local_training import LocalStep, LocalTraining
+from raysim.engine.machine import global_generators
+from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import ALIKE
-from raysim.engine.stacks import out_of_memory
-from raysim.network.errors import first_line
+from raysim.engine.training.local_training import LocalStep, LocalTraining
+from raysim.network.checks.errors import first_line
+from raysim.network.checks.plain_steps import PlainSteps, Step, is_in_half
 from raysim.network.function import DRAWN
-from raysim.network.plain_steps import PlainSteps, Step, is_in_half
 from raysim.network.running_statistics import PARTS
 from raysim.runtime.audit.torch_optimizer import TorchOptimizer
 

@@ -53,8 +53,8 @@ class DriverFiles:
 
 
 def _called(pickled: bytes) -> list[Any]:
-    from raysim.engine import global_generators
-    from raysim.engine.threads import threads
+    from raysim.engine.machine import global_generators
+    from raysim.engine.machine.threads import threads
 
     function = ray.cloudpickle.loads(pickled)
     # Data seed the global generators themselves; test sets rely on their caller.

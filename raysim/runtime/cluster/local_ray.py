@@ -19,10 +19,10 @@ from typing import Any
 
 import ray
 
-from raysim.core.cores import cores
-from raysim.engine import memory
+from raysim.core.machine.cores import cores
+from raysim.engine.machine import memory
 from raysim.runtime.cluster import ray_internals
-from raysim.runtime.events import BATCH_SIGNALS
+from raysim.runtime.listeners.events import BATCH_SIGNALS
 
 DIRECT = "RAY_max_direct_call_object_size"
 """Ray's limit in bytes for arguments and results that travel with a call. With a model of 200 KB a call takes half the

@@ -18,14 +18,14 @@ from ray.exceptions import RayActorError, RayError, RaySystemError, RayTaskError
 from ray.util.placement_group import PlacementGroup
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulingStrategy
 
-from raysim.core import portable
-from raysim.core.cores import cores
+from raysim.core.machine import portable
+from raysim.core.machine.cores import cores
 from raysim.core.placement import IN_JOB, Placement
 from raysim.core.plugin import ConfigError
-from raysim.engine import memory
+from raysim.engine.machine import memory
 from raysim.runtime.cluster import capacity, local_ray, reserving, seats
 from raysim.runtime.cluster.seats import Seat
-from raysim.runtime.events import handlers_kept
+from raysim.runtime.listeners.events import handlers_kept
 
 ACTOR = 0.15e9  # minimum private memory of an idle actor, in bytes
 KNOCK = 10.0  # seconds to wait for a cluster's first response
@@ -301,7 +301,7 @@ def _too_few_of(placement: Placement, kind: str, need: float, have: float, growt
     if kind == "GPU" and have == 0:
         advice = "Leave gpus_per_actor at 0 to use CPUs, or join a cluster with GPUs (placement.address)."
         if local_ray.started_here():
-            from raysim.engine.gpu_memory import why_none  # imports torch
+            from raysim.engine.machine.gpu_memory import why_none  # imports torch
 
             growth += f": {why_none()}"
     return (

@@ -3,7 +3,7 @@
 import inspect
 import pkgutil
 
-from raysim.core.private_names import PrivateNames
+from raysim.core.machine.private_names import PrivateNames
 
 _PATHS = {
     "ENABLE_CLUSTER": "ray._private.ray_constants:ENABLE_RAY_CLUSTER",

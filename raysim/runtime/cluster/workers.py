@@ -17,9 +17,9 @@ from ray.exceptions import RayError, RayTaskError
 from ray.util.placement_group import PlacementGroup
 from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
 
-from raysim.core import portable
+from raysim.core.machine import portable
 from raysim.core.placement import Placement
-from raysim.engine import gpu_memory
+from raysim.engine.machine import gpu_memory
 from raysim.files.file_systems import reason
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.actors.transport import carried

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from raysim import old_names
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.data.earlier_text import FAULTS
-from raysim.engine import kernels
+from raysim.data.tokens.earlier_text import FAULTS
+from raysim.engine.machine import kernels
 from raysim.files import file_paths
-from raysim.runtime.folder import corrections, reader_corrections
+from raysim.runtime.earlier import corrections, reader_corrections
 from raysim.stored import checkpoint, manifest, origin, reading, same_experiment, storage
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.effects import NO_NUMBER, Effect, fields_without

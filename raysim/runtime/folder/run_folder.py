@@ -35,14 +35,15 @@ from pyarrow import ArrowException
 from raysim import old_names
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
-from raysim.engine import kernels
-from raysim.engine.allocator import give_back
+from raysim.engine.machine import kernels
+from raysim.engine.machine.allocator import give_back
 from raysim.files.file_systems import StorageError, advice, reason
 from raysim.files.folder_names import command
 from raysim.network.shared_state import special_types
 from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, Saved
 from raysim.report.headline import is_personal
-from raysim.runtime.folder import corrections, resuming
+from raysim.runtime.earlier import corrections
+from raysim.runtime.folder import resuming
 from raysim.stopping import Ending, written
 from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
 from raysim.stored.checkpoint import Checkpoint
@@ -66,7 +67,7 @@ if TYPE_CHECKING:
     from pandas import DataFrame
 
     from raysim.runtime.actors.local_fleet import RunFleet
-    from raysim.runtime.events import EventLog
+    from raysim.runtime.listeners.events import EventLog
     from raysim.runtime.outcome import Tally
     from raysim.runtime.prepare import Prepared
     from raysim.simulation import Simulation

@@ -29,7 +29,7 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from raysim.core.cores import cores as available_cores
+from raysim.core.machine.cores import cores as available_cores
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.web.queue.untrusted import NAME

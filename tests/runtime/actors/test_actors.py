@@ -13,11 +13,11 @@ from torch import nn
 import raysim as rs
 from raysim.core.interfaces import DataError
 from raysim.report.events import Warned
-from raysim.rules.own import adapt, begin
+from raysim.rules.client_models import adapt, begin
 from raysim.runtime.actors.ray_fleet import RayFleet
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.events import EventLog
+from raysim.runtime.listeners.events import EventLog
 from tests.experiments import arrays, digits, diverging, same, stop_after
 from tests.probes.test_trace import ALL
 from tests.runtime.client_actors import KEPT, conducted, on

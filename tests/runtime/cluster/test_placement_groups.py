@@ -14,8 +14,8 @@ from ray._private import ray_constants, services
 import raysim as rs
 from raysim.runtime.cluster import capacity, node_facts, placement_groups, reserving
 from raysim.runtime.conduct import conduct
-from raysim.runtime.events import EventLog
 from raysim.runtime.launch import drive, needs_actor
+from raysim.runtime.listeners.events import EventLog
 from tests.experiments import digits, same
 from tests.runtime.client_actors import KEPT, conducted, on, reservations
 from tests.runtime.config_errors import refused

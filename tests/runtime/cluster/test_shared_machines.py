@@ -12,7 +12,7 @@ import torch
 from ray import tune
 
 import raysim as rs
-from raysim.core.cores import cores
+from raysim.core.machine.cores import cores
 from tests.experiments import digits
 
 ROOT = Path(__file__).parents[3]

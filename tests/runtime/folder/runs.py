@@ -6,8 +6,8 @@ import pytest
 
 import raysim as rs
 from raysim.runtime.conduct import conduct
-from raysim.runtime.events import EventLog
 from raysim.runtime.folder.run_folder import begin
+from raysim.runtime.listeners.events import EventLog
 from tests.runtime.moody import Moody
 
 URL = "moody://bucket/runs/x"

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 import raysim as rs
-from raysim.runtime import checkpoint_timer
+from raysim.runtime.folder import checkpoint_timer
 from raysim.stored import checkpoint
 from tests.commands import call
 from tests.experiments import digits, diverging, same, stop_after

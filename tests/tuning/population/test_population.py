@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.engine import blocks
+from raysim.engine.forms import blocks
 from raysim.optimizers import SGD, Adam, AdamW, Armijo, Cosine, InverseSqrt, MaSS, PolyakStep
 from raysim.rules import (
     EASGD,

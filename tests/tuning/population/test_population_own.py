@@ -8,7 +8,7 @@ import torch
 
 import raysim as rs
 from raysim.core.interfaces import Optimizer, Rule
-from raysim.engine.arithmetic import add
+from raysim.engine.training.arithmetic import add
 from raysim.optimizers import SGD, Cosine
 from raysim.rules import Scaffold
 from tests.tuning.stacks import every, experiment, held, rules, together

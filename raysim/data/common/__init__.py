@@ -1,0 +1,1 @@
+"""What several data sets share: reading, converting and checking examples."""

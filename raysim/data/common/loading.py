@@ -1,0 +1,205 @@
+"""Load an experiment's data: check the memory it needs and the arrays of users' own classes, and order examples."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+from typing import Any
+
+import numpy as np
+
+from raysim.core.common.unread import require_arrays
+from raysim.core.interfaces import Data, Dataset, Loss
+from raysim.core.losses import OwnLoss, Standardized, name_of
+from raysim.core.plugin import ConfigError, shown
+from raysim.data.common.convert import as_numbers, require_finite
+from raysim.engine.examples.computed_order import AnyOrder
+from raysim.engine.examples.file_array import AnyArray, CorpusArray, FileArray, LazyArray, in_file
+from raysim.engine.machine import memory
+from raysim.engine.machine.torch_defaults import torch_defaults
+
+PIECE = 1 << 22  # numbers moved at once; small compared with the data
+_MADE = 16  # peak bytes per number that a data set computes
+
+
+def load(data: Data, loss: Loss | None = None) -> Dataset:
+    """Load the data and apply the loss to it.
+
+    Args:
+        data: one of raysim's data sets, or an object of a user's class.
+        loss: replaces the data's own loss; None keeps that.
+
+    Raises:
+        ConfigError: there is not enough memory, a user's class returns no valid ``Dataset``, or the loss does not fit
+            the targets.
+        DataError: files are missing or invalid.
+    """
+    return with_loss(read(data), loss, type(data).__name__)
+
+
+@torch_defaults()
+def read(data: Data) -> Dataset:
+    """Load and check the data, without applying a loss; see ``load``."""
+    what, advice = f"The data {type(data).__name__}", "Use fewer or smaller examples."
+    memory.require(what, _MADE * data.numbers(), advice)
+    with memory.explained(what, advice):
+        dataset = data.load()
+    return checked(dataset, type(data).__name__) if _is_users(data) else _with_columns(dataset, data)
+
+
+def _with_columns(dataset: Dataset, data: Data) -> Dataset:
+    """Add the names of columns, which all of raysim's sources that have any take as ``y`` and ``clients``."""
+    names = {"y_train": getattr(data, "y", None), "groups": getattr(data, "clients", None)}
+    columns = {name: field for field, name in names.items() if name and isinstance(name, str)}
+    return dataclasses.replace(dataset, columns=columns) if columns else dataset
+
+
+def with_loss(dataset: Dataset, loss: Loss | None, name: str) -> Dataset:
+    """Return the data with a loss applied to them.
+
+    Args:
+        dataset: the data.
+        loss: replaces the data's own loss; None keeps that.
+        name: the data's class name, for messages.
+    """
+    if loss is not None:
+        require_arrays(dataset, "Simulation.loss")
+        dataset = _replace_loss(dataset, loss, name)
+    return dataset.loss.applied_to(dataset)
+
+
+def _replace_loss(dataset: Dataset, loss: Loss, name: str) -> Dataset:
+    """Replace the loss; the minimiser is then unknown."""
+    labels = dataset.y_train.dtype.kind != "f"
+    if isinstance(loss, OwnLoss):
+        loss = dataclasses.replace(loss, labels=labels)
+    if loss.outputs_per_class is (not labels):
+        needs, has = "labels of classes", "real numbers"
+        needs, has = (has, needs) if labels else (needs, has)
+        fits = "CrossEntropy, LabelSmoothing or Focal" if labels else "SquaredError or Huber"
+        raise ConfigError(
+            f"Simulation.loss is {name_of(loss)}, which needs targets that are {needs}, but those of {name} are {has}. "
+            f"Use {fits}, or leave loss out for the data's own."
+        )
+    if isinstance(dataset.loss, Standardized):
+        if loss.of_network:
+            raise ConfigError(
+                f"Simulation.loss is {name_of(loss)}, which the network computes itself, so it cannot use the "
+                f"standardised targets of {name}. Leave out the loss or standardize_y."
+            )
+        if loss.of_batch:
+            raise ConfigError(
+                f"Simulation.loss is {name_of(loss)}, which would see the targets of {name} in another unit than the "
+                "outputs. Leave out the loss or standardize_y."
+            )
+        loss = dataclasses.replace(dataset.loss, loss=loss)
+    return dataclasses.replace(dataset, loss=loss, optimum=None)
+
+
+def _is_users(data: Data) -> bool:
+    """Return whether the class is a user's. Raysim's own classes return new arrays from every ``load``."""
+    return type(data).__module__.partition(".")[0] != "raysim"
+
+
+def checked(dataset: Any, name: str) -> Dataset:
+    """Return a user's data set with arrays that torch can read, floats in single precision.
+
+    The given arrays are not changed. Inputs mapped from a file stay on disk.
+
+    Args:
+        dataset: the result of ``load()``.
+        name: the data's class name, for messages.
+
+    Raises:
+        ConfigError: the result is not a ``Dataset``, has no ``Loss``, or inputs, targets and owners do not match.
+    """
+    if not isinstance(dataset, Dataset):
+        raise ConfigError(f"{name}.load must return a raysim.parts.Dataset, got {shown(dataset)}.")
+    if not isinstance(dataset.loss, Loss):
+        raise ConfigError(
+            f"{name}.load gives the loss {shown(dataset.loss)}, which is not a raysim.parts.Loss. Use "
+            "CrossEntropy() or SquaredError() of raysim.losses, or OwnLoss(function)."
+        )
+    parts = {
+        part: _to_plain(f"{name}: {part}", getattr(dataset, part), may_stay=part.startswith("x"))
+        for part in ("x_train", "y_train", "x_test", "y_test", "groups")
+        if getattr(dataset, part) is not None
+    }
+    for beside, part in (("y_train", "x_train"), ("y_test", "x_test"), ("groups", "x_train")):
+        if beside in parts and len(parts[beside]) != len(parts[part]):
+            raise ConfigError(
+                f"{name}: {beside} has {len(parts[beside])} rows, and {part} has {len(parts[part])}. Both need one "
+                "per example."
+            )
+    width = sum(math.prod(given.shape) for given in dataset.inputs)
+    for part in ("x_train", "x_test"):
+        if dataset.inputs and parts[part].shape[1:] != (width,):
+            raise ConfigError(
+                f"{name}: {part} has {parts[part].shape[1]} columns, and its inputs "
+                f"{', '.join(given.name for given in dataset.inputs)} take {width}. Create both with "
+                "raysim.network.packed_inputs.pack."
+            )
+    return dataclasses.replace(dataset, **parts)
+
+
+def _to_plain(name: str, value: Any, may_stay: bool) -> AnyArray:
+    """Return an array in native byte order without negative strides, or one that stays on disk."""
+    if isinstance(value, LazyArray):  # its rows are checked when they are read
+        return value
+    on_disk = in_file(value) if may_stay else None
+    if on_disk is None:
+        array = as_numbers(name, value)
+    else:
+        array = on_disk
+        require_finite(name, array)
+    if array.ndim == 0 or len(array) == 0:
+        raise ConfigError(
+            f"{name} must hold at least one example, examples along the first axis, got shape {array.shape}. Without a "
+            "test set, hold out some training examples."
+        )
+    dtype = np.dtype(np.float32) if array.dtype.kind == "f" else array.dtype.newbyteorder("=")
+    array = array.astype(dtype, copy=False)
+    return array if isinstance(array, FileArray) or min(array.strides, default=0) >= 0 else array.copy()
+
+
+def stored(dataset: Dataset, order: AnyOrder, data: Data) -> Dataset:
+    """Return the data with its training examples in this order.
+
+    They are moved in place if no example is left out and the arrays are not shared. Files on disk are not rewritten,
+    only read in this order.
+    """
+    old = dataset.x_train, dataset.y_train
+    if isinstance(old[0], CorpusArray) and isinstance(old[1], CorpusArray) and dataset.groups is None:
+        return dataclasses.replace(dataset, x_train=old[0].reordered(order), y_train=old[1].reordered(order))
+    order = np.asarray(order)
+    if len(order) == len(old[0]) and (np.diff(order) == 1).all():
+        return dataset
+    free = not _is_users(data) and len(order) == len(old[0])
+    x, y = (_reorder(a, order, free and _is_unshared(a, dataset)) for a in old)
+    groups = None if dataset.groups is None else dataset.groups[order]
+    return dataclasses.replace(dataset, x_train=x, y_train=y, groups=groups)
+
+
+def _reorder(array: AnyArray, order: np.ndarray, free: bool) -> AnyArray:
+    if isinstance(array, FileArray):
+        return array.reordered(order)
+    return _reorder_in_place(array, order) if free else array[order]
+
+
+def _is_unshared(array: AnyArray, dataset: Dataset) -> bool:
+    tests = [a for a in (dataset.x_test, dataset.y_test) if isinstance(a, np.ndarray)]
+    return (
+        isinstance(array, np.ndarray)
+        and array.flags.writeable
+        and array.flags.c_contiguous
+        and not any(np.may_share_memory(array, t) for t in tests)
+    )
+
+
+def _reorder_in_place(array: np.ndarray, order: np.ndarray) -> np.ndarray:
+    """Reorder rows in place, a strip of columns at a time, which needs little extra memory."""
+    rows = array.reshape(len(array), -1)
+    width = max(1, min(16, rows.shape[1] // 4), PIECE // len(rows))
+    for a in range(0, rows.shape[1], width):
+        rows[:, a : a + width] = rows[order, a : a + width]
+    return array

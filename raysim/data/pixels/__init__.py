@@ -1,0 +1,1 @@
+"""Images: their files, and their conversion to arrays."""

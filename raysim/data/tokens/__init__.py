@@ -1,0 +1,1 @@
+"""Texts as tokens: their documents, files and rows."""

@@ -1,0 +1,8 @@
+"""Where clients' examples are stored, and the order in which they are read.
+
+examples_on_disk.py   streams examples from a file or from host memory
+file_array.py         an array that stays in a file; row_file.py reads its rows
+stored_order.py       each client's place in its examples, if its steps go on across rounds
+computed_order.py     random orders that are too long to store, or that last across rounds
+measured_sets.py      test and held-out sets
+"""

@@ -1,0 +1,44 @@
+"""The softmax of an example's numbers, and its logarithm."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from raysim.engine.fused.builder import Builder, Memory
+from raysim.engine.fused.exponential import exp, log
+from raysim.engine.fused.passes import kernel, record, seen
+from raysim.network.tracing.stages import Softmax
+
+SOFTMAX = record("p log")
+
+
+def place(builder: Builder, stage: Softmax) -> None:
+    """Add a softmax."""
+    builder.add(SOFTMAX, softmax, softmax_back, p=Memory(builder.size, each=True), log=stage.log)
+
+
+@kernel(SOFTMAX)
+def softmax(stage, now, i):
+    """Keep the probabilities p, and replace x by p or by ln p."""
+    x, p = seen(now, stage.x, i, stage.size), seen(now, stage.p, i, stage.size)
+    largest, mass = np.float64(x[0]), 0.0
+    for j in range(1, len(x)):
+        largest = max(largest, np.float64(x[j]))
+    for j in range(len(x)):
+        part = exp(x[j] - largest)
+        p[j] = part
+        mass += part
+    shift = largest + log(mass)
+    for j in range(len(x)):
+        p[j] /= mass
+        x[j] = np.float32(x[j] - shift) if stage.log else p[j]
+
+
+@kernel(SOFTMAX)
+def softmax_back(stage, now, i):
+    """Replace the gradient g by p (g - <g, p>), or for the logarithm by g - p Σ g."""
+    g, p, total = seen(now, stage.dx, i, stage.size), seen(now, stage.p, i, stage.size), 0.0
+    for j in range(len(g)):
+        total += g[j] if stage.log else g[j] * p[j]
+    for j in range(len(g)):
+        g[j] = g[j] - p[j] * total if stage.log else p[j] * (g[j] - total)

@@ -1,0 +1,63 @@
+"""Set the number of threads of this process.
+
+torch uses as many threads as the experiment sets, one by default, because more may change the last bits of its sums.
+Forms that train clients in parallel, with the same bits on any number of threads, use all cores of the process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import TypeVar
+
+import torch
+
+from raysim.core.machine.cores import cores
+
+T = TypeVar("T")
+_clients = 1
+
+
+def for_clients() -> int:
+    """Number of threads that train clients in parallel."""
+    return _clients
+
+
+def run_jobs(jobs: Iterable[Callable[[], T]], number: int) -> list[T]:
+    """Return the results of jobs of torch, from this many threads. If torch has several, they divide each job."""
+    if number == 1 or torch.get_num_threads() > 1:
+        return [job() for job in jobs]
+    with ThreadPoolExecutor(number, "jobs", torch.set_num_threads, (1,)) as pool:
+        return list(pool.map(lambda job: job(), jobs))
+
+
+def use(asked: int | None) -> tuple[int, int]:
+    """Set the number of threads; returns the previous numbers, for ``put_back``.
+
+    Args:
+        asked: None for one thread in torch, and torch's default for clients: one for each core, or OMP_NUM_THREADS,
+            which Ray sets to the number of an actor's CPUs.
+    """
+    global _clients
+    before = torch.get_num_threads(), _clients
+    _clients = asked or (min(before[0], cores()) if before[0] > 1 else 1)  # torch does not know of quotas
+    torch.set_num_threads(asked or 1)
+    return before
+
+
+def put_back(before: tuple[int, int]) -> None:
+    """Restore the previous numbers."""
+    global _clients
+    _clients = before[1]
+    torch.set_num_threads(before[0])
+
+
+@contextmanager
+def threads(asked: int | None) -> Iterator[None]:
+    """Use this number of threads within the context; see ``use``."""
+    before = use(asked)
+    try:
+        yield
+    finally:
+        put_back(before)

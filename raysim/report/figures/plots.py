@@ -1,0 +1,376 @@
+"""Learning curves (any metric against rounds, bits or time, one line per run) and helpers for all figures.
+
+Figures are made without pyplot: they have no window and no global state, and can be drawn in any thread.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Literal
+
+import numpy as np
+from typing_extensions import Unpack
+
+from raysim.core.plugin import ConfigError
+from raysim.report.headline import shown_first
+from raysim.report.units import axis_label, is_loss, label, scale
+from raysim.report.view import Limits, Options, Scale, View
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.legend import Legend
+    from pandas import DataFrame
+
+    from raysim.report.notebook_figure import Figure
+
+# Ten colours that are distinct with any colour vision: Petroff, Accessible Color Sequences for Data Visualization,
+# 2021, https://arxiv.org/abs/2107.02270; further runs repeat them in another line style.
+COLOURS = (
+    "#3f90da", "#ffa90e", "#bd1f01", "#94a4a2", "#832db6", "#a96b59", "#e76300",
+    "#b9ac70", "#717581", "#92dadd",
+)  # fmt: skip
+_STYLES = ("-", "--", ":", "-.")
+_BROKEN: dict[str, Any] = {"linewidth": 1.2, "linestyle": (0, (3, 1.5))}
+_MARKED = 12  # maximum number of points for a line with markers
+_NARROW = 2.6  # minimum panel width in inches, with labels; narrower panels are stacked vertically
+_AUTOMATIC = View()
+_START = 0.1  # share of a run whose losses may lie above the axis
+
+
+def curves(
+    runs: dict[str, DataFrame],
+    metric: str,
+    against: list[str],
+    looks: Sequence[dict[str, Any]] | None = None,
+    **options: Unpack[Options],
+) -> Figure:
+    """Draw one metric of several runs, with a panel for each quantity on the horizontal axis.
+
+    Args:
+        runs: metrics by name of run, one row per evaluated round.
+        metric: the column on the vertical axes.
+        against: columns on the horizontal axes, such as "round", "bits_up" or "sim_seconds".
+        looks: the ``line_style`` of each run; None takes them in order.
+        options: xscale, yscale, xlim, ylim, xlabel, ylabel, title and labels (see ``raysim.report.view.View``).
+
+    Returns:
+        A figure without a window; ``savefig`` writes it.
+
+    Raises:
+        ConfigError: a run does not have such a column, or an option does not fit.
+    """
+    for column in (metric, *against):
+        require(runs, column)
+    view = View.of(options)
+    view.require_fit([(metric, column) for column in against])
+    names, looks = view.names(list(runs)), looks or [line_style(i) for i in range(len(runs))]
+    figure, panels = _panels(len(against), sharey=True)
+    for panel, column in zip(panels, against, strict=True):
+        for name, table, look in zip(names, runs.values(), looks, strict=True):
+            draw_line(panel, table, column, metric, runs, look | {"label": name})
+        finish_panel(panel, runs, column, [metric], view)
+        panel.label_outer(remove_inner_ticks=False)
+    add_titles(figure, panels, names, view.title)
+    return figure
+
+
+def overview(runs: dict[str, DataFrame]) -> Figure:
+    """Draw the learning curves of a run: its headline, with the training loss beside a test loss, and accuracy.
+
+    Args:
+        runs: metrics by name of run, usually one.
+
+    Returns:
+        A figure without a window.
+    """
+    names = shown_first(runs.values()) or ["loss"]
+    figure, panels = _panels(len(names))
+    for panel, metric in zip(panels, names, strict=True):
+        drawn = [metric]
+        for i, (name, table) in enumerate(runs.items()):
+            look = line_style(i)
+            if metric == "loss" and "train_loss" in table:
+                drawn = ["loss", "train_loss"]
+                thin = look | _BROKEN | {"marker": None}
+                draw_line(panel, table, "round", "train_loss", runs, thin)
+            draw_line(panel, table, "round", metric, runs, look | {"label": name})
+        finish_panel(panel, runs, "round", drawn)
+        if len(drawn) > 1:
+            _explain_styles(panel)
+    add_titles(figure, panels, list(runs))
+    return figure
+
+
+def require(runs: dict[str, DataFrame], column: str) -> None:
+    """Raise ConfigError unless every run has this column of numbers."""
+    for name, table in runs.items():
+        known = [str(c) for c in table.columns]
+        if column not in known:
+            raise ConfigError(
+                f"Run {name} has no column {column!r}. Known: {', '.join(known) or 'none yet'}."
+            )
+
+
+def _panels(number: int, sharey: bool = False) -> tuple[Figure, list[Axes]]:
+    from raysim.report.notebook_figure import Figure
+
+    number = max(number, 1)
+    figure = Figure(figsize=(1.2 + 4.6 * number, 3.9), layout="constrained")
+    return figure, list(figure.subplots(1, number, squeeze=False, sharey=sharey)[0])
+
+
+def line_style(i: int, repeat: int = 0) -> dict[str, Any]:
+    """Return colour and line style of the i-th run or variant; further runs of a variant have other dashes."""
+    style = _STYLES[(i // len(COLOURS) + repeat) % len(_STYLES)]
+    return {"color": COLOURS[i % len(COLOURS)], "linestyle": style, "linewidth": 1.9}
+
+
+def draw_line(
+    panel: Axes, table: DataFrame, x: str, y: str, runs: dict[str, DataFrame], look: dict[str, Any]
+) -> None:
+    """Draw one line; if it has a label and the run diverged, a cross marks its last finite point."""
+    if y not in table or x not in table:
+        return
+    xs, ys = _numbers(table[x]) / unit_of(runs, x)[0], _numbers(table[y]) / unit_of(runs, y)[0]
+    finite = np.isfinite(ys) & np.isfinite(xs)
+    if not finite.any():
+        return
+    few = finite.sum() <= _MARKED
+    look = look | {"label": literal(look["label"])} if "label" in look else look
+    panel.plot(xs[finite], ys[finite], **({"marker": "o" if few else None, "markersize": 4} | look))
+    if "label" in look and "loss" in table and not np.isfinite(_numbers(table["loss"])[-1]):
+        last = xs[finite][-1], ys[finite][-1]
+        panel.plot(*last, "X", color=look["color"], markersize=10, zorder=3)
+        panel.annotate("diverged", last, (6, 6), textcoords="offset points", fontsize="small")
+
+
+def _numbers(series: Any) -> np.ndarray:
+    return np.asarray(series, np.float64)
+
+
+def unit_of(runs: dict[str, DataFrame], column: str) -> tuple[float, str]:
+    """Return divisor and unit of a column, the same for all runs of a figure."""
+    values = all_values(runs, [column])
+    return scale(column, float(np.abs(values).max()) if len(values) else 1.0)
+
+
+def all_values(runs: dict[str, DataFrame], columns: Sequence[str]) -> np.ndarray:
+    """Return every finite value in these columns."""
+    parts = [_numbers(table[c]) for table in runs.values() for c in columns if c in table]
+    values = np.concatenate(parts) if parts else np.empty(0)
+    return values[np.isfinite(values)]
+
+
+def finish_panel(
+    panel: Axes, runs: dict[str, DataFrame], x: str, drawn: list[str], view: View = _AUTOMATIC
+) -> None:
+    """Set a panel's labels, scales, limits and grid.
+
+    Args:
+        panel: the axes, with all lines drawn.
+        runs: metrics by name of run.
+        x: column on the horizontal axis.
+        drawn: columns on the vertical axis.
+        view: what the user chose.
+
+    Raises:
+        ConfigError: with the chosen scale or limits, the panel would show nothing or hide negative values.
+    """
+    from raysim.report.figures.ticks import Even
+
+    xs, ys = all_values(runs, [x]), all_values(runs, drawn)
+    (per_x, x_unit), (per_y, y_unit) = unit_of(runs, x), unit_of(runs, drawn[0])
+    name = "loss" if len(drawn) > 1 else axis_label(drawn[0], y_unit)
+    panel.set_xlabel(literal(axis_label(x, x_unit) if view.xlabel is None else str(view.xlabel)))
+    panel.set_ylabel(literal(name if view.ylabel is None else str(view.ylabel)))
+    ends = np.array([all_values({name: table}, [x]).max(initial=0) for name, table in runs.items()])
+    x_spreads = _decades(ends[ends > 0]) > 1  # otherwise the cheapest run would be a line at the edge
+    spreads = lambda ys: (
+        _decades(ys) > (1 if "loss" in drawn[0] or is_loss(drawn[0]) else 2) and y_unit != "%"
+    )
+    y_scale, top = view.yscale or _scale_for(spreads(ys), view.ylim), None
+    if is_loss(drawn[0]) and view.xlim is None and view.ylim is None:
+        top = _top_after_start(runs, x, drawn, y_scale)
+    if top is not None:
+        y_scale = view.yscale or _scale_for(spreads(ys[ys <= top]), None)
+    panel.xaxis.set_major_locator(Even(whole=x == "round"))
+    _set_axis(panel, "x", x, xs, per_x, view.xscale or _scale_for(x_spreads, view.xlim), view.xlim)
+    _set_axis(panel, "y", drawn[0], ys, per_y, y_scale, view.ylim)
+    if top is not None:
+        _cut_above(panel, top / per_y, ys.max() / per_y)
+    quieten(panel)
+
+
+def _top_after_start(runs: dict[str, DataFrame], x: str, drawn: list[str], scale: Scale) -> float | None:
+    """Return the largest loss after the start of the runs, if the start would take most of the axis; else None."""
+    tables = {name: table for name, table in runs.items() if x in table and "round" in table}
+    later = {
+        name: table.loc[table["round"] >= _START * table["round"].max()] for name, table in tables.items()
+    }
+    every, kept = all_values(tables, drawn), all_values(later, drawn)
+    if max(map(len, later.values()), default=0) < 3 or not len(kept) or (scale == "log" and every.min() <= 0):
+        return None
+    low, top, high = (np.log if scale == "log" else np.asarray)([every.min(), kept.max(), every.max()])
+    return float(kept.max()) if 0 < top - low < (high - low) / 2 else None
+
+
+def _cut_above(panel: Axes, top: float, highest: float) -> None:
+    """End the vertical axis a little above a value, and say how far the lines go on."""
+    place = panel.yaxis.get_transform()
+    bottom = panel.dataLim.minposy if panel.get_yscale() == "log" else panel.dataLim.y0
+    ends = place.transform(np.array([bottom, top]))
+    low, high = place.inverted().transform(ends + np.array([-0.05, 0.1]) * np.ptp(ends))
+    panel.set_ylim(low, high)
+    start = f"{highest:,.0f}" if 100 <= highest < 1e9 else f"{highest:.3g}"
+    panel.set_title(f"the start, up to {start}, is cut off", loc="right", fontsize="small", color="0.4")
+
+
+def _decades(values: np.ndarray) -> float:
+    """Return the powers of ten from the smallest to the largest value; 0 unless all are positive."""
+    return float(np.log10(values.max()) - np.log10(values.min())) if len(values) and values.min() > 0 else 0.0
+
+
+def _scale_for(spreads: bool, limits: Limits | None) -> Scale:
+    """Return "log" for values that spread widely, unless a limit has no logarithm."""
+    return "log" if spreads and all(limit is None or limit > 0 for limit in limits or ()) else "linear"
+
+
+def _set_axis(
+    panel: Axes,
+    axis: Literal["x", "y"],
+    column: str,
+    values: np.ndarray,
+    divisor: float,
+    scale: Scale,
+    limits: Limits | None,
+) -> None:
+    low, high = limits or (None, None)
+    span = f"{column} is between {values.min():.4g} and {values.max():.4g}" if len(values) else ""
+    if scale == "log":
+        if span and (values.min() < 0 or values.max() == 0):
+            raise ConfigError(
+                f"A logarithmic axis needs positive values, but {span}. Use {axis}scale linear."
+            )
+        if _scale_for(True, limits) != "log":
+            raise ConfigError(f"{axis}lim must be above 0 on a logarithmic axis, got {limits}.")
+        make_logarithmic(panel, _decades(values[values > 0]), axis)
+    if limits is None:
+        return
+    if span and ((low is not None and low >= values.max()) or (high is not None and high <= values.min())):
+        raise ConfigError(f"{axis}lim {limits} would show nothing: {span}. Give limits in these units.")
+    panel.set(**{f"{axis}lim": [None if limit is None else limit / divisor for limit in limits]})
+
+
+def quieten(panel: Axes) -> None:
+    """Draw a light grid behind the data, and no frame above and to the right."""
+    panel.grid(color="0.9", linewidth=0.8)
+    panel.set_axisbelow(True)
+    panel.spines[["top", "right"]].set_visible(False)
+
+
+def make_logarithmic(panel: Axes, decades: float, axis: Literal["x", "y"] = "y") -> None:
+    """Make an axis logarithmic with plain numbers, 0.1 0.2 0.5 1, or powers of ten over many decades."""
+    from matplotlib.ticker import FuncFormatter, NullFormatter, NullLocator
+
+    from raysim.report.figures.ticks import Logarithmic, plain
+
+    panel.set_xscale("log", nonpositive="mask") if axis == "x" else panel.set_yscale("log")
+    which = panel.xaxis if axis == "x" else panel.yaxis
+    which.set_major_locator(Logarithmic())
+    which.set_major_formatter(FuncFormatter(plain))
+    which.set_minor_formatter(NullFormatter())
+    if decades < 2.5:
+        which.set_minor_locator(NullLocator())
+
+
+def _explain_styles(panel: Axes) -> None:
+    """Add a grey legend for solid and dashed lines, since colours stand for runs."""
+    from matplotlib.lines import Line2D
+
+    solid = Line2D([], [], color="0.3", linewidth=1.9, label=label("loss"))
+    broken = Line2D([], [], color="0.3", label="train loss, in local steps", **_BROKEN)
+    panel.legend(handles=[solid, broken], frameon=False, fontsize="small")
+
+
+def add_titles(
+    figure: Figure, panels: list[Axes], names: list[str], title: str | None = None, note: str = ""
+) -> None:
+    """Write a title above the figure, and a legend of several runs below it.
+
+    Args:
+        figure: with all lines drawn.
+        panels: the first has the lines for the legend.
+        names: of the lines.
+        title: None for the name of a single line.
+        note: says above the legend what lines and bands are.
+    """
+    if title := (names[0] if title is None and len(names) == 1 else title):
+        figure.suptitle(literal(str(title)), fontsize="large")
+    if len(names) == 1 and not note:
+        return
+    handles, labels = panels[0].get_legend_handles_labels()
+    width = max([len(text) for text in labels], default=1)
+    columns = max(1, min(len(labels), int(18 * len(panels) * 3 / (width + 8))))
+    _legend(figure, handles, labels, columns, note)
+
+
+def _legend(figure: Figure, handles: list[Any], labels: list[str], columns: int, note: str) -> Legend:
+    place = {"loc": "outside lower center", "ncols": columns, "frameon": False}
+    return figure.legend(handles, labels, title=note or None, title_fontsize="small", **place)
+
+
+def fit_width(figure: Figure, inches: float) -> Figure:
+    """Resize the figure to a width, keeping the panels' aspect ratio and refitting the legend.
+
+    Panels that would be too narrow side by side are stacked vertically.
+    """
+    width, height = figure.get_size_inches()
+    panels, scale = figure.axes, inches / width
+    if len(panels) > 1 and inches < _NARROW * len(panels) and _in_a_row(panels):
+        scale *= len(panels)
+        height *= len(panels)
+        grid = figure.add_gridspec(len(panels), 1)
+        for i, panel in enumerate(panels):
+            panel.set_subplotspec(grid[i])
+            panel.yaxis.label.set_visible(True)
+            panel.tick_params(labelleft=True)
+    height *= scale
+    figure.set_size_inches(inches, height)
+    for legend in list(figure.legends):
+        handles, texts = (
+            [h for h in legend.legend_handles if h],
+            [text.get_text() for text in legend.get_texts()],
+        )
+        note = legend.get_title().get_text()
+        note = note.replace("; ", "\n") if inches < _NARROW + 1 else note
+        for columns in range(min(len(texts), 6), 0, -1):
+            legend.remove()
+            legend = _legend(figure, handles, texts, columns, note)
+            figure.draw_without_rendering()
+            if legend.get_window_extent().width <= figure.bbox.width:
+                break
+        figure.set_size_inches(inches, height + legend.get_window_extent().height / figure.dpi)
+    return figure
+
+
+def _in_a_row(panels: list[Axes]) -> bool:
+    """Return True if the figure is just one row of panels."""
+    grids = [spec.get_gridspec() for panel in panels if (spec := panel.get_subplotspec())]
+    return len(grids) == len(panels) and all(g is grids[0] and g.nrows == 1 for g in grids)
+
+
+def literal(text: str, longest: int = 80) -> str:
+    r"""Escape text so that matplotlib shows it literally, on one line; otherwise ``$a$`` would be a formula.
+
+    Dollar signs become ``\$``. Longer texts lose their middle, since names of runs often differ at their ends. A
+    leading underscore gets a space before it, without which matplotlib leaves the line out of the legend.
+
+    Args:
+        text: a title, label or tick, such as the name of a run.
+        longest: maximum number of characters.
+    """
+    text = re.sub(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+", " ", text)
+    if len(text) > longest:
+        text = f"{text[: longest // 2]}…{text[1 - longest // 2 :]}"
+    return (" " * text.startswith("_") + text).replace("$", r"\$")

@@ -1,0 +1,118 @@
+"""Runs whose data an earlier release read differently: they resume with a warning."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from raysim.core.interfaces import Data, DataError, Dataset
+from raysim.core.plugin import ConfigError
+from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Loaders, Table, Text
+from raysim.data.tokens.earlier_text import FAULTS, earlier_readings
+from raysim.stored import origin
+
+if TYPE_CHECKING:
+    from raysim.simulation import Simulation
+    from raysim.stored.checkpoint import Checkpoint
+    from raysim.stored.manifest import Fingerprint, Origin
+
+_IN_IMAGES = "images that are transparent or stored rotated"
+_CORRECTED: list[tuple[int, type[Data], str]] = [
+    (3, Table, "numbers with separators, or the spelling of names"),
+    (3, ImageFolder, _IN_IMAGES),
+    (3, HuggingFace, _IN_IMAGES),
+    (3, Leaf, _IN_IMAGES),
+    (4, Corpus, "the type of tokens with an index, or other files beside them"),
+]
+"""The last format of runs with a reader's fault, the reader, and what it misread."""
+
+
+def misread(data: Data, format: int) -> str:
+    """Return what the release with this format misread in such data; "" if nothing."""
+    data = getattr(data, "data", data)  # what UnitSphere scales
+    if format <= 5 and isinstance(data, Loaders) and data.was_miscounted():
+        return "the numbers of examples in loaders, which weight the clients"
+    return "; ".join(
+        fault for last, reader, fault in _CORRECTED if format <= last and isinstance(data, reader)
+    )
+
+
+def wrong_augmentation_in_format_4(data: Data) -> Iterator[str]:
+    """Yield the fault of the releases up to the fourth with a data set that has its own transform."""
+    if isinstance(data, HuggingFace) and data.augment and data.dataset is not None:
+        splits = data.dataset.values() if isinstance(data.dataset, Mapping) else [data.dataset]
+        if any(split.format["type"] == "custom" for split in splits):
+            yield "augment had no effect after the data set's own transform"
+
+
+def text_to_resume_on(place: Path | str, simulation: Simulation, last: Checkpoint | None) -> Dataset | None:
+    """Return a text as the release that began a run read it, with a warning; None if today's reading is to be used."""
+    read = None if last is None else text_as_begun(simulation, last.manifest.get("origin"))
+    if read is not None:
+        warnings.warn(
+            f"An earlier release of raysim began the run in {place}, and read its text differently ({FAULTS}). The "
+            "run continues on the text as it was read then. For the corrected reading, run its experiment.yaml again.",
+            stacklevel=2,
+        )
+    return read
+
+
+def text_as_begun(simulation: Simulation, then: Origin | None) -> Dataset | None:
+    """Return the earlier reading of an unchanged text that a run began with; None if it is today's, or there is none.
+
+    Args:
+        simulation: the run's experiment.
+        then: what it began with; None for the first release, which recorded nothing.
+    """
+    if type(simulation.data) is not Text:
+        return None
+    today = _fingerprints(simulation, None)
+    if then is not None and today is not None and today.items() <= then["data"].items():
+        return None
+    for i, read in enumerate(earlier_readings(simulation.data)):
+        prints = _fingerprints(simulation, read)
+        if prints is not None and (then is None or prints.items() <= then["data"].items()):
+            # Loading has reordered the arrays of the first reading.
+            return None if prints == today else earlier_readings(simulation.data)[i]
+    return None
+
+
+def _fingerprints(simulation: Simulation, read: Dataset | None) -> dict[str, Fingerprint] | None:
+    with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # the run shows them
+        return origin.of_data(*simulation.load(read))
+    return None
+
+
+def with_corrected_data(place: Path | str, then: Origin, now: Origin, fault: str) -> Origin:
+    """Return the start of a run with today's data, and warn.
+
+    Args:
+        place: the run's folder.
+        then: what it began with.
+        now: the same today, with other data.
+        fault: what its release misread in such data.
+
+    Raises:
+        ConfigError: the run's checkpoints do not fit the data.
+    """
+    began = (
+        f"An earlier release of raysim began the run in {place}, with other data than this release reads. If the "
+        f"files are unchanged, that release misread them ({fault})."
+    )
+    shapes = [(each["weights"]["kind"], each["data"]["shares"]["kind"]) for each in (then, now)]
+    if shapes[0] != shapes[1]:
+        raise ConfigError(
+            f"{began} They now need another network or have other clients, so only that release can finish the run. "
+            "Its result so far can be read; to begin again, run its experiment.yaml."
+        )
+    warnings.warn(
+        f"{began} The run continues on the data as they are read now. To use the same throughout, run its "
+        "experiment.yaml again.",
+        stacklevel=3,
+    )
+    devices = {name: value for name, value in then["data"].items() if name == "devices"}
+    return {**then, "data": now["data"] | devices, "outputs": now["outputs"], "corrected": True}

@@ -1,0 +1,48 @@
+"""Warns of finished runs that the releases up to the fourth got wrong, and that a study or a sweep only reads."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from raysim.channel.transforms import Privacy
+from raysim.core.interfaces import DataError
+from raysim.core.plugin import ConfigError
+from raysim.runtime.earlier.corrections import wrong_in_format_4
+from raysim.runtime.earlier.format_4_training import wrong_in_experiment, wrong_patience
+from raysim.runtime.measuring.guessed_loss import is_guessed
+from raysim.runtime.prepare import prepare
+
+if TYPE_CHECKING:
+    from raysim.simulation import Simulation
+
+LAST_FAULTY = 4
+"""The last format whose runs ``warn_of_reused`` is for."""
+
+
+def may_be_wrong(format: int) -> bool:
+    """Return whether ``warn_of_reused`` must look at a finished run of this format."""
+    return format <= LAST_FAULTY
+
+
+def warn_of_reused(where: str, simulations: Iterable[Simulation]) -> None:
+    """Warn of the first wrong run among these; ``where`` names the study or sweep."""
+    faults = next(filter(None, map(_faults, simulations)), None)
+    if faults:
+        warnings.warn(
+            f"{where} reuses runs of an earlier release of raysim, in which {'; and '.join(faults)}. Compute them "
+            "again with --fresh (in Python: fresh=True).",
+            stacklevel=2,
+        )
+
+
+def _faults(simulation: Simulation) -> list[str]:
+    """Data are loaded only for a private run or a guessed loss, and may be elsewhere."""
+    private = simulation.local.privacy or any(isinstance(part, Privacy) for part in simulation.uplink)
+    if private or is_guessed(simulation):
+        with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # they were shown before the run
+            return list(wrong_in_format_4(prepare(simulation)))
+    return [*wrong_patience(simulation), *wrong_in_experiment(simulation)]

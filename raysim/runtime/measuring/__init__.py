@@ -1,0 +1,1 @@
+"""What the coordinator measures between rounds: evaluations, probes, records and examples seen."""

@@ -1,0 +1,70 @@
+"""A stage of ``prepare``: builds the network, and checks that it can train."""
+
+from __future__ import annotations
+
+import functools
+from typing import NamedTuple
+
+import torch
+from torch import nn
+
+from raysim.core.interfaces import Dataset
+from raysim.engine.host import share_initial
+from raysim.engine.machine import memory
+from raysim.engine.machine.network_size import counted_first, size_of
+from raysim.engine.round_plan import (
+    Shards,
+)
+from raysim.network.copying import copy_network, require_plain_layers, use_torch_kernels
+from raysim.network.function import NetworkFunction
+from raysim.network.shared_state import SharedState
+from raysim.runtime.preparation import least_memory
+from raysim.runtime.preparation.client_kinds import require_fixed_rows
+from raysim.runtime.preparation.device import device_of
+from raysim.runtime.preparation.network_choice import network_of, or_plain_copies, state_of_rows
+from raysim.runtime.preparation.resume_choices import ResumeChoices
+from raysim.simulation import Simulation
+
+
+class Networks(NamedTuple):
+    """The network as the model builds it, raysim's copy of it, and that as a function which has passed its checks."""
+
+    given: nn.Module
+    module: nn.Module
+    function: NetworkFunction
+
+
+def build_network(
+    sim: Simulation, dataset: Dataset, shards: Shards, resumed: ResumeChoices | None, found: SharedState
+) -> Networks:
+    """Build and check the network. ``found`` is what earlier attempts have added to its rows."""
+    given = _fitting_model(sim, dataset, shards)
+    module = copy_network(given)
+    state = state_of_rows(sim, module, found)
+    if state is None and not resumed and not sim.local.is_own:
+        with or_plain_copies(sim, state):
+            require_plain_layers(given)
+    require_fixed_rows(sim, state)
+    use_torch_kernels(module)
+    network = network_of(sim, module, dataset, resumed.network if resumed else None, state)
+    share_initial(network, module)
+    return Networks(given, module, network)
+
+
+def _fitting_model(sim: Simulation, dataset: Dataset, shards: Shards) -> nn.Module:
+    """Build the network, unless it or its checks would pass the memory."""
+    least_memory.require_window(dataset)
+    require = functools.partial(least_memory.require_for_checks, dataset.outputs)
+    with counted_first(lambda: sim.model.build(dataset), require):
+        given = sim.given_model(dataset)
+    require(size_of(given.parameters()))
+    least_memory.require_trials(sim.model, given, dataset)
+    # The checks may take hours on long windows, so a step that is sure to run here is refused before them.
+    batch = least_memory.largest_batch(sim.local, shards.sizes_N)
+    needed = least_memory.least_step(sim.model, given, dataset, sim.local, batch)
+    too_large = (
+        needed * min(1, least_memory.SHORTENED / batch) > memory.physical() and not sim.placement.actors
+    )
+    if too_large and (device_of(sim.placement) == "cpu" or not torch.cuda.is_available()):
+        least_memory.require_step(needed, dataset, batch)
+    return given

@@ -1,0 +1,1 @@
+"""The privacy that a run claims: its ε, and what withdraws it."""

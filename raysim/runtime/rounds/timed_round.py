@@ -1,0 +1,114 @@
+"""Rounds in simulated time: the numbers of steps of the clients that start, and which of them are counted.
+
+A client is late if the policy in ``devices/waiting.py`` does not count it. Its times come from
+``clock/client_times.py``.
+"""
+
+from __future__ import annotations
+
+import warnings
+from dataclasses import replace
+
+import numpy as np
+
+from raysim.channel.arrivals import Arrivals
+from raysim.channel.clients import Clients
+from raysim.channel.exchange import Fleet
+from raysim.clock.client_times import ClientTimes
+from raysim.clock.equal_time import equal_time_steps
+from raysim.clock.kinds import require_time
+from raysim.clock.round_clock import RoundClock
+from raysim.core.server import Server
+from raysim.devices.waiting import Barrier
+from raysim.engine.round_plan import RoundPlan, Tasks
+from raysim.runtime.prepare import Prepared
+from raysim.runtime.rounds.first_message import BeginningClients, up_to_first_message
+from raysim.runtime.rounds.rounds import Rounds
+
+SKIPPED = (
+    "A round is skipped, and the model does not change, if too few clients answer in time. The metric late counts "
+    "those that did not. Wait longer or for fewer clients (Simulation.waiting), or give clients less work."
+)
+
+
+class TimedRounds(Rounds):
+    """Rounds of rules that wait for clients whose devices take time. Arguments as for ``Rounds``."""
+
+    def __init__(self, ready: Prepared, fleet: Fleet) -> None:
+        super().__init__(ready, fleet)
+        assert ready.times is not None
+        self.times: ClientTimes = ready.times
+
+    def next(self, server: Server) -> Clients | Arrivals:
+        """Return the next round's cohort with its clock; the cohort is empty if the round is skipped."""
+        require_time(server.state.now)
+        return super().next(server)
+
+    def tasks(self, ids: np.ndarray, round: int) -> Tasks:
+        """Return the steps of a round's clients, which may depend on their speeds."""
+        local = self.ready.simulation.local
+        if local.work != "equal time" or not len(ids):
+            return super().tasks(ids, round)
+        assert local.steps is not None
+        return Tasks(steps_C=equal_time_steps(self.times.step(ids, round), local.steps))
+
+    def begun(self, plan: RoundPlan, server: Server) -> Clients:
+        """Return the handle on those of a cohort that are counted, with their clock."""
+        sim, times = self.ready.simulation, self.times
+        if sim.waiting:  # fast clients take part more often
+            plan = replace(plan, uniform=False)
+        if not sim.waiting and not times.devices.loses:
+            return self.clients(plan, server, RoundClock(times, plan, server.state, stay=sim.rule.everyone))
+        if len(plan.ids_C):
+            return self._counted(plan, server)
+        clients = self.clients(
+            plan, server, RoundClock(times, plan, server.state), late=(plan.ids_C, np.empty(0))
+        )
+        clients.note("late", 0)
+        return clients
+
+    def _counted(self, plan: RoundPlan, server: Server) -> Clients:
+        """Return the clients that are counted in a round that may end before all finish; see ``first_message.py``.
+
+        The other clients discard their work in this round. If it is skipped, so do those whose messages arrived in
+        time: these are not late, and their bits count. A client that is offline until the round ends receives nothing.
+        """
+        ready, times, sim = self.ready, self.times, self.ready.simulation
+        ids_C, begin = plan.ids_C, server.state.now
+
+        def beginning(senders: RoundPlan) -> BeginningClients:
+            clock = RoundClock(times, plan, server.state, leave=True)
+            return self.clients(plan, server, clock, BeginningClients, senders=senders, recording=False)
+
+        begun = up_to_first_message(lambda clients: sim.rule.round(clients, server), beginning, plan)
+        assert begun.clock is not None
+        begin_C = times.next(ids_C, begin)
+        arrival_C = begin_C if begun.message is None else begun.clock.arrival_C
+        end_C, lost_C = times.ended(ids_C, begin_C, arrival_C, plan.round)
+        counted_C, end = (sim.waiting or Barrier()).counted(end_C, lost_C, ids_C, begin)
+        arrived_C = counted_C
+        if not self.enough(int(counted_C.sum())):
+            warnings.warn(SKIPPED, stacklevel=2)
+            arrived_C, counted_C = ~lost_C & (end_C <= end), np.zeros(len(ids_C), bool)
+        late_C, unused_C = ~arrived_C, arrived_C & ~counted_C
+        began_C = arrived_C | (times.moment(begin_C) < times.moment(end))
+        last_C = (end_C == end) & (end_C == arrival_C)
+        if begun.message is not None and last_C.any():  # by the clock that adds up the parts of a message
+            end = int(begun.clock.ready_C[last_C].max())
+        counted = plan.only(counted_C, plan.steps_C(sim.local, ready.shards.sizes_N[ids_C]))
+        clock = RoundClock(times, counted, server.state, end)
+        if begun.message is not None:
+            clock.follow(begun.clock)
+        clock.spans.append(("late", ids_C[late_C], begin_C[late_C], np.minimum(end_C, end)[late_C]))
+        clients = self.clients(counted, server, clock, late=(ids_C[~counted_C], (end_C - begin)[~counted_C]))
+        bits_C = unused_C * (0.0 if begun.message is None else begun.message.bits_C)
+        clock.uncounted = late_C[~counted_C], bits_C[~counted_C]
+        discarded = ids_C[began_C & ~counted_C]
+        clients.throw_away(len(discarded), begun.received_by(discarded))
+        if not counted_C.any():  # count what was sent, since no exchange follows
+            clients.add_bits(int(bits_C.sum()), begun.bits_down - int(begun.received_by(ids_C).sum()))
+            clock.skipped_bits += clients.bits_up
+            clock.spans += [(what, *(array[unused_C] for array in span)) for what, *span in begun.clock.spans]  # type: ignore[misc]
+            clients.follow(begun)
+        clients.note("late", late_C.sum())
+        return clients

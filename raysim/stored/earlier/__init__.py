@@ -1,0 +1,1 @@
+"""What folders of earlier formats lack, inferred from what they have."""

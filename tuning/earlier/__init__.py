@@ -1,0 +1,1 @@
+"""Sweeps and searches of regimes in earlier formats."""

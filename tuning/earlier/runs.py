@@ -1,0 +1,120 @@
+"""Warn when a sweep or a cache reuses runs that an earlier release computed wrongly."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import warnings
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+
+from raysim.core.interfaces import DataError
+from raysim.core.plugin import ConfigError
+from raysim.models.custom import is_users
+from raysim.network.checks.proof import prove_network
+from raysim.network.copying import copy_network
+from raysim.runtime.earlier import corrections
+from raysim.runtime.earlier.reused_runs import LAST_FAULTY, warn_of_reused
+from raysim.simulation import Simulation
+
+from ..definition import SweepDefinition
+from ..population import stackable
+from ..population.merging import same
+from ..records import UNRECORDED, Run
+
+
+class EarlierRuns:
+    """Warns of the first wrong run among those that one sweep or cache reuses.
+
+    Args:
+        where: the sweep or the folder, as the warning names it.
+    """
+
+    def __init__(self, where: str) -> None:
+        self.where, self.warned = where, False
+        self._without_statistics: list[object] = []  # models with their data
+
+    def reused(self, simulation: Simulation, may_stack: bool = True) -> None:
+        """Look at the experiment of a run that an earlier release stored.
+
+        Args:
+            simulation: the experiment.
+            may_stack: False if the run is known to have trained by itself.
+        """
+        if self.warned:
+            return
+        faults: list[str] = []
+        with contextlib.suppress(ConfigError, DataError):  # a table of devices may be gone
+            faults += corrections.wrong_in_metrics(simulation)
+        stacked = may_stack and corrections.wrong_in_stacks(simulation) and not stackable([simulation])
+        if stacked and self._may_have_statistics(simulation):
+            faults.append(
+                f"{type(simulation.rule).__name__} moved the running statistics of batch normalisation like weights, "
+                "if runs trained as one stack"
+            )
+        if faults:
+            self.warned = True
+            warnings.warn(
+                f"{self.where} reuses runs of an earlier release of raysim, in which {'; and '.join(faults)}. Their "
+                "metrics may be wrong. Compute them again with --fresh (in Python: fresh=True).",
+                stacklevel=2,
+            )
+
+    def _may_have_statistics(self, simulation: Simulation) -> bool:
+        """Return whether the network has running statistics, or cannot be built here. Only a user's is built."""
+        model, parts = simulation.model, (simulation.model, simulation.data)
+        if not is_users(model):
+            return getattr(model, "norm", None) == "batch"
+        if any(same(parts, known) for known in self._without_statistics):
+            return False
+        try:
+            dataset, _ = simulation.load()
+            module = copy_network(simulation.given_model(dataset))
+            if prove_network(module, dataset, output=model.output).statistics:
+                return True
+        except (ConfigError, DataError):
+            return True
+        self._without_statistics.append(parts)
+        return False
+
+
+def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
+    """Warn if a resumed sweep keeps runs that an earlier release computed wrongly."""
+    earlier = EarlierRuns(f"The sweep {definition.name}".rstrip())
+    kept = list(kept)
+    for run, simulation in _up_to(UNRECORDED, definition, kept):
+        earlier.reused(simulation, may_stack=not run.history)  # only Ray Tune writes a history
+    warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(LAST_FAULTY, definition, kept)))
+
+
+def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:
+    """Warn if a release up to 0.5.0 wrote other iterations for the regimes in a folder, before they are replaced.
+
+    Args:
+        folder: the folder on this machine.
+        table: the present result, with variant and value in its first columns.
+        shown: the folder's name in messages.
+    """
+    with contextlib.suppress(OSError, ValueError, KeyError, TypeError):  # there are no such results
+        release = json.loads((folder / "regimes.json").read_text(encoding="utf-8"))["raysim"]
+        earlier = pd.read_csv(folder / "regimes.csv", dtype={"variant": str})
+        both = table.merge(earlier, on=list(table.columns[:2]), suffixes=("", "_earlier"))
+        is_same = np.allclose(both["iterations"], both["iterations_earlier"], rtol=1e-3, equal_nan=True)
+        if re.match(r"0\.[1-5]\.", release) and not is_same:
+            warnings.warn(
+                f"raysim {release} reported other costs in {shown}. Its search depended on max_rounds, evaluate_every "
+                "and the steps in a round, so the new costs replace them.",
+                stacklevel=3,
+            )
+
+
+def _up_to(format: int, definition: SweepDefinition, kept: list[Run]) -> Iterator[tuple[Run, Simulation]]:
+    """One run of each configuration up to this format, and its experiment. Seeds make no difference."""
+    runs = {run.trial: run for run in kept if run.format <= format and run.status != "failed"}
+    for run in runs.values():
+        with contextlib.suppress(ConfigError):  # drawn values that are refused by now
+            yield run, definition.simulation(run.values)

@@ -1,0 +1,1 @@
+"""What a sweep reports: its ranking, table, verdict and figures."""

@@ -1,0 +1,119 @@
+"""The best configuration of a sweep, as an experiment that gives the value that won."""
+
+from __future__ import annotations
+
+import math
+
+from raysim.core.plugin import ConfigError
+from raysim.privacy.planned import plans_noise
+from raysim.report.targets import in_words
+from raysim.report.units import counted, direction, label as column_label, shown
+from raysim.simulation import Simulation
+from raysim.stopping import Stop
+
+from ..definition import SweepDefinition
+from ..records import Run, group_by_trial, nearest
+from ..spaces import label
+from . import ranking, table as tables
+
+
+class NoBest(ConfigError):
+    """Every configuration diverged, failed, missed the target or lacks the metric."""
+
+
+class Best:
+    """The configuration in the first row of a sweep's table.
+
+    Args:
+        runs: runs that have ended.
+        definition: the sweep.
+
+    Raises:
+        NoBest: it has no value.
+    """
+
+    def __init__(self, runs: list[Run], definition: SweepDefinition) -> None:
+        self._definition, block = definition, definition.block
+        table = tables.summarised(runs, definition)
+        self._configurations, self._row = len(table), table.iloc[0]
+        if math.isnan(self._row[block.metric]):
+            raise NoBest(why_no_best(runs, definition))
+        self._runs = group_by_trial(runs)[self._row["trial"]]
+        self._run = self._runs[0]
+        self._rows = self._run.deciding_rows(block.metric, definition.mode, block.at)
+
+    def experiment(self) -> Simulation:
+        """Return the experiment of its first seed. Unless it ranks at a target, that ends where its value was taken."""
+        experiment = self._definition.simulation(self._run.values, self._run.seed)
+        if ranking.target_of(self._definition.block.at) or not self._rows[-1]["round"]:
+            return experiment
+        if self._rows[-1] is self._run.rows[-1] and self._run.status == "finished":
+            return experiment
+        return _end_at(experiment, self._rows[-1])
+
+    def describe_result(self) -> str:
+        """Return its values and its result in one line."""
+        block, seeds, runs = self._definition.block, len(self._definition.seeds), len(self._runs)
+        mean, sd = self._row[block.metric], self._row[f"{block.metric}_sd"]
+        head = f"Best of {counted(self._configurations, 'configuration')} ({label(self._run.values)})"
+        head += f" by {block.which} {block.metric}: {mean:.6g}"
+        if not math.isnan(sd):
+            head += f" ± {sd:.3g}"
+        if missed := self._row.get("missed", 0):
+            head += f", which {missed} of {runs} seeds never reached"
+        if runs < seeds:
+            head += f", with {runs} of {seeds} seeds so far"
+        return head
+
+    def describe_experiment(self) -> list[str]:
+        """Return sentences on what ``experiment`` gives when it is run."""
+        run, metric = self._run, self._definition.block.metric
+        if len(run.history) > 1:
+            changed = "Values changed during the run (not in this file): from round"
+            lines = [f"{changed} {round} {label(values)}" for round, values in run.history]
+            return [
+                "This file has the last values from the start, so it does not repeat that result.",
+                *lines,
+            ]
+        if not self._rows:
+            return [f"This file has seed {run.seed}, which never reaches it."]
+        first, last = self._rows[0]["round"], self._rows[-1]["round"]
+        rounds = f"in round {last}" if first == last else f"as the mean of rounds {first} to {last}"
+        said = f"This file has seed {run.seed}, and gives {ranking.mean_of(self._rows, metric):.6g} {rounds}"
+        if run.device == "cuda":
+            return [f"{said}, but for the rounding of a GPU, which training can amplify."]
+        if run.history:  # only a trial of Ray Tune that trains alone has one
+            return [f"{said}."]
+        return [f"{said}, but for the rounding of a stack of runs, which training can amplify."]
+
+
+def _end_at(experiment: Simulation, row: ranking.Row) -> Simulation:
+    """Return an experiment that trains as this one does, and ends with a row of its metrics."""
+    if plans_noise(experiment):  # fewer rounds would get less noise
+        return experiment.replaced(stop=(*experiment.stop, Stop(client_updates=row["client_updates"])))
+    return experiment.replaced(rounds=int(row["round"]))
+
+
+def why_no_best(runs: list[Run], definition: SweepDefinition) -> str:
+    """Explain why no configuration is the best, and what to try."""
+    block = definition.block
+    ended = [run for run in runs if run.status_at(block.at) in ("finished", "stopped")]
+    if ended and (target := ranking.target_of(block.at)):
+        [metric] = target
+        best = max if direction(metric) == "max" else min
+        values = [value for run in ended if math.isfinite(value := nearest(run.rows, target))]
+        came = f", the best was {shown(metric, best(values))}" if values else ""
+        return (
+            f"No run reached {in_words(target)}{came}. Raise rounds, or choose an easier target in sweep.at."
+        )
+    if ended and (budget := ranking.budget_of(block.at)):
+        return (
+            f"No configuration was measured within {ranking.budget_in_words(budget)} with all its seeds. Raise the "
+            "budget in sweep.at, or evaluate more often."
+        )
+    if ended and not any(math.isfinite(run.value(block.metric, definition.mode, block.at)) for run in ended):
+        return f"No run has a value of {column_label(block.metric)} in the rounds that count. Try at: best."
+    return (
+        "No configuration of this sweep finished with all its seeds: each one diverged or failed. Try smaller "
+        "step sizes."
+    )

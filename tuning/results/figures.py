@@ -1,0 +1,456 @@
+"""Figures of a sweep: lines, heat maps and parallel coordinates of the metric over the varied fields."""
+
+from __future__ import annotations
+
+import json
+import math
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import pandas as pd
+from matplotlib.collections import LineCollection
+from matplotlib.colors import LogNorm
+from matplotlib.ticker import LogLocator
+
+from raysim.report.figures import plots
+from raysim.report.figures.plots import literal
+from raysim.report.notebook_figure import Figure
+from raysim.report.units import axis_label, scale, shown
+from raysim.spec.fields import value_text
+
+from ..spaces import Listed, label, names
+from . import table as tables
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
+    from ..records import Run
+    from ..sweep_outline import AnySweep
+
+
+def _title(best: pd.Series) -> str:
+    return "tied for best" if bool(best["tied"]) else "best"
+
+
+class Drawing:
+    """Shared state and helpers for a sweep's figures: values in one unit, lines with bands, and axes.
+
+    Args:
+        runs: runs of the sweep.
+        definition: the sweep.
+    """
+
+    def __init__(self, runs: list[Run], definition: AnySweep) -> None:
+        self.runs, self.definition, self.metric = runs, definition, definition.block.metric
+        self.table = tables.summarised(runs, definition)
+        for field in definition.spaces:
+            if not self.numeric(field):  # pandas would leave null out of groups
+                self.table[field] = [value_text(value) for value in self.table[field]]
+        finite = [abs(v) for v in self.table[self.metric] if math.isfinite(v)]
+        self.divisor, unit = scale(self.metric, max(finite, default=1.0))
+        at = definition.block.which
+        self.label = f"{at} {axis_label(self.metric, unit)}"
+        values: dict[int, list[float]] = {}
+        for run in runs:
+            values.setdefault(run.trial, []).append(self.value(run))
+        for trial, trial_values in values.items():  # seeds that missed the target are not drawn
+            values[trial] = [value for value in trial_values if math.isfinite(value)] or trial_values
+        self.cap = self._cap() / self.divisor
+        self.off = self.table[self.metric] / self.divisor > self.cap
+        self.table["_mean"] = np.minimum(self.table[self.metric] / self.divisor, self.cap)
+        for name, end in (("_low", min), ("_high", max)):
+            self.table[name] = [min(end(values[trial]), self.cap) for trial in self.table["trial"]]
+        self.missed = self.table.get("missed", 0) == self.table["runs"]
+        self.lost = self.table[self.metric].isna()
+        self.unmeasured = self.lost & ~self.missed & (self.table["diverged"] + self.table["failed"] == 0)
+
+    def _cap(self) -> float:
+        """The largest value to draw: twice that before training."""
+        start = [run.rows[0].get(self.metric, math.nan) for run in self.runs if run.rows]
+        start = [value for value in start if math.isfinite(value) and value > 0]
+        return 2 * max(start) if start and self.definition.mode == "min" else math.inf
+
+    def value(self, run: Run) -> float:
+        """Return the value of a run in the figure's unit."""
+        return run.value(self.metric, self.definition.mode, self.definition.block.at) / self.divisor
+
+    def numeric(self, field: str) -> bool:
+        """Return whether the values of a field are numbers."""
+        return pd.api.types.is_numeric_dtype(self.table[field]) and self.table[field].dtype != bool
+
+    @property
+    def colours(self) -> str:
+        """A colour map in which bright is good."""
+        return "viridis" if self.definition.mode == "max" else "viridis_r"
+
+    @property
+    def norm(self) -> LogNorm | None:
+        """Logarithmic colours if values span more than a decade."""
+        values = self.table.loc[~self.lost, "_mean"].dropna()
+        wide = len(values) > 0 and values.min() > 0 and values.max() / values.min() > 10
+        return LogNorm(values.min(), values.max()) if wide else None
+
+    def placed(self, field: str) -> Any:
+        """Return a function from values of a field to positions on its axis."""
+        if self.numeric(field):
+            return lambda values: np.asarray(values, np.float64)
+        order = list(dict.fromkeys(self.table.sort_values("trial")[field].astype(str)))
+        return lambda values: np.array([order.index(str(v)) for v in values], np.float64)
+
+    def drawn(self, panel: Any, table: pd.DataFrame, field: str, i: int, name: str = "") -> None:
+        """Draw a line with its band; hollow points were stopped by the scheduler, crosses have no value."""
+        place, colour = self.placed(field), plots.COLOURS[i % len(plots.COLOURS)]
+        table = table.iloc[np.argsort(place(table[field]), kind="stable")]
+        gone = self.lost.loc[table.index]
+        sound, lost = table[~gone & np.isfinite(table["_mean"])], table[gone]
+        xs = place(sound[field])
+        style = "o-" if self.numeric(field) else "o"
+        panel.plot(
+            xs, sound["_mean"], style, color=colour, markersize=4, linewidth=1.9, label=literal(name) or None
+        )
+        if sound["runs"].max() > 1 and self.numeric(field):
+            panel.fill_between(xs, sound["_low"], sound["_high"], color=colour, alpha=0.15, linewidth=0)
+        elif sound["runs"].max() > 1:
+            panel.vlines(xs, sound["_low"], sound["_high"], color=colour, alpha=0.4)
+        off = sound[self.off.loc[sound.index]]
+        panel.plot(place(off[field]), off["_mean"], "^", color=colour, markersize=8)
+        early = sound[sound["stopped"] > 0]
+        panel.plot(
+            place(early[field]),
+            early["_mean"],
+            "o",
+            color=colour,
+            markerfacecolor="white",
+            markersize=4,
+            zorder=3,
+        )
+        if len(lost):  # at the bad end of the axis
+            y = [0.97 if self.definition.mode == "min" else 0.03] * len(lost)
+            at = panel.get_xaxis_transform()
+            panel.plot(place(lost[field]), y, "X", color=colour, markersize=7, transform=at, clip_on=False)
+            panel.annotate(
+                self.fate(lost),
+                (place(lost[field])[0], y[0]), (-8, 0), xycoords=at, textcoords="offset points", ha="right",
+                va="center", fontsize="small", color="0.3",
+            )  # fmt: skip
+
+    def fate(self, lost: Any) -> str:
+        """Return the reason why configurations have no value, such as "diverged or target missed"."""
+        words = {
+            "diverged": lost["diverged"],
+            "failed": lost["failed"],
+            "target missed": self.missed[lost.index],
+            tables.NO_VALUE: self.unmeasured[lost.index],
+        }
+        return " or ".join(word for word, of in words.items() if of.any())
+
+    def framed(self, panel: Any, field: str) -> None:
+        """Set labels, scales and grid."""
+        panel.set(xlabel=literal(field), ylabel=literal(self.label))
+        values = self.table.loc[~self.lost, "_mean"].dropna()
+        if len(values) and values.min() > 0 and values.max() / values.min() > 10:
+            plots.make_logarithmic(panel, float(np.log10(values.max() / values.min())))
+        if not self.numeric(field):
+            order = list(dict.fromkeys(self.table.sort_values("trial")[field].astype(str)))
+            words = [literal(value, 40) for value in order]
+            panel.set_xticks(range(len(order)), words, rotation=25, ha="right", rotation_mode="anchor")
+        elif self.definition.spaces[field].log:
+            xs = self.table[field]
+            plots.make_logarithmic(panel, float(np.log10(xs.max() / xs.min())), axis="x")
+        quiet(panel)
+
+    def crowned(self, panel: Any, field: str, worded: bool = True) -> None:
+        """Mark the best configuration with a ring, and with ``worded`` describe it."""
+        best = self.table.iloc[0]
+        if not math.isfinite(best["_mean"]):
+            return
+        x = self.placed(field)([best[field]])[0]
+        panel.plot([x], [best["_mean"]], "o", color="black", markersize=10, markerfacecolor="none", zorder=4)
+        if worded and self.numeric(field):
+            panel.margins(y=0.15)
+            words = literal(
+                f"{_title(best)}: {label({field: best[field]})}, {shown(self.metric, best[self.metric])}"
+            )
+            up = self.definition.mode == "max"
+            panel.annotate(
+                words, (x, best["_mean"]), (0, 14 if up else -14), textcoords="offset points", ha="center",
+                va="bottom" if up else "top", fontsize="small",
+            )  # fmt: skip
+
+    def titled(self, out: Figure) -> Figure:
+        """Add the sweep's name as title."""
+        seeds = len(self.definition.seeds)
+        name = literal(self.definition.name)
+        out.suptitle(name + (f" ({seeds} seeds)" if seeds > 1 else ""), fontsize="large")
+        return out
+
+
+def quiet(panel: Any) -> None:
+    """Draw a light grid and no box."""
+    panel.grid(color="0.9", linewidth=0.8)
+    panel.set_axisbelow(True)
+    panel.spines[["top", "right"]].set_visible(False)
+
+
+_LINES = 8  # maximum values of a field that each get their own line
+_FATES = ("", "diverged", "missed", "no value", "stopped")
+_CELLS = 20  # maximum values along an axis for a heat map with numbers
+
+
+def figure(runs: list[Run], definition: AnySweep) -> Figure:
+    """Draw the metric over the varied fields.
+
+    Args:
+        runs: runs of the sweep.
+        definition: the sweep.
+
+    Returns:
+        A figure without a window.
+    """
+    drawing = Drawing(runs, definition)
+    fields = list(definition.spaces)
+    if len(fields) == 1:
+        return _line(drawing, fields[0])
+    if len(fields) == 2:
+        if all(isinstance(definition.spaces[field], Listed) for field in fields):
+            return _map(drawing, fields)
+        listed = [f for f in fields if isinstance(definition.spaces[f], Listed)]
+        if not listed:
+            return _cloud(drawing, fields)
+        if drawing.table[listed[0]].nunique() <= _LINES:
+            return _lines(drawing, next(f for f in fields if f not in listed), listed[0])
+    return _multiples(drawing, fields)
+
+
+def _line(drawing: Drawing, field: str) -> Figure:
+    """The mean over one field, with a band from the smallest to the largest seed."""
+    out = Figure(figsize=(6.4, 4.2), layout="constrained")
+    panel = out.subplots()
+    drawing.drawn(panel, drawing.table, field, 0)
+    drawing.framed(panel, field)
+    drawing.crowned(panel, field)
+    return drawing.titled(out)
+
+
+def _lines(drawing: Drawing, field: str, by: str) -> Figure:
+    """A line over one field for each value of another."""
+    out = Figure(figsize=(6.8, 4.6), layout="constrained")
+    panel = out.subplots()
+    short = names(list(drawing.definition.spaces))[by]
+    for i, (value, part) in enumerate(drawing.table.groupby(by, sort=True)):
+        drawing.drawn(panel, part, field, i, f"{short}={value_text(value)}")
+    drawing.framed(panel, field)
+    panel.legend(frameon=False, fontsize="small")
+    return drawing.titled(out)
+
+
+def _multiples(drawing: Drawing, fields: list[str]) -> Figure:
+    """A panel for each field with all configurations, and a line through the best of each value."""
+    out = Figure(figsize=(1.0 + 3.6 * len(fields), 3.9), layout="constrained")
+    panels = out.subplots(1, len(fields), squeeze=False, sharey=True)[0]
+    for panel, field in zip(panels, fields, strict=True):
+        place = drawing.placed(field)
+        sound = drawing.table[~drawing.lost & np.isfinite(drawing.table["_mean"])]
+        panel.plot(place(sound[field]), sound["_mean"], "o", color="0.75", markersize=4)
+        best = sound.groupby(field)["_mean"].agg("min" if drawing.definition.mode == "min" else "max")
+        # Otherwise the line would go through every point.
+        if drawing.table[field].nunique() < len(drawing.table):
+            panel.plot(place(best.index.to_series()), best.to_numpy(), "o-", color=plots.COLOURS[0])
+        drawing.framed(panel, field)
+        drawing.crowned(panel, field, worded=False)
+        panel.label_outer(remove_inner_ticks=False)
+    return drawing.titled(out)
+
+
+def _map(drawing: Drawing, fields: list[str]) -> Figure:
+    """A heat map of the means; bright is good, and grey cells diverged or missed the target."""
+    x, y = (
+        sorted(fields, key=lambda f: not drawing.numeric(f))
+        if len(set(map(drawing.numeric, fields))) > 1
+        else fields
+    )
+    order = {field: _order(drawing, field) for field in (x, y)}
+    fate = drawing.lost.astype(int) + drawing.missed + 2 * drawing.unmeasured  # positions in _FATES
+    fate = fate.mask((fate == 0) & (drawing.table["stopped"] > 0), _FATES.index("stopped"))
+    grids = [
+        drawing.table.assign(_lost=fate).pivot_table(index=y, columns=x, values=v, dropna=False, sort=False)
+        for v in ("_mean", "_lost")
+    ]
+    mean, lost = (
+        g.reindex(index=_kept(order[y], g.index), columns=_kept(order[x], g.columns)) for g in grids
+    )
+    width, height = 2.6 + 0.62 * mean.shape[1], 1.9 + 0.42 * mean.shape[0]
+    out = Figure(figsize=(max(width, 5.0), max(height, 3.4)), layout="constrained")
+    panel = out.subplots()
+    image = _coloured(drawing, panel, mean, lost)
+    panel.set(xlabel=x, ylabel=y)
+    panel.set_xticks(range(mean.shape[1]), [literal(value_text(v), 40) for v in mean.columns])
+    panel.set_yticks(range(mean.shape[0]), [literal(value_text(v), 40) for v in mean.index])
+    panel.tick_params(length=0)
+    out.colorbar(image, ax=panel).set_label(literal(drawing.label))
+    return drawing.titled(out)
+
+
+def _coloured(drawing: Drawing, panel: Any, mean: pd.DataFrame, lost: pd.DataFrame) -> Any:
+    """Draw the cells, with numbers if there are few."""
+    values = np.ma.masked_invalid(mean.to_numpy(np.float64))
+    panel.set_facecolor("0.85")
+    image = panel.imshow(values, cmap=drawing.colours, norm=drawing.norm, aspect="auto", origin="lower")
+    if max(mean.shape) > _CELLS:
+        return image
+    largest = float(np.abs(values).max()) if values.count() else 1.0
+    written = lambda value: _digits(value, value if drawing.norm else largest)
+    best = drawing.table["_mean"].iloc[
+        0
+    ]  # a stopped configuration may have a better number, of an earlier round
+    for (i, j), value in np.ndenumerate(values.filled(math.nan)):
+        fate = int(np.nan_to_num(lost.to_numpy(np.float64)[i, j]))
+        text = written(value) if math.isfinite(value) else _FATES[fate]
+        text = f"> {text}" if value >= drawing.cap else text
+        text += "\nstopped" if _FATES[fate] == "stopped" else ""
+        bright = not math.isfinite(value) or sum(image.cmap(image.norm(value))[:3]) > 1.4
+        look = {"color": "black" if bright else "white", "size": 8 if math.isfinite(value) else 6}
+        panel.text(j, i, text, ha="center", va="center", weight="bold" if value == best else "normal", **look)
+    return image
+
+
+def _cloud(drawing: Drawing, fields: list[str]) -> Figure:
+    """Each configuration as a point in two fields, with its mean as colour."""
+    out = Figure(figsize=(6.4, 4.6), layout="constrained")
+    panel, (x, y) = out.subplots(), fields
+    sound = drawing.table[~drawing.lost]
+    look = {
+        "c": sound["_mean"],
+        "cmap": drawing.colours,
+        "norm": drawing.norm,
+        "edgecolors": "0.3",
+        "linewidths": 0.5,
+    }
+    points = panel.scatter(sound[x], sound[y], s=60, **look)
+    gone = drawing.table[drawing.lost]
+    if len(gone):
+        panel.plot(gone[x], gone[y], "X", color="0.5", markersize=8, label=drawing.fate(gone))
+        panel.legend(frameon=False, fontsize="small")
+    panel.set(xlabel=x, ylabel=y)
+    for field, axis in ((x, "x"), (y, "y")):
+        if drawing.definition.spaces[field].log:
+            getattr(panel, f"set_{axis}scale")("log")
+    quiet(panel)
+    out.colorbar(points, ax=panel).set_label(literal(drawing.label))
+    return drawing.titled(out)
+
+
+def _kept(order: list[Any], there: Any) -> list[Any]:
+    return [value for value in order if value in list(there)]
+
+
+def _order(drawing: Drawing, field: str) -> list[Any]:
+    """Return the listed values of a field as the drawing's table has them."""
+    there = dict(zip(drawing.table["trial"], drawing.table[field], strict=True))
+    drawn = {json.dumps(run.values[field]): there[run.trial] for run in drawing.runs}
+    listed = map(json.dumps, drawing.definition.spaces[field].every())  # type: ignore[union-attr]
+    return [drawn[value] for value in listed if value in drawn]
+
+
+def _digits(value: float, like: float) -> str:
+    """Format a value with enough decimals to show three digits of another."""
+    decimals = max(0, 2 - math.floor(math.log10(abs(like)))) if like else 2
+    return f"{value:.{decimals}f}" if decimals <= 5 and abs(like) < 1e4 else f"{value:.1e}"
+
+
+_MARGIN = 0.07  # margin above and below the values of an axis
+_TICKS = 12  # maximum values of a field that each get a tick
+_LETTERS = 20  # maximum characters of a value
+# Spread of lines with equal values: fraction of the gap to the next value, and maximum fraction of the axis.
+_SPREAD = 0.35, 0.05
+
+
+def parallel_coordinates(runs: list[Run], definition: AnySweep) -> Figure:
+    """Draw each configuration as a line across an axis for each field, coloured by its mean, with the best one on top.
+
+    Args:
+        runs: runs of the sweep.
+        definition: the sweep.
+
+    Returns:
+        A figure without a window.
+    """
+    drawing, fields = Drawing(runs, definition), list(definition.spaces)
+    out = Figure(figsize=(2.4 + 1.7 * len(fields), 4.8), layout="constrained")
+    panel = out.subplots()
+    panel.set(xlim=(-0.1, len(fields) - 0.9), ylim=(0, 1), yticks=[])
+    axes = [_axis(drawing, panel, field) for field in fields]
+    heights = np.stack([_heights(drawing, *pair) for pair in zip(axes, fields, strict=True)], 1)
+    lines = np.stack([np.broadcast_to(np.arange(len(fields)), heights.shape), heights], 2)
+    sound = (~drawing.lost & np.isfinite(drawing.table["_mean"])).to_numpy()
+    if not sound.all():
+        fate = "diverged or failed" + " or target missed" * bool(drawing.missed.any())
+        fate += f" or {tables.NO_VALUE}" * bool(drawing.unmeasured.any())
+        lost = LineCollection(list(lines[~sound]), colors="0.8", linewidths=1, label=fate)
+        panel.add_collection(lost)
+    if sound.any():
+        _draw_sound(drawing, panel, lines, np.flatnonzero(sound))
+    short = names(fields)
+    panel.set_xticks(range(len(fields)), [short[field] for field in fields])
+    panel.tick_params(length=0, labeltop=True, labelbottom=False)
+    panel.spines[:].set_visible(False)
+    out.legend(loc="outside lower center", ncols=2, frameon=False, fontsize="small")
+    return drawing.titled(out)
+
+
+def _draw_sound(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.ndarray) -> None:
+    """Draw the configurations that have a mean; ``order`` lists the best first."""
+    values, best = drawing.table["_mean"].to_numpy(np.float64), drawing.table.iloc[order[0]]
+    look: dict[str, Any] = {"cmap": drawing.colours, "norm": drawing.norm, "linewidths": 1.3}
+    drawn = LineCollection(list(lines[order[::-1]]), array=values[order[::-1]], **look)
+    panel.add_collection(drawn)
+    words = label({field: best[field] for field in drawing.definition.spaces})
+    words = f"{_title(best)}: {words}, {shown(drawing.metric, best[drawing.metric])}"
+    panel.plot(*lines[order[0]].T, color="black", linewidth=4.5, label=literal(words, 300))
+    panel.plot(*lines[order[0]].T, color=drawn.to_rgba(values[order[0]]), linewidth=2.5)  # type: ignore[arg-type]
+    ticks = LogLocator(subs=(1, 2, 5)) if drawing.norm else None
+    bar = panel.figure.colorbar(drawn, ax=panel, pad=0.02, format="%g", ticks=ticks)
+    bar.minorticks_off()
+    bar.set_label(literal(drawing.label))
+
+
+def _axis(drawing: Drawing, panel: Axes, field: str) -> Axes:
+    fields, axis, place = list(drawing.definition.spaces), panel.twinx(), drawing.placed(field)
+    values = place(drawing.table[field])
+    low, high = float(np.nanmin(values)), float(np.nanmax(values))
+    if drawing.numeric(field) and drawing.definition.spaces[field].log and 0 < low < high:
+        plots.make_logarithmic(axis, math.log10(high / low))
+        axis.set_ylim(low / (high / low) ** _MARGIN, high * (high / low) ** _MARGIN)
+    else:
+        edge = _MARGIN * (high - low) or 1.0
+        axis.set_ylim(low - edge, high + edge)
+    different = drawing.table[field].drop_duplicates()
+    if len(different) <= _TICKS or not drawing.numeric(field):
+        axis.set_yticks(
+            place(different),
+            [f"{v:g}" if drawing.numeric(field) else literal(_short(str(v))) for v in different],
+        )
+        axis.set_yticks([], minor=True)
+    axis.spines[["top", "bottom", "right"]].set_visible(False)
+    axis.spines["left"].set_position(("data", fields.index(field)))
+    axis.yaxis.tick_left()
+    for text in axis.get_yticklabels():  # lines pass behind them
+        text.set_bbox({"facecolor": "white", "edgecolor": "none", "alpha": 0.75, "pad": 0.8})
+    return axis
+
+
+def _heights(drawing: Drawing, axis: Axes, field: str) -> np.ndarray:
+    """Heights, 0 to 1, at which lines cross an axis; those with the same value are spread, better ones above."""
+    values = drawing.placed(field)(drawing.table[field])
+    to_height = axis.transScale + axis.transLimits
+    height = pd.Series(to_height.transform(np.stack([np.zeros_like(values), values], 1))[:, 1]).round(9)
+    alike = height.map(height.value_counts())
+    room = min(_SPREAD[0] * np.diff(np.unique(height)).min(initial=1.0), _SPREAD[1])
+    share = height.groupby(height).cumcount() / (alike - 1).clip(lower=1)
+    return np.where(alike > 1, height + room * (1 - 2 * share), height)
+
+
+def _short(words: str) -> str:
+    """Shorten text to fit between two axes."""
+    half = _LETTERS // 2
+    return words if len(words) <= _LETTERS else f"{words[:half]}…{words[-half:]}"

@@ -1,0 +1,229 @@
+"""Progress of a sweep: a table in a terminal or notebook, lines elsewhere, and the runs of its loggers."""
+
+from __future__ import annotations
+
+import time
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from html import escape
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from raysim.loggers.logger import RunInfo
+from raysim.report.notebook import LiveOutput, in_notebook
+from raysim.report.output import console
+from raysim.report.units import duration
+from raysim.runtime.listeners.logged_runs import configuration, grouped
+
+from ..records import Run
+from . import table as tables
+from .ranking import target_of
+
+if TYPE_CHECKING:
+    from raysim.report.written_table import WrittenTable
+
+    from ..definition import SweepDefinition
+
+_ROWS = 8  # configurations in the table
+_HERTZ = 4
+
+
+class Watch:
+    """Shows the progress of a sweep; a context manager around it.
+
+    Args:
+        definition: the sweep.
+        runs: runs that have ended; the sweep adds to them.
+        shown: draw the table and print lines.
+        tell: called with each line instead of printing it.
+    """
+
+    def __init__(
+        self,
+        definition: SweepDefinition,
+        runs: list[Run],
+        shown: bool = False,
+        tell: Callable[[str], Any] | None = None,
+    ) -> None:
+        self.definition, self.runs, self.shown, self.tell = definition, runs, shown, tell
+        self.total = definition.total
+        self.before, self.begun = len(self._ended), time.monotonic()
+        self.under_way: dict[str, float] = {}
+        self._live: Any = None
+        self._output: LiveOutput | None = None
+        self._drawn = 0.0
+        self._said: set[str] = set()
+        if shown:
+            self.console = console()
+
+    def __enter__(self) -> Watch:
+        """Start the table."""
+        if self.shown and self.console.is_terminal:
+            from rich.live import Live
+
+            self._live = Live(console=self.console, get_renderable=self.drawn, refresh_per_second=_HERTZ)
+            self._live.start()
+        elif self.shown and in_notebook():
+            self._output = LiveOutput()
+        self._advise()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Remove the live table; the final one is printed afterwards."""
+        if self._live is not None:
+            self._live.transient = True
+            self._live.stop()
+            self._live = None
+        if self._output is not None:
+            self._show(self._output, "")
+            self._output = None
+
+    # ---- events ---------------------------------------------------------------------------------
+
+    def _advise(self) -> None:
+        """Advise on comparing runs that end at a target, whose last values differ only by chance."""
+        target = next((rule.target for rule in self.definition.base.stop if rule.target), None)
+        if target and not target_of(self.definition.block.at):
+            wanted = ", ".join(f"{metric}: {value:g}" for metric, value in target.items())
+            self.once(
+                f"Runs end at {{{wanted}}}, so their last {self.definition.block.metric} says little. To rank by "
+                "the cost of reaching the target, write metric: bits_up, client_updates, examples_seen, tokens_seen "
+                "or sim_seconds, and at: "
+                f"{{{wanted}}}."
+            )
+
+    def once(self, text: str) -> None:
+        """Print a line about the whole sweep, once."""
+        if text not in self._said:
+            self._said.add(text)
+            self.say(text)
+
+    def warn(self, text: str) -> None:
+        """Print a warning once, or issue a Python warning if output is off."""
+        if self.has_output:
+            self.once(f"warning: {text}")
+        elif text not in self._said:
+            self._said.add(text)
+            warnings.warn(text, stacklevel=2)
+
+    @property
+    def has_output(self) -> bool:
+        """True if lines reach the user."""
+        return self.tell is not None or self.shown
+
+    def running(self, name: str, share: float, runs: int = 1) -> None:
+        """Report the progress of a trial, from 0 to 1."""
+        self.under_way[name] = min(share, 1.0) * runs
+        self._redraw()
+
+    def gone(self, name: str) -> None:
+        """Report the end of a trial."""
+        self.under_way.pop(name, None)
+
+    def ended(self, run: Run) -> None:
+        """Report a run that has ended and is in the list."""
+        text = tables.line(run, self.definition)
+        if run.status == "failed":
+            self.say(f"{text}\n{run.error.rstrip()}")
+        elif self._output is not None:
+            self._redraw()
+        elif self._live is None:
+            self.say(f"{len(self._ended)}/{self.total}  {text}{self._left()}")
+
+    # ---- drawing -----------------------------------------------------------------------------------------------
+
+    @property
+    def _ended(self) -> list[Run]:
+        return [run for run in self.runs if run.status != "failed"]
+
+    def drawn(self) -> Any:
+        """Return the best configurations so far, and the progress."""
+        from rich.console import Group
+        from rich.text import Text
+
+        return Group(*self._best(), Text(self.progress(), style="bold"))
+
+    def _redraw(self) -> None:
+        """Update a notebook; a terminal updates itself."""
+        if self._output is not None and time.monotonic() - self._drawn >= 1 / _HERTZ:
+            best = "".join(table.html() for table in self._best())
+            self._show(self._output, best)
+            self._drawn = time.monotonic()
+
+    def _show(self, output: LiveOutput, best: str) -> None:
+        text = self.progress()
+        output.show(f"{best}<div><b>{escape(text)}</b></div>", text)
+
+    def _best(self) -> list[WrittenTable]:
+        if not self.runs:
+            return []
+        table = tables.summarised(self.runs, self.definition)
+        return [tables.printed(table.head(_ROWS), self.definition, so_far=True)]
+
+    def progress(self) -> str:
+        """Return a line with the numbers of runs and the time left."""
+        counts = {status: sum(run.status == status for run in self.runs) for status in ("diverged", "failed")}
+        text = f"{len(self.runs)} of {self.total} runs"
+        text += f", {len(self.under_way)} under way" if self.under_way else ""
+        text += "".join(f", {n} {status}" for status, n in counts.items() if n)
+        return f"{text}, {duration(time.monotonic() - self.begun)}{self._left()}"
+
+    def _left(self) -> str:
+        """The remaining time at the speed so far: ", 40 s left"."""
+        done = len(self.runs) - self.before + sum(self.under_way.values())
+        rest = self.total - self.before - done
+        if done <= 0 or rest <= 0:
+            return ""
+        return f", {duration((time.monotonic() - self.begun) / done * rest)} left"
+
+    def say(self, text: str) -> None:
+        """Print a line."""
+        if self.tell is not None:
+            self.tell(text)
+        elif self.shown:
+            self.console.print(text, markup=False, soft_wrap=True)
+
+
+@contextmanager
+def logged(
+    watch: Watch, folder: Path | str | None, keep: Callable[[Run], None]
+) -> Iterator[Callable[[Run], None]]:
+    """Also send runs to the sweep's loggers: a parent run for the sweep, and a child run for each trial.
+
+    A trial's metrics are sent when it has ended, since trials may train together or on other machines.
+
+    Args:
+        watch: the progress display, which shows the loggers' problems.
+        folder: folder of the sweep; None if it has none.
+        keep: called first with each run.
+
+    Yields:
+        The function to call with each run that has ended.
+
+    Raises:
+        ConfigError: a logger's package is missing or not set up.
+    """
+    definition, chosen = watch.definition, watch.definition.base.loggers
+    if not chosen:
+        yield keep
+        return
+    with grouped(definition.name, configuration(definition.written()), folder, watch.warn) as loggers:
+        loggers.start(chosen)
+        ended = []
+
+        def keep_and_log(run: Run) -> None:
+            keep(run)
+            facts = {"trial": run.trial, "seed": run.seed, **run.values}
+            one = loggers.run(chosen, RunInfo(f"trial-{run.trial}-seed-{run.seed}", facts))
+            one.log(run.rows)
+            one.end(run.status)
+            ended.append(run)
+            for text in loggers.problems():
+                watch.warn(text)
+
+        yield keep_and_log
+        if ended:
+            from .figures import figure
+
+            loggers.draw("sweep", lambda: figure(watch.runs, definition))

@@ -1,0 +1,287 @@
+"""Tables of a sweep: a row per run, or a row per configuration with the best first."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import pandas as pd
+
+from raysim.report.paired import equal
+from raysim.report.targets import in_words
+from raysim.report.units import duration, label, shown, with_spread
+from raysim.report.written_table import WrittenTable
+from raysim.spec.fields import value_text
+
+from ..records import group_by_trial, nearest
+from .ranking import mean_of, picks_round, target_of
+
+if TYPE_CHECKING:
+    from ..definition import SweepDefinition
+    from ..records import Run
+    from ..sweep_outline import AnySweep
+
+NO_VALUE = "not measured"
+_HUGE = 1e7  # losses above this are too large for their digits to matter
+_COMPLETE, _PARTIAL, _STOPPED, _MISSED, _DIVERGED, _FAILED = range(6)
+
+
+def trials(runs: list[Run], definition: SweepDefinition) -> pd.DataFrame:
+    """Return a row per run: configuration, seed, values, status, the metric, and its last metrics."""
+    rows = []
+    for run in sorted(runs, key=lambda run: run.key):
+        head = {
+            "trial": run.trial,
+            "seed": run.seed,
+            **run.values,
+            "status": run.status,
+            "rounds_done": run.round,
+        }
+        value = run.value(definition.block.metric, definition.mode, definition.block.at)
+        if definition.stops:
+            head["reason"] = definition.why_over(run)
+        last = {k: v for k, v in (run.rows[-1] if run.rows else {}).items() if k != "round"}
+        head |= {"value": value, **_value_round(run, definition)}
+        rows.append(head | last | {"wall_seconds": run.seconds, "error": run.error})
+    return _as_table(rows, list(definition.spaces))
+
+
+def curves(runs: list[Run]) -> pd.DataFrame:
+    """Return the metrics of all runs in one table, with the number of the configuration and the seed."""
+    parts = [
+        {"trial": run.trial, "seed": run.seed, **row}
+        for run in sorted(runs, key=lambda r: r.key)
+        for row in run.rows
+    ]
+    return pd.DataFrame(parts)
+
+
+def summarised(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
+    """Return a row per configuration, best first: mean and sample standard deviation of the metric over seeds.
+
+    Complete configurations come first, then those with seeds still to run, those that the scheduler stopped (later ones
+    first), those that diverged or lack the metric with any seed, which have no mean, and those that failed. If the
+    metric counts at a target, ``missed`` is the number of seeds that never reached it, and the mean is that of the
+    others. Such configurations come before those that diverged, with fewer missed seeds first; if all seeds missed it,
+    the nearest come first.
+
+    Args:
+        runs: runs of the sweep.
+        definition: the sweep.
+    """
+    rows = [_row(trial, group, definition) for trial, group in group_by_trial(runs).items()]
+    rows.sort(key=lambda row: row["_rank"])
+    metric = definition.block.metric
+    best = [
+        row
+        for row in rows
+        if row["_rank"][:3] == rows[0]["_rank"][:3] and equal(row[metric], rows[0][metric])
+    ]
+    tied = {row["trial"] for row in best} if len(best) > 1 else set()
+    edges = ", ".join(field for field in definition.spaces if _at_edge(field, best, rows))
+    for row in rows:
+        del row["_rank"]
+        row["tied"] = row["trial"] in tied
+        row["edge"] = edges if row is rows[0] else ""
+    return _as_table(rows, list(definition.spaces))
+
+
+def _at_edge(field: str, best: list[dict[str, Any]], rows: list[dict[str, Any]]) -> bool:
+    """Return whether the best rows all have the smallest number that was tried for a field, or all the largest.
+
+    Null stands for no limit, as with full batches or all clients, so it lies beyond the largest number.
+    """
+    values = [row.get(field) for row in rows]
+    tried = {value for value in values if isinstance(value, (int, float)) and not isinstance(value, bool)}
+    if len(tried) < 2:
+        return False
+    edges = [{min(tried)}] if None in values else [{min(tried)}, {max(tried)}]
+    return {row.get(field) for row in best} in edges
+
+
+def _of_server(runs: list[Run], definition: AnySweep) -> dict[str, float]:
+    """Mean and spread of the server's metric in the same rounds, if the sweep ranks by the clients' models."""
+    block = definition.block
+    name = block.metric.replace("client_", "", 1)
+    if name == block.metric or not any(name in run.rows[0] for run in runs if run.rows):
+        return {}
+    values = np.array(
+        [mean_of(run.deciding_rows(block.metric, definition.mode, block.at), name) for run in runs]
+    )
+    return {
+        name: float(values.mean()),
+        f"{name}_sd": float(values.std(ddof=1)) if len(runs) > 1 else math.nan,
+    }
+
+
+def _value_round(run: Run, definition: AnySweep) -> dict[str, float]:
+    """The round of a run's value as a column, where that may be any round."""
+    block = definition.block
+    if not picks_round(block.at):
+        return {}
+    return {"value_round": mean_of(run.deciding_rows(block.metric, definition.mode, block.at), "round")}
+
+
+def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
+    block, target = definition.block, target_of(definition.block.at)
+    values = np.array([run.value(block.metric, definition.mode, block.at) for run in runs])
+    statuses = [run.status_at(block.at) for run in runs]
+    counts = {status: statuses.count(status) for status in ("stopped", "diverged", "failed")}
+    lost = counts["diverged"] + counts["failed"]
+    finite = values[np.isfinite(values)]
+    missed = len(values) - len(finite) if target and not lost else 0
+    counted = finite if missed else values
+    whole = not lost and len(counted) > 0
+    mean = float(counted.mean()) if whole else math.nan
+    sd = float(counted.std(ddof=1)) if whole and len(counted) > 1 else math.nan
+    rounds = min(run.round for run in runs)
+    if missed:
+        kind = _MISSED
+    elif counts["failed"]:
+        kind = _FAILED
+    elif not math.isfinite(mean):
+        kind = _DIVERGED
+    elif counts["stopped"]:
+        kind = _STOPPED
+    else:
+        kind = _COMPLETE if len(runs) >= len(definition.seeds) else _PARTIAL
+    order = mean if math.isfinite(mean) else float(finite.mean()) if len(finite) else math.inf
+    sign = -1 if definition.mode == "max" and math.isfinite(order) else 1
+    order *= sign
+    if target and missed == len(runs):
+        order = float(np.mean([_distance(run, target) for run in runs]))
+    return {
+        "trial": trial,
+        **runs[-1].values,
+        block.metric: mean,
+        f"{block.metric}_sd": sd,
+        **_of_server(runs, definition),
+        "runs": len(runs),
+        **counts,
+        **({"missed": missed} if target else {}),
+        **_value_round(runs[0], definition),
+        "rounds_done": rounds,
+        "wall_seconds": sum(run.seconds for run in runs),
+        "_rank": (kind, lost + missed / len(runs), -rounds if kind == _STOPPED else 0, order, trial),
+    }
+
+
+def _distance(run: Run, target: dict[str, float]) -> float:
+    """The distance between a run's best value and a target."""
+    apart = abs(nearest(run.rows, target) - next(iter(target.values())))
+    return apart if math.isfinite(apart) else math.inf
+
+
+def _as_table(rows: list[dict[str, Any]], fields: list[str]) -> pd.DataFrame:
+    """A table whose varied fields keep null, and which a Parquet file can hold: all numbers, or all text."""
+    table = pd.DataFrame(rows)
+    for field in fields if rows else ():
+        values = [row[field] for row in rows]
+        given = {repr(value): value for value in values if value is not None}
+        kinds = {float if type(value) is int else type(value) for value in given.values()}
+        if len(kinds) > 1 or len(set(given.values())) < len(given):  # a cohort of 1 is not one of 1.0
+            values = [None if value is None else str(value) for value in values]
+        table[field] = pd.Series(values, dtype=object if None in values else None)
+    return table
+
+
+# ---- text ------------------------------------------------------------------------------------------------------
+
+
+def line(run: Run, definition: SweepDefinition) -> str:
+    """Describe how a run ended: "lr=0.1, seed 0: loss 0.213, 1.2 s"."""
+    from ..spaces import label as words
+
+    who = words(run.values) + (f", seed {run.seed}" if len(definition.seeds) > 1 else "")
+    metric = definition.block.metric
+    value = _shown(metric, run.value(metric, definition.mode, definition.block.at))
+    outcome = {
+        "finished": _ended(run, definition, f"{label(metric)} {value}")
+        + (f" ({why})" if (why := definition.why_over(run)) else ""),
+        "stopped": f"stopped after round {run.round}, {label(metric)} {value}",
+        "diverged": f"diverged in round {run.round}",
+        "failed": "failed",
+    }[run.status]
+    return f"{who}: {outcome}, {duration(run.seconds)}"
+
+
+def _ended(run: Run, definition: SweepDefinition, value: str) -> str:
+    """The result of a finished run; if it missed its target, its best value."""
+    block = definition.block
+    if math.isfinite(run.value(block.metric, definition.mode, block.at)):
+        return value
+    if target := target_of(block.at):
+        [metric] = target
+        return f"{in_words(target)} not reached, best {shown(metric, nearest(run.rows, target))}"
+    return f"{label(block.metric)} {NO_VALUE}"
+
+
+def printed(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> WrittenTable:
+    """Return configurations as a table with units.
+
+    Args:
+        table: result of ``summarised``, or its head.
+        definition: the sweep.
+        so_far: the sweep is still running.
+    """
+    from ..spaces import names
+
+    metric, short = definition.block.metric, names(list(definition.spaces))
+    spread = (
+        f"mean ± standard deviation of {len(definition.seeds)} seeds"
+        if len(definition.seeds) > 1
+        else "one seed"
+    )
+    at = definition.block.which
+    better = "larger" if definition.mode == "max" else "smaller"
+    title = f"{definition.name}: {at} {label(metric)} ({better} is better), {spread}" + (
+        ", so far" if so_far else ""
+    )
+    whole = table[(table[["stopped", "diverged", "failed"]] == 0).all(axis=1)]
+    if "rounds" not in definition.spaces and len(set(whole["rounds_done"])) > 1:
+        title += "; runs ended after different rounds (rounds done: the fewest of its seeds)"
+    rounds = {"rounds_done": "rounds done"}
+    if "value_round" in table:
+        rounds = {"value_round": "in round" + " (first seed)" * (len(definition.seeds) > 1)} | rounds
+    rows = [
+        (
+            *[value_text(row[path]) for path in definition.spaces],
+            _cell(metric, row, len(definition.seeds)),
+            *[f"{row[c]:,.0f}" if math.isfinite(row[c]) else "–" for c in rounds],
+            duration(row["wall_seconds"]),
+        )
+        for row in table.to_dict("records")
+    ]
+    columns = (*[short[path] for path in definition.spaces], label(metric), *rounds.values(), "time")
+    has_best = len(table) > 0 and math.isfinite(table[metric].iloc[0])
+    best = [i for i, tied in enumerate(table["tied"]) if tied or not i] if has_best else []
+    return WrittenTable(
+        title, columns, tuple(rows), frozenset((i, j) for i in best for j in range(len(columns)))
+    )
+
+
+def _shown(metric: str, value: float) -> str:
+    """Format a value with its unit, abbreviating huge ones."""
+    return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else shown(metric, value)
+
+
+def _cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
+    """Mean and spread in one unit, or how the runs ended."""
+    mean, sd = float(row[metric]), float(row[f"{metric}_sd"])
+    for status in ("failed", "diverged"):
+        if row[status]:
+            return status if row[status] == row["runs"] else f"{row[status]} of {row['runs']} {status}"
+    missed = row.get("missed", 0)
+    if not math.isfinite(mean):
+        return "not reached" if missed else NO_VALUE
+    ended = (
+        f" ({row['runs'] - missed} of {row['runs']} seeds reached it)"
+        if missed
+        else " (stopped)"
+        if row["stopped"]
+        else f" ({row['runs']} of {seeds} seeds)"
+        if row["runs"] < seeds
+        else ""
+    )
+    return (_shown(metric, mean) if abs(mean) >= _HUGE else with_spread(metric, mean, sd)) + ended

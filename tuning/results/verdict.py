@@ -1,0 +1,118 @@
+"""What qualifies the best configuration of a sweep: ties, values at an edge, and too few seeds."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import re
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from raysim.report import units
+from raysim.report.headline import ALSO_OWN, OF_SERVER
+from raysim.report.paired import paired
+
+from ..spaces import label
+from . import comparable, ranking
+from .table import summarised
+
+if TYPE_CHECKING:
+    from ..records import Run
+    from ..sweep_outline import AnySweep
+
+NAMED = 4  # configurations in a sentence
+
+
+class Verdict:
+    """Compares a sweep's best configuration with the others.
+
+    Args:
+        runs: runs that have ended.
+        definition: the sweep.
+    """
+
+    def __init__(self, runs: list[Run], definition: AnySweep) -> None:
+        block = definition.block
+        self._metric, self._at, self._runs = block.metric, block.at, runs
+        self._explanation = comparable.explanation(block.metric, definition.spaces)
+        self._measures_own = any("own_loss" in run.rows[0] for run in runs if run.rows)
+        self._rows = summarised(runs, definition).to_dict("records")
+        self._points = {run.trial: run.values for run in runs}
+        self._values: dict[int, dict[int, float]] = {trial: {} for trial in self._points}
+        for run in runs:
+            self._values[run.trial][run.seed] = run.value(block.metric, definition.mode, block.at)
+
+    def sentences(self) -> tuple[str, ...]:
+        """Return a sentence for each reservation."""
+        return tuple(
+            filter(
+                None,
+                (
+                    self._explanation,
+                    *self._overridden_values(),
+                    self.tie(),
+                    *self._edges(),
+                    self._close(),
+                    self._own(),
+                    *self._rounds(),
+                ),
+            )
+        )
+
+    def tie(self) -> str:
+        """Name the configurations that share the best mean; "" if only one has it."""
+        tied = [row["trial"] for row in self._rows if row["tied"]]
+        if not tied:
+            return ""
+        return f"A tie: the {units.label(self._metric)} is the same for {self._listed(tied)}. The first is taken."
+
+    def _overridden_values(self) -> Iterator[str]:
+        """The varied fields that the table also shows inside a varied part, with a value that did not apply."""
+        points = list(self._points.values())
+        for outer, inner in itertools.permutations(points[0], 2):
+            shown = re.compile(rf"[( ]{re.escape(inner.rpartition('.')[2])}=")
+            if inner.startswith(f"{outer}.") and any(shown.search(str(point[outer])) for point in points):
+                yield f"The values of {inner} replace those inside {outer}."
+
+    def _edges(self) -> Iterator[str]:
+        best = self._rows[0]
+        for field in filter(None, best["edge"].split(", ")):
+            value = self._points[best["trial"]][field]
+            yield f"The best {field}, {value:g}, is at the edge of the values that were tried."
+
+    def _close(self) -> str:
+        best = self._values[self._rows[0]["trial"]]
+        others = [row["trial"] for row in self._rows[1:] if not row["tied"] and not row["stopped"]]
+        found = {trial: paired(self._values[trial], best) for trial in others}
+        close = [trial for trial in others if found[trial].low <= 0 <= found[trial].high]
+        if not close:
+            return ""
+        return f"These seeds cannot tell the best from {self._listed(close)} (paired, 95 % interval)."
+
+    def _own(self) -> str:
+        return ALSO_OWN if self._measures_own and self._metric.removeprefix("val_") in OF_SERVER else ""
+
+    def _rounds(self) -> Iterator[str]:
+        """What makes the rounds that count fewer or earlier than ``at`` suggests."""
+        finished = [run for run in self._runs if run.status == "finished"]
+        if self._rows[0].get("value_round") == 0:
+            yield "The best value is that of the initial model: training did not improve on it."
+        if budget := ranking.budget_of(self._at):
+            rare = sorted({run.trial for run in finished if math.isnan(self._values[run.trial][run.seed])})
+            short = sorted(
+                {run.trial for run in finished if ranking.number(run.rows[-1], budget[0]) < budget[1]}
+            )
+            if rare:
+                yield f"No measurement after round 0 is within the budget for {self._listed(rare)}."
+            if short:
+                yield f"The runs of {self._listed(short)} end before the budget is spent. Raise rounds."
+        if window := ranking.window_of(self._at):
+            few = sorted(
+                {run.trial for run in finished if len(ranking.evaluations(run.rows, self._metric)) < window}
+            )
+            if few:
+                yield f"The runs of {self._listed(few)} have fewer than {window} evaluations, so all of them count."
+
+    def _listed(self, trials: list[int]) -> str:
+        named = "; ".join(label(self._points[trial]) for trial in trials[:NAMED])
+        return f"{named} and {len(trials) - NAMED} more" if len(trials) > NAMED else named
