@@ -24,3 +24,9 @@ else:
     Regimes = import_module(".regimes", __name__).Regimes
     Sweep = import_module(".sweep", __name__).Sweep
     sweep = import_module(".sweep", __name__).sweep
+
+    def __getattr__(name: str) -> object:
+        """Import the modules above that are in sub-folders; type checkers cannot follow those under this name."""
+        if name not in ("figures", "released_fields", "table", "verdict"):
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return import_module(f".{'earlier' if name == 'released_fields' else 'results'}.{name}", __name__)

@@ -48,7 +48,7 @@ from raysim.selection.fitting import follows_cohort
 from raysim.stored import origin
 from raysim.stored.effects import NO_NUMBER, Effect
 from raysim.stored.identity import ExperimentRecord
-from raysim.tuning.earlier import released_fields
+from raysim.tuning import released_fields
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation

@@ -35,7 +35,6 @@ from raysim.engine.round_plan import (
 from raysim.engine.rows.personal_layers import kept_by_rule, layout_of
 from raysim.evaluation.client_names import roster_of
 from raysim.evaluation.held_out import who_trains
-from raysim.experiment_data import fit_shards, fit_stop_rules
 from raysim.network.function import NetworkFunction
 from raysim.network.shared_state import SharedState
 from raysim.rule import Rule
@@ -51,7 +50,7 @@ from raysim.runtime.preparation.resume_choices import ResumeChoices
 from raysim.runtime.preparation.sizes import Sizes, sizes_of, state_width
 from raysim.runtime.preparation.statistics_fit import fit_statistics
 from raysim.runtime.privacy.example_privacy import with_example_noise
-from raysim.simulation import Simulation
+from raysim.simulation import Simulation, fit_shards, fit_stop_rules
 from raysim.stopping import stops_of
 
 

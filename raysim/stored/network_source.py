@@ -23,13 +23,12 @@ from raysim.data.common import loading
 from raysim.engine.kinds import Kinds
 from raysim.engine.machine import global_generators
 from raysim.evaluation.client_names import client_names
-from raysim.experiment_data import unsplit
 from raysim.files.folder_names import expanded
 from raysim.models import Custom
 from raysim.models.custom import OwnNetwork, is_users
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
-from raysim.simulation import Simulation, seeded_network
+from raysim.simulation import Simulation, seeded_network, unsplit
 from raysim.stored import origin, same_experiment
 from raysim.stored.earlier import inferred_outline as earlier_outline
 from raysim.stored.manifest import Origin

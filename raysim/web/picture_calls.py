@@ -78,8 +78,7 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
         place: the sweep's folder.
         most: maximum number of rows.
     """
-    from raysim.tuning import sweep_outline
-    from raysim.tuning.results import table, verdict
+    from raysim.tuning import sweep_outline, table, verdict
 
     runs, outline = sweep_outline.read_sweep(Path(place))
     printed = table.printed(table.summarised(runs, outline).head(most), outline)
@@ -88,8 +87,7 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
 
 
 def _sweep(kind: str, folder: Path) -> Figure:
-    from raysim.tuning import sweep_outline
-    from raysim.tuning.results import figures
+    from raysim.tuning import figures, sweep_outline
 
     draw = figures.figure if kind == "sweep" else figures.parallel_coordinates
     return draw(*sweep_outline.read_sweep(folder))

@@ -12,10 +12,9 @@ import torch
 from raysim.core.interfaces import DataError, Loss
 from raysim.core.plugin import ConfigError
 from raysim.evaluation.metric import Metric, fit_metrics
-from raysim.experiment_data import unsplit
 from raysim.metrics import R2, TopKAccuracy
 from raysim.report.units import label
-from raysim.simulation import Simulation
+from raysim.simulation import Simulation, unsplit
 
 from ..spaces import Listed, Space
 

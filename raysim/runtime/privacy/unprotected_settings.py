@@ -14,9 +14,9 @@ from raysim.core.traits import trait
 from raysim.data.partitions.partitioner import OwnPartitioner, Partitioner
 from raysim.engine.formulas import passes_vary
 from raysim.engine.machine.global_generators import has_own_code
-from raysim.experiment_data import unsplit
 from raysim.privacy import AdaptiveClip, GaussianMechanism
 from raysim.report.headline import meant, tests_only_clients
+from raysim.simulation import unsplit
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
