@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
-from raysim.files.file_paths import anchored
+from raysim.files.file_paths import anchor_paths
 from raysim.files.folder_names import command, expanded
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import override
@@ -37,4 +37,4 @@ def read_file(
     override(tree, overrides)
     with looked_for_in(*([code] if code else []), folder):
         simulation = build_experiment(Simulation, text, tree, path.stem)
-    return anchored(simulation, folder) if here else simulation
+    return anchor_paths(simulation, folder) if here else simulation

@@ -31,7 +31,7 @@ raysim.user_code.callable_parts raysim.core.callable_parts _again=_again
 raysim.config.data_files       raysim.files.file_paths
 raysim.config.dotted_paths     raysim.spec.fields raysim.spec.dotted_paths
 raysim.config.dotted_paths     in_short=_short require_shallow=_require_shallow
-raysim.config.file_paths       raysim.files.file_paths found=matching
+raysim.config.file_paths       raysim.files.file_paths found=matching_paths
 raysim.config.file_systems     raysim.files.file_systems
 raysim.config.fingerprint      raysim.user_code.header raysim.user_code.fingerprint
 raysim.config.folder_names     raysim.files.folder_names
@@ -169,7 +169,7 @@ raysim.study.two_way           raysim.study.summary figure=heat_maps
 raysim.study_runs              raysim.study.run_folders
 raysim.variants                raysim.study.variants Block=StudyConfig
 tuning.block                   tuning.definition Block=SweepConfig
-tuning.choice                  tuning.records said=tested
+tuning.choice                  tuning.records said=selection_bias_note
 tuning.drawing                 tuning.results.figures
 tuning.explore                 tuning.tune.runner
 tuning.folder                  tuning.sweep_folder

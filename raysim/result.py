@@ -35,7 +35,7 @@ from raysim.network.running_statistics import row_of
 from raysim.report.figures.plots import curves, overview
 from raysim.report.headline import has_personal_models, headline, headlines, is_personal, metrics_table
 from raysim.report.notebook import image
-from raysim.report.tables import final_values, summarised, summary
+from raysim.report.tables import final_values, summarise_runs, summary
 from raysim.report.units import label, shown, unit
 from raysim.report.written_table import Format, write
 from raysim.rule import predicts
@@ -201,14 +201,15 @@ class Result:
             raise ConfigError("This run has no folder, and so no state of its server. Give run() a folder.")
         round = int(self.totals.get("round", 0)) if round is None else round
         return [
-            self._trained(x_P).eval() for x_P in client_models.read_server_models(self.folder, round, name)
+            self._with_weights(x_P).eval()
+            for x_P in client_models.read_server_models(self.folder, round, name)
         ]
 
     def _as_used(
         self, round: int | None, client: int | str | None, tuned: bool, share_frozen: bool = False
     ) -> nn.Module:
         """The network of the server or a client; a client's own predicts as the rule says."""
-        module = self._trained(self._row(round, client, tuned), share_frozen, self._kind(client))
+        module = self._with_weights(self._row(round, client, tuned), share_frozen, self._kind(client))
         if self._predicts(client, tuned):
             assert self.folder is not None
             assert client is not None
@@ -220,7 +221,7 @@ class Result:
     def _predicts(self, client: int | str | None, tuned: bool) -> bool:
         return client not in (None, SERVER) and not tuned and predicts(self._source.part("rule"))
 
-    def _trained(self, x_P: Tensor, share_frozen: bool = False, kind: int | None = None) -> nn.Module:
+    def _with_weights(self, x_P: Tensor, share_frozen: bool = False, kind: int | None = None) -> nn.Module:
         """The network with these weights, in the mode in which it was trained."""
         module = self._network(share_frozen, kind)
         named = row_of(module)
@@ -253,7 +254,7 @@ class Result:
         Raises:
             ConfigError: there is no record of the round, or it was changed.
         """
-        table = self._recorded(round)
+        table = self._read_cohorts(round)
         if table is None or (round is None and table.empty):
             raise ConfigError(
                 f"The run {self.label!r} has no record of its rounds. Run it again with record: clients in the "
@@ -268,7 +269,7 @@ class Result:
                 )
         return table
 
-    def _recorded(self, round: int | None) -> pd.DataFrame | None:
+    def _read_cohorts(self, round: int | None) -> pd.DataFrame | None:
         import pandas as pd
 
         if self.folder is not None:
@@ -385,7 +386,7 @@ class Result:
         parts = torch.split(self._row(None, client, tuned), [math.prod(shape) for shape in shapes.values()])
         types = self._special_types()
         return {
-            name: shared_state.converted(name, part.reshape(shape), types.get(name, part.dtype)).clone()
+            name: shared_state.cast_part(name, part.reshape(shape), types.get(name, part.dtype)).clone()
             for (name, shape), part in zip(shapes.items(), parts, strict=True)
             if not shared_state.is_unset(part)
         }
@@ -557,7 +558,7 @@ class Result:
         """
         if self.metrics.empty:
             raise ConfigError("This run has no final values: it was stopped before its first evaluation.")
-        table = summarised({self.label: [self.metrics]}, ["round"])
+        table = summarise_runs({self.label: [self.metrics]}, ["round"])
         if format is None:
             return table
         return write([final_values(table, self.label, of="run", tables=[self.metrics])], format)
@@ -615,7 +616,7 @@ class Result:
                 experiment.
             CheckpointError: the last checkpoint is damaged.
         """
-        place = storage.located(folder)
+        place = storage.as_place(folder)
         status = reading.read_status(place)
         simulation = same_experiment.recorded_simulation(place, simulation, network)
         rows = reading.read_metrics(place)

@@ -15,7 +15,7 @@ from torch import nn
 from torch.nn.parameter import is_lazy
 
 from raysim import spec
-from raysim.attacks.periods import as_one, poisoned
+from raysim.attacks.periods import as_one, poison_by_period
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.devices import Devices
 from raysim.clock.kinds import Waiting
@@ -32,7 +32,7 @@ from raysim.data.own_function import OwnData, as_data
 from raysim.data.partitions import ByGroup
 from raysim.data.partitions.names import with_names
 from raysim.data.partitions.partitioner import as_partition
-from raysim.data.partitions.shifted import shifted, shifts_in
+from raysim.data.partitions.shifted import apply_shift, shifts_in
 from raysim.data.public import Public, as_public, split_rest, with_public
 from raysim.data.pytorch import own_items
 from raysim.data.pytorch.given_loaders import GivenLoaders
@@ -308,7 +308,7 @@ class Simulation(Plugin):
             "." in name or isinstance(value, dict) for name, value in fields.items()
         ):
             return dataclasses.replace(self, **fields)
-        return spec.changed(self, {**(changes or {}), **fields})
+        return spec.apply_changes(self, {**(changes or {}), **fields})
 
 
 def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True) -> nn.Module:
@@ -317,12 +317,12 @@ def seeded_network(model: Model, seed: int, dataset: Dataset, lazy: bool = True)
         require_arrays(dataset, f"The model {type(model).__name__}", "Use your own network")
     unused = not torch.cuda.is_initialized()
 
-    def built() -> nn.Module:
+    def build_seeded() -> nn.Module:
         with torch_generator.seeded(streams.key(seed, "model")):
             return building.build(model, dataset, lazy)
 
     module = global_generators.repeatable(
-        built,
+        build_seeded,
         lambda net: (p.detach().cpu().float().numpy() for p in net.parameters() if not is_lazy(p)),
         f"The model {type(model).__name__}",
         "Draw initial weights with torch, whose generator is seeded for this.",
@@ -338,20 +338,22 @@ def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
     shards, order = _share_examples(sim, dataset)
     trains_N = who_trains(sim.evaluation, shards, sim.seed)
     fit_shards(sim, shards)
-    dataset = loading.stored(dataset, order, sim.data)
+    dataset = loading.reorder_examples(dataset, order, sim.data)
     shifts = shifts_in(sim.partition)
     clean = own_items.marks(dataset) if items and (sim.uplink or shifts) else None
     for shift in shifts:
-        dataset = shifted(dataset, shift, shards, trains_N, sim.seed)
+        dataset = apply_shift(dataset, shift, shards, trains_N, sim.seed)
     dataset = learnt_from(dataset, shards)
     roster = roster_of(dataset, shards, trains_N)
-    periods = poisoned(dataset, shards, roster.with_numbers(sim.uplink), sim.seed)
+    periods = poison_by_period(dataset, shards, roster.with_numbers(sim.uplink), sim.seed)
     if isinstance(items, GivenLoaders):
         items.warn_of_batches(sim.local)
-        return items.served(dataset, shards, order, roster)
+        return items.attach_to_data(dataset, shards, order, roster)
     if items:
         for first, data in periods.items():
-            periods[first] = dataclasses.replace(data, items=own_items.served(items, order, data, clean))
+            periods[first] = dataclasses.replace(
+                data, items=own_items.as_stored_items(items, order, data, clean)
+            )
     return as_one(periods), shards
 
 
@@ -368,7 +370,7 @@ def _complete_data(sim: Simulation, read: Dataset) -> tuple[Dataset, own_items.I
         require_arrays(dataset, "Local.optimizer", "Use Local.train")
     if sim.evaluation.metrics:
         require_arrays(dataset, "Evaluation.metrics", "Compute them in Evaluation.function")
-    dataset = test_sets.added(dataset, sim.evaluation.test_sets, sim.data, read, sim.loss)
+    dataset = test_sets.with_test_sets(dataset, sim.evaluation.test_sets, sim.data, read, sim.loss)
     dataset = with_public(dataset, sim.public, sim.data, read, sim.loss, sim.seed)
     fit_metrics(sim.evaluation.metrics, dataset)
     fit_stop_rules(sim, dataset)

@@ -14,7 +14,7 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.experiment import Experiment
 from raysim.privacy import GaussianMechanism
 from raysim.privacy.accounting import accounting
-from raysim.report.headline import caution, meant, validates
+from raysim.report.headline import caution, intended_column, validates
 from raysim.report.targets import require_target
 from raysim.report.units import Mode, better, is_total, label, shown
 
@@ -208,7 +208,9 @@ def stops_of(simulation: WithStops) -> tuple[Stop, ...]:
 
 
 def _with_metrics(simulation: WithStops) -> list[Stop]:
-    return [rule.on(simulation.evaluation, meant("loss", [simulation])) for rule in stops_of(simulation)]
+    return [
+        rule.on(simulation.evaluation, intended_column("loss", [simulation])) for rule in stops_of(simulation)
+    ]
 
 
 def stop_cautions(simulation: WithStops) -> list[str]:
@@ -274,7 +276,7 @@ class Ending:
         """
         for name, limit in self.budgets:
             if totals.get(name, 0) > with_rounding(name, limit):
-                self.reason = _spent(name, limit, totals["round"] - 1)
+                self.reason = _budget_reason(name, limit, totals["round"] - 1)
                 self.last = totals["round"] - 1, self.reason
                 return False
         return True
@@ -295,7 +297,7 @@ class Ending:
         """
         limit = next((limit for name, limit in self.budgets if name == "seconds"), math.inf)
         if not self.reason and seconds > limit:
-            self.reason = _spent("seconds", limit, round)
+            self.reason = _budget_reason("seconds", limit, round)
 
     def see(self, numbers: Mapping[str, Any], evaluated: bool = True) -> None:
         """Record a row of metrics; or the totals and reports after a round, which do not use up patience."""
@@ -395,7 +397,7 @@ def unheard(simulation: Experiment) -> str:
     )
 
 
-def _spent(name: str, limit: float, round: int) -> str:
+def _budget_reason(name: str, limit: float, round: int) -> str:
     return f"{label(name)} would exceed {shown(name, limit)} after round {round}"
 
 
@@ -419,7 +421,7 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
         for budget in ending.budgets
     }
     name, limit = max(share, key=lambda budget: share[budget])
-    return _spent(name, limit, last["round"]) if share[name, limit] > 1 or not last["round"] else ""
+    return _budget_reason(name, limit, last["round"]) if share[name, limit] > 1 or not last["round"] else ""
 
 
 def written(rules: Sequence[Stop]) -> list[dict[str, Any]]:

@@ -11,7 +11,7 @@ from raysim.core.interfaces import Data, Model, Objective, Optimizer, Partition,
 from raysim.core.plugin import Schedule, field_types
 from tests.nasty import TOKENS, VALUES
 
-NAMES = [name for kind in spec.kinds() for name in spec.classes(kind)]
+NAMES = [name for kind in spec.part_types() for name in spec.classes(kind)]
 
 
 def text_mutated(rng: random.Random, text: str) -> str:
@@ -102,7 +102,7 @@ def plugin_put(rng: random.Random, tree: dict) -> None:
     fields = next(iter(spec.read_yaml(describe.snippet(cls)).values()))
     for field, hint in field_types(cls).items():
         if fields.get(field) is None and rng.random() < 0.9:  # required, mostly
-            kinds = [k for k in spec.plugins_in(hint) if k in spec.kinds()]
+            kinds = [k for k in spec.plugins_in(hint) if k in spec.part_types()]
             inner = rng.choice(list(spec.classes(kinds[0]))) if kinds else None
             fields[field] = rng.choice(
                 [{"name": inner}, {"name": inner, "lr": 0.1}] if kinds else [1, 3, 0.5, [2, 3], None]

@@ -146,7 +146,9 @@ TESTED_BY_CLASS = {
 }
 """The built-in parts whose class a file may test for. All else belongs in a trait or a method of the part."""
 
-PART_HOMES = {(name, cls.__module__) for kind in spec.kinds() for name, cls in spec.classes(kind).items()}
+PART_HOMES = {
+    (name, cls.__module__) for kind in spec.part_types() for name, cls in spec.classes(kind).items()
+}
 
 
 @cache

@@ -12,7 +12,7 @@ import yaml
 import raysim as rs
 from raysim import spec
 from raysim.parts import Data
-from raysim.spec.dotted_paths import merged
+from raysim.spec.dotted_paths import merge_changes
 from tests.docs import DOCS
 from tests.docs.own_code import code_of, yaml_of
 
@@ -44,7 +44,7 @@ def folder(files, monkeypatch):
 def experiment(*changes):
     tree = FIRST | {"rule": "Averaging"}
     for change in changes:
-        tree = merged(tree, change)
+        tree = merge_changes(tree, change)
     return rs.Simulation.from_yaml(yaml.safe_dump(tree))
 
 
@@ -161,7 +161,7 @@ def test_the_logger_keeps_every_loss(tmp_path, monkeypatch):
 def test_there_is_a_part_of_every_kind():
     functions = {"Data", "Model", "Loss", "Metric", "Selection"}
     classes = set(re.findall(r"^class \w+\(parts\.(\w+)\):", FILES["my_parts"], re.M))
-    assert {kind.__name__ for kind in spec.kinds()} <= functions | classes
+    assert {kind.__name__ for kind in spec.part_types()} <= functions | classes
 
 
 def test_the_hook_hears_of_every_evaluation(capsys):

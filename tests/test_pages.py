@@ -20,7 +20,7 @@ import raysim as rs
 from raysim import spec
 from raysim.cli import app
 from raysim.cli.common import read, read_study
-from raysim.spec.dotted_paths import merged
+from raysim.spec.dotted_paths import merge_changes
 from raysim.tuning import Regimes, definition
 from raysim.user_code.import_paths import looked_for_in
 from tests.docs import DOCS, ROOT, blocks, commands, prose
@@ -96,7 +96,9 @@ def load_fragment(fragment, folder):
         return load(path)
     except rs.ConfigError:
         shared = {key: value for key, value in fields.items() if key in base}
-        path.write_text(yaml.safe_dump(fields | merged(base, shared), sort_keys=False), encoding="utf-8")
+        path.write_text(
+            yaml.safe_dump(fields | merge_changes(base, shared), sort_keys=False), encoding="utf-8"
+        )
         return load(path)
 
 

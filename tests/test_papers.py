@@ -28,7 +28,7 @@ def test_supported_claims_hold_in_short_runs(file, ray_session):
     paper, written = paper_files.read(file), answers(file.stem)
     for found in paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings:
         if written[found.claim.text] == "supported":
-            assert found.claim.holds(found.value), (found.claim.text, found.measured)
+            assert found.claim.holds(found.value), (found.claim.text, found.measured_text)
 
 
 def test_thousands_of_clients_train_far_faster_than_one_after_the_other():

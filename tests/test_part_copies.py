@@ -14,7 +14,7 @@ import torch
 
 import raysim as rs
 from raysim import compressors, models, optimizers, rules, selection, spec
-from raysim.core.callable_parts import called
+from raysim.core.callable_parts import part_class_for
 from raysim.core.layers import Layers
 from raysim.core.traits import TRAITS, trait
 from raysim.parts import Rule
@@ -23,7 +23,7 @@ from raysim.selection.selection import OwnSelection
 from tests.experiments import arrays, needs_of, same
 from tests.laws import local_for
 
-PARTS = [cls for kind in spec.kinds() for cls in spec.classes(kind).values()]
+PARTS = [cls for kind in spec.part_types() for cls in spec.classes(kind).values()]
 RING = rs.topologies.Ring()
 SCHEDULE = optimizers.Constant(0.1)
 DEVICES = rs.Devices(collectives=True, overlap=0.5)
@@ -205,7 +205,7 @@ def test_a_rule_inside_another_is_not_asked_for_conflicts():
 
 @pytest.mark.parametrize("name", sorted(TRAITS))
 def test_a_field_with_the_name_of_a_trait_stays_a_field(name):
-    kind = next(kind for kind in spec.kinds() if hasattr(kind, name))
+    kind = next(kind for kind in spec.part_types() if hasattr(kind, name))
     required = make_dataclass("Mine", [(name, bool), ("other", int)], bases=(kind,), frozen=True)
     optional = make_dataclass("Mine", [(name, bool, True)], bases=(kind,), frozen=True)
     with pytest.raises(TypeError, match=name):
@@ -220,7 +220,7 @@ def test_a_parameter_with_such_a_name_is_still_a_field():
     def first(pool, unused_fields=1):
         return range(unused_fields)
 
-    result = experiment(selection=called(first, OwnSelection)(unused_fields=3)).run(None)
+    result = experiment(selection=part_class_for(first, OwnSelection)(unused_fields=3)).run(None)
     assert result.metrics.client_updates.iloc[-1] == 6
 
 

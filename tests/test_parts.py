@@ -56,7 +56,7 @@ def classes_in(hint):
 
 
 def test_every_kind_has_its_base():
-    assert [kind for kind in spec.kinds() if EXPORTED.get(kind.__name__) is not kind] == []
+    assert [kind for kind in spec.part_types() if EXPORTED.get(kind.__name__) is not kind] == []
 
 
 def test_every_type_that_users_meet_in_a_signature_is_exported():

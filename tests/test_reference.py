@@ -175,7 +175,7 @@ def test_it_replaces_no_other_file(tmp_path, capsys):
 def printed(name):
     console = Console(width=300)
     with console.capture() as capture:
-        console.print(describe.described(name))
+        console.print(describe.description_of(name))
     return capture.get()
 
 
@@ -196,7 +196,7 @@ def test_a_name_of_both_a_part_and_a_column_shows_both():
 
 def test_a_misspelt_column_gets_a_suggestion():
     with pytest.raises(rs.ConfigError, match="Did you mean 'bits_up'"):
-        describe.described("bitsup")
+        describe.description_of("bitsup")
 
 
 def test_the_terminal_keeps_formulas_and_lists():

@@ -8,7 +8,7 @@ import pytest
 
 import raysim as rs
 from raysim.evaluation.metric import Metric
-from raysim.report.progress import Progress
+from raysim.report.progress import RunProgress
 from raysim.runtime import conduct
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet
 from raysim.stopping import why_over
@@ -234,7 +234,7 @@ def test_the_reason_is_shown_wherever_the_run_is(over, capsys, tmp_path):
     _, folder = over
     result = rs.Result.read(folder)
     assert "60 after round 7" in result.reason
-    Progress(12, shown=True).on_result(result)
+    RunProgress(12, shown=True).on_result(result)
     assert result.reason in " ".join(capsys.readouterr().out.split())
     digits(rounds=9).run(tmp_path / "other")
     call("compare", str(folder), f"{tmp_path}/other", "--out", f"{tmp_path}/f.png")

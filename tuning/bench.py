@@ -49,7 +49,7 @@ def mlp() -> list[Simulation]:
             for lr in (0.01, 0.02, 0.05, 0.1)]  # fmt: skip
 
 
-def stacked(name: str, simulations: list[Simulation]) -> str:
+def time_stack(name: str, simulations: list[Simulation]) -> str:
     """Compare the time of separate runs with that of a stack."""
     separate = lambda: sum(s.run(None).uninterrupted().seconds for s in simulations)
     together = lambda: sum(r.seconds for r in Population(simulations).run())
@@ -69,7 +69,7 @@ def trivial(**options: object) -> Callable[[str], Sweep]:
     return lambda folder: sweep(one, over, folder=folder, progress=False, **options)  # type: ignore[arg-type]
 
 
-def timed(name: str, run: Callable[[str], Sweep]) -> str:
+def time_sweep(name: str, run: Callable[[str], Sweep]) -> str:
     """Time a sweep, including the start of Ray if it needs one."""
     with tempfile.TemporaryDirectory() as folder:
         stopwatch = Stopwatch()
@@ -85,10 +85,10 @@ def main() -> None:
     say = lambda line: print(line, flush=True)  # noqa: T201
     warnings.simplefilter("ignore")
     measures: dict[str, Callable[[], str]] = {
-        "digits": lambda: stacked("digits", [digits(lr) for lr in np.geomspace(0.001, 1, 32).tolist()]),
-        "mlp": lambda: stacked("mlp", mlp()),
-        "trials": lambda: timed("trials, as stacks", trivial(how="population")),
-        "tune": lambda: timed("trials, through Ray Tune", trivial(how="tune")),
+        "digits": lambda: time_stack("digits", [digits(lr) for lr in np.geomspace(0.001, 1, 32).tolist()]),
+        "mlp": lambda: time_stack("mlp", mlp()),
+        "trials": lambda: time_sweep("trials, as stacks", trivial(how="population")),
+        "tune": lambda: time_sweep("trials, through Ray Tune", trivial(how="tune")),
     }
     for what in parser.parse_args().what:
         say(measures[what]())

@@ -18,18 +18,18 @@ from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.metric import Metric
-from raysim.files.file_paths import absolute, anchored
-from raysim.report.headline import caution, is_personal, meant, tests_clients
+from raysim.files.file_paths import absolute, anchor_paths
+from raysim.report.headline import caution, intended_column, is_personal, tests_clients
 from raysim.report.units import Mode, better, direction, is_cost
 from raysim.runtime.measuring.guessed_loss import is_guessed
 from raysim.runtime.processes import on_workers
 from raysim.simulation import Simulation
-from raysim.spec.dotted_paths import merged
+from raysim.spec.dotted_paths import merge_changes
 from raysim.stopping import why_over
 from raysim.stored import origin
 from raysim.stored.digests import Digests
 from raysim.stored.effects import field_of
-from raysim.stored.moved_files import followed, with_moved_code
+from raysim.stored.moved_files import with_moved_code, with_moved_paths
 from raysim.study.variants import require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
@@ -57,20 +57,20 @@ _FIXED = {
 def _base_experiment(tree: dict[str, Any], block: SweepConfig) -> Simulation:
     """Build the experiment, using the first value of any varied field that it lacks."""
     try:
-        return _built(tree)
+        return _build_experiment(tree)
     except ConfigError as first:
         for path, written in block.over.items():
             value = spaces.read(path, written, lambda ends: ends).first
             with contextlib.suppress(ConfigError):  # an invalid path is reported when its space is read
-                tree = merged(tree, {path: _plain(value)})
+                tree = merge_changes(tree, {path: _plain(value)})
         try:
-            return _built(tree)
+            return _build_experiment(tree)
         except ConfigError as error:
             filled = "" if str(error) == str(first) else "With the first value of every field in sweep.over: "
             raise ConfigError(f"{filled}{error}") from None
 
 
-def _built(tree: dict[str, Any]) -> Simulation:
+def _build_experiment(tree: dict[str, Any]) -> Simulation:
     built = spec.build(Simulation, tree, "experiment", named=False)
     assert isinstance(built, Simulation)
     return built
@@ -127,11 +127,11 @@ class SweepDefinition:
         self.points = spaces.points(self.spaces, self.samples, block.seed) if block.search == "random" else []
         self.how = self._route()
         self._check()
-        self._kinds = self._kinds_of_runs()
+        self._kinds = self._distinct_runs()
         self._shared_metric = self._find_shared_metric()
-        self.block = self.resolved(block)
+        self.block = self.resolve_metrics(block)
 
-    def _kinds_of_runs(self) -> list[Simulation]:
+    def _distinct_runs(self) -> list[Simulation]:
         """Build every known configuration, and return one for each way in which their models are measured."""
         kinds: list[tuple[Any, Simulation]] = []
         for each in self.known_experiments():
@@ -146,7 +146,7 @@ class SweepDefinition:
         return (
             self.points[0]
             if self.points
-            else {p: space.coded(space.first) for p, space in self.spaces.items()}
+            else {p: space.encode_value(space.first) for p, space in self.spaces.items()}
         )
 
     def known_points(self) -> Iterator[dict[str, Any]]:
@@ -179,11 +179,11 @@ class SweepDefinition:
             return shared
         if shared not in self.base.evaluation.metrics:
             self.base = self.base.replaced({"evaluation.metrics": (*self.base.evaluation.metrics, shared)})
-            self._kinds = self._kinds_of_runs()
+            self._kinds = self._distinct_runs()
         return shared.column
 
-    def resolved(self, block: SweepConfig) -> SweepConfig:
-        """Return a block with the metrics of the models that are used, on validation examples if some are held out."""
+    def resolve_metrics(self, block: SweepConfig) -> SweepConfig:
+        """Return the block with its metrics as columns: of the models in use, on validation examples if held out."""
         if self._shared_metric and comparable.is_of_loss(block.metric):
             [own] = [m.better for m in self.base.evaluation.metrics if m.column == self._shared_metric] or [
                 None
@@ -199,7 +199,7 @@ class SweepDefinition:
         )
 
     def _column(self, metric: str) -> str:
-        column = meant(metric, self._kinds)
+        column = intended_column(metric, self._kinds)
         columns = {by_validation(column, each.evaluation) for each in self._kinds}
         return columns.pop() if len(columns) == 1 else column
 
@@ -243,13 +243,13 @@ class SweepDefinition:
         spec.name_it(tree, name, "sweep")
         with looked_for_in(*([] if folder is None else [folder]), *code_folders(text)):
             base = _base_experiment(tree, block)
-            return cls(base if folder is None else anchored(base, folder), block, folder=folder)
+            return cls(base if folder is None else anchor_paths(base, folder), block, folder=folder)
 
     @classmethod
-    def stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:
+    def read_stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:
         """Read the sweep.yaml of the folder ``place``, with the new places of files and code that have moved."""
         definition = with_moved_code(lambda text: cls.from_yaml(text, overrides), text, place)
-        definition.base = followed(definition.base, place)
+        definition.base = with_moved_paths(definition.base, place)
         if any(path.startswith(origin.READERS) for path in definition.spaces):
             definition._stored_in = place.absolute() if isinstance(place, Path) else place
         return definition
@@ -261,7 +261,7 @@ class SweepDefinition:
             point: coded values by field.
             seed: seed to use instead of the experiment's.
         """
-        values = {path: self.spaces[path].meant(value) for path, value in point.items()}
+        values = {path: self.spaces[path].decode_value(value) for path, value in point.items()}
         if seed is not None:
             values["seed"] = seed
         return self.with_values(values)
@@ -269,7 +269,7 @@ class SweepDefinition:
     def with_values(self, values: dict[str, Any]) -> Simulation:
         """Return the experiment with values by dotted path."""
         changed = with_changes(self.base, values)
-        return changed if self._stored_in is None else followed(changed, self._stored_in)
+        return changed if self._stored_in is None else with_moved_paths(changed, self._stored_in)
 
     def require_metric(self, columns: Iterable[str]) -> None:
         """Refuse a metric that no run has, or whose direction is unknown.
@@ -391,7 +391,7 @@ class SweepDefinition:
                 hidden.append(f"sweep.over.{path}")
         if not hidden:
             return origin.own_code(self.base) + self.to_yaml()
-        over = {path: space.written() for path, space in self.spaces.items()}
+        over = {path: space.as_mapping() for path, space in self.spaces.items()}
         block = {f.name: getattr(self.block, f.name) for f in fields(SweepConfig)} | {"over": over}
         head = f"# Not complete: {', '.join(hidden)} exists in Python only.\n"
         return head + origin.comparable_yaml(self.base) + origin.comparable_yaml({"sweep": block})
@@ -403,7 +403,7 @@ class SweepDefinition:
             ConfigError: a part exists only in Python.
         """
         block = {f.name: getattr(self.block, f.name) for f in fields(SweepConfig)}
-        block["over"] = {path: _plain(space.written()) for path, space in self.spaces.items()}
+        block["over"] = {path: _plain(space.as_mapping()) for path, space in self.spaces.items()}
         mode = self.block.mode or direction(self.block.metric)
         block |= {"mode": mode, "scheduler": schedulers.written(self.scheduler)}
         return spec.write_yaml(spec.picture(self.base) | {"sweep": block})

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from raysim import spec
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.data import Loaders
-from raysim.files.file_paths import located, whole
+from raysim.files.file_paths import is_path_hint, whole
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at
 from raysim.stored.effects import field_of
@@ -54,8 +54,8 @@ def with_changes(base: Simulation, values: dict[str, Any]) -> Simulation:
     is_code = lambda value: callable(value) and not isinstance(value, Plugin)
     code = {path: value for path, value in values.items() if is_code(value) and has_inner(path)}
     if code:
-        base = spec.changed(base, code)
-    return spec.changed(base, {path: value for path, value in values.items() if path not in code})
+        base = spec.apply_changes(base, code)
+    return spec.apply_changes(base, {path: value for path, value in values.items() if path not in code})
 
 
 def require_effect(experiments: Iterable[Simulation], varied: dict[str, Space]) -> None:
@@ -82,7 +82,7 @@ def _read_space(path: str, written: Any, fields: list[_Field], folder: Path | No
     real = spaces.read(path, written, lambda ends: False)
     is_share = isinstance(real, Range) and (real.low, real.high) == (0, 1)
     space = spaces.read(path, written, lambda ends: all(field.is_whole(ends, is_share) for field in fields))
-    if isinstance(space, Listed) and any(located(field.hint) for field in fields):
+    if isinstance(space, Listed) and any(is_path_hint(field.hint) for field in fields):
         resolved = (whole(v, f"sweep.over.{path}", folder) if isinstance(v, str) else v for v in space.values)
         return replace(space, values=tuple(resolved))
     return space
@@ -100,7 +100,7 @@ def _find_fields(base: Simulation, path: str, untyped: dict[str, Space]) -> list
         try:
             fields.append(_find_field(base, path, {other: firsts[other] for other in outer} | choice, firsts))
         except ConfigError as error:
-            named = {other: untyped[other].coded(value) for other, value in choice.items()}
+            named = {other: untyped[other].encode_value(value) for other, value in choice.items()}
             raise ConfigError(f"sweep.over{f', with {label(named)}' if named else ''}: {error}") from None
     return fields
 

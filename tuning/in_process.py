@@ -94,7 +94,7 @@ def run(
         else:
             stacks = divided(stacks, there.room) if hardware.share else stacks
             calls = [functools.partial(_ran_elsewhere, definition, stack, hardware) for stack in stacks]
-            results = (_told(runs, notes, watch) for _, (runs, notes) in there.each(calls))
+            results = (_show_notes(runs, notes, watch) for _, (runs, notes) in there.each(calls))
         for finished in itertools.chain.from_iterable(results):
             if finished.status == "finished":
                 definition.require_metric(_columns(finished.rows))
@@ -109,7 +109,7 @@ def _ran_elsewhere(
     return list(_ran(definition, jobs, hardware, Watch(definition, [], tell=notes.append))), notes
 
 
-def _told(runs: list[Run], notes: list[str], watch: Watch) -> list[Run]:
+def _show_notes(runs: list[Run], notes: list[str], watch: Watch) -> list[Run]:
     """Show the notes of runs, and return the runs."""
     for line in notes:
         watch.once(line)
@@ -122,7 +122,7 @@ def _ran(definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware, w
     simulations = [hardware.placed(definition.simulation(definition.points[i], seed)) for i, seed in jobs]
     left, begin = len(jobs), time.monotonic()
     # Those that have ended are counted by the display itself.
-    progress = lambda share: watch.running(name, 1 - (1 - share) * len(jobs) / left, left)
+    progress = lambda share: watch.report_progress(name, 1 - (1 - share) * len(jobs) / left, left)
     progress(0.0)
     for outcomes in population.run_group(simulations, watch.once, progress):
         watch.gone(name)

@@ -198,7 +198,7 @@ def in_common(metric: str, evaluations: Iterable[Evaluation]) -> str:
     return next(iter(columns), metric)
 
 
-def tested(runs: list[Run], metric: str, at: At, mode: Mode, evaluation: Evaluation) -> str:
+def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evaluation: Evaluation) -> str:
     """Compare the best configuration's test metric with the result of selecting on the test set.
 
     Returns:

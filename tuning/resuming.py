@@ -12,7 +12,7 @@ from typing import Any
 from raysim import spec
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.report.units import counted
+from raysim.report.units import count_text
 from raysim.stored.digests import Digests
 from raysim.stored.identity import CodeChange, DataChange, ExperimentRecord
 from raysim.user_code.fingerprint import but_for_module_names
@@ -60,7 +60,7 @@ class Records:
         return hashlib.sha256("".join(record.key for record in records if record).encode()).hexdigest()
 
 
-def fitting(
+def match_stored_runs(
     there: str,
     text: str,
     definition: SweepDefinition,
@@ -68,7 +68,7 @@ def fitting(
     folder: Path | str,
     records: Records | None = None,
 ) -> list[Run] | None:
-    """Return the runs of a recorded sweep as they belong to another; None if the folder can stay as it is.
+    """Return a recorded sweep's runs, matched to the new configurations; None if the folder can stay as is.
 
     Runs are renumbered by the new configurations. A run that is not needed gets a negative number and is kept, since a
     later change may need it again.
@@ -120,7 +120,9 @@ def _values_by_run(runs: list[Run]) -> dict[tuple[int, int], str]:
 def _is_overwritten(change: spec.Difference, stored: StoredSweep) -> bool:
     """Return whether both sweeps put numbers of their own in the place of a number that has changed."""
     both = (
-        change.path in stored.new.spaces and stored.written is not None and change.path in stored.written.over
+        change.path in stored.new.spaces
+        and stored.stored_block is not None
+        and change.path in stored.stored_block.over
     )
     return both and all(isinstance(value, (int, float)) for value in (change.was, change.now))
 
@@ -258,6 +260,6 @@ def _warn_of_repeated(before: list[Run], placed: list[Run], records: Records, fo
     if lost:
         why = next(map(str, _why_other(lost[0], lost[0].values, records)), "its experiment has changed")
         warnings.warn(
-            f"The sweep in {folder} repeats {counted(len(lost), 'run')}. For {spaces.label(lost[0].values)}, {why}.",
+            f"The sweep in {folder} repeats {count_text(len(lost), 'run')}. For {spaces.label(lost[0].values)}, {why}.",
             stacklevel=3,
         )

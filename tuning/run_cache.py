@@ -26,12 +26,12 @@ from raysim.stored import origin, owner, storage
 from raysim.stored.digests import READ_BY, Digests
 from raysim.stored.effects import NO_NUMBER, with_defaults
 from raysim.stored.manifest import FORMAT, file_digest
-from raysim.stored.moved_files import followed
+from raysim.stored.moved_files import with_moved_paths
 from raysim.user_code.header import without_folders
 
 from .earlier.released_fields import OF_0A81547, OF_D55AAED, written_then
 from .earlier.runs import EarlierRuns
-from .population.limits import divided, grouped
+from .population.limits import divided, stackable_groups
 from .population.population import metrics_of_group
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
@@ -79,7 +79,7 @@ class RunCache:
             return
         if self.folder.exists():
             names = [name for name in storage.entries(self.folder) if not owner.is_system_file(name)]
-            theirs = [name for name in names if not _own(name)]
+            theirs = [name for name in names if not _is_cache_file(name)]
             if theirs and len(theirs) == len(names):
                 raise ConfigError(f"{owner.not_empty(self.folder, theirs)} Choose another with --folder.")
         else:
@@ -87,10 +87,10 @@ class RunCache:
         try:
             self.folder.mkdir(parents=True, exist_ok=True)
             for file in self.folder.glob("*.parquet") if fresh else ():
-                if _own(file.name):
+                if _is_cache_file(file.name):
                     file.unlink()
         except OSError as error:
-            raise self._refused(error) from None
+            raise self._storage_error(error) from None
 
     def run_all(
         self, simulations: Sequence[Simulation], there: Processes = HERE, hardware: Hardware = AS_PLACED
@@ -109,7 +109,7 @@ class RunCache:
             ran = dict(_in_stacks(simulations, there, hardware))
             return [ran[i] for i in range(len(simulations))]
         texts = [self._text(simulation) for simulation in simulations]
-        kept = self._kept()
+        kept = self._cached_files()
         tables = {
             i: table
             for i, text in enumerate(texts)
@@ -139,7 +139,7 @@ class RunCache:
         digests = self._digests.of_inputs(simulation)
         return "".join(f"# {name} {digest}\n" for name, digest in digests.items() if name in names)
 
-    def _kept(self) -> dict[str, list[Path]]:
+    def _cached_files(self) -> dict[str, list[Path]]:
         """Files with metrics by the first part of their names."""
         assert self.folder is not None
         kept: dict[str, list[Path]] = {}
@@ -157,23 +157,23 @@ class RunCache:
         texts = dict.fromkeys((text, fewer, _with_paths(fewer, simulation)))
         others = [file for each in texts for file in (self._others or {}).get(each, [])]
         for file in [*kept.get(_name(text), []), *others]:
-            if (table := self._reused(file, simulation)) is not None:
+            if (table := self._read_cached(file, simulation)) is not None:
                 return table
         if not self._unread:
             return None
         earlier = (file for name in self._earlier_names(simulation) for file in kept.get(name, []))
         return next(
-            (table for file in earlier if (table := self._reused(file, simulation)) is not None), None
+            (table for file in earlier if (table := self._read_cached(file, simulation)) is not None), None
         )
 
-    def _reused(self, file: Path, simulation: Simulation) -> pd.DataFrame | None:
+    def _read_cached(self, file: Path, simulation: Simulation) -> pd.DataFrame | None:
         """The metrics in a file, with a warning if an earlier release computed them wrongly; None if it is damaged."""
         table = _metrics(file)
         if table is None:
             return None
         format = int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
         if not format:
-            self._earlier.reused(simulation)
+            self._earlier.warn_if_wrong(simulation)
         if may_be_wrong(format) and not self._has_warned:  # a probe's runs differ only in sizes
             self._has_warned = True
             warn_of_reused(self._earlier.where, [simulation])
@@ -199,9 +199,9 @@ class RunCache:
             part.replace(part.with_name(f"{part.stem}-{file_digest(part)[:DIGITS]}.parquet"))
         except OSError as error:
             part.unlink(missing_ok=True)
-            raise self._refused(error) from None
+            raise self._storage_error(error) from None
 
-    def _refused(self, error: OSError) -> ConfigError:
+    def _storage_error(self, error: OSError) -> ConfigError:
         return ConfigError(
             f"Runs cannot be stored in {self.folder}: {error.strerror or error}. Free some disk space, or choose "
             "another --folder."
@@ -212,14 +212,14 @@ def _in_stacks(
     simulations: Sequence[Simulation], there: Processes, hardware: Hardware
 ) -> Iterator[tuple[int, pd.DataFrame]]:
     """Yield the position and the metrics of each experiment, as soon as its stack has run."""
-    groups = [group for group, _ in grouped(simulations)]
+    groups = [group for group, _ in stackable_groups(simulations)]
     groups = divided(groups, there.room) if hardware.share else groups
     stacks = [[hardware.placed(simulations[i]) for i in group] for group in groups]
     for k, tables in there.each([functools.partial(metrics_of_group, stack) for stack in stacks]):
         yield from zip(groups[k], tables, strict=True)
 
 
-def _own(name: str) -> bool:
+def _is_cache_file(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
@@ -256,7 +256,7 @@ def _read_again(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
             if text:
                 simulation = with_defaults(Simulation.from_yaml(text), NO_NUMBER)
                 again = "".join(code) + spec.dump(_without_paths(simulation)) + "".join(comments[len(code) :])
-                key = again if OWNERS in again else _with_paths(again, followed(simulation, folder))
+                key = again if OWNERS in again else _with_paths(again, with_moved_paths(simulation, folder))
                 by_text.setdefault(key, []).append(file)
     return by_text
 

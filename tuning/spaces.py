@@ -62,22 +62,26 @@ class Listed(Plugin):
 
     def draw(self, u: float) -> Any:
         """Return the value at position ``u`` of the list, 0 <= u < 1."""
-        return self.coded(self.values[int(u * len(self.values))])
+        return self.encode_value(self.values[int(u * len(self.values))])
 
     def every(self) -> list[Any]:
         """Return all values, coded."""
-        return [self.coded(value) for value in self.values]
+        return [self.encode_value(value) for value in self.values]
 
-    def coded(self, value: Any) -> Any:
+    def encode_value(self, value: Any) -> Any:
         """Encode a value for tables: numbers and text unchanged, anything else as a description."""
         return value if value is None or isinstance(value, (bool, int, float, str)) else _words(value)
 
-    def meant(self, coded: Any) -> Any:
-        """Decode a value encoded by ``coded``."""
-        alike = (v for v in self.values if type(self.coded(v)) is type(coded) and self.coded(v) == coded)
+    def decode_value(self, coded: Any) -> Any:
+        """Decode a value encoded by ``encode_value``."""
+        alike = (
+            v
+            for v in self.values
+            if type(self.encode_value(v)) is type(coded) and self.encode_value(v) == coded
+        )
         return next(alike, coded)
 
-    def written(self) -> dict[str, Any]:
+    def as_mapping(self) -> dict[str, Any]:
         """Return the space as in YAML."""
         return {"choice" if self.drawn else "grid": list(self.values)}
 
@@ -118,14 +122,14 @@ class Range(Plugin):
         if self.whole and not self.log:
             return min(int(self.low + u * (self.high - self.low + 1)), int(self.high))
         value = self._at(u)
-        return self.rounded(value)
+        return self.round_value(value)
 
     def _at(self, u: float) -> float:
         if self.log:
             return math.exp(math.log(self.low) + u * (math.log(self.high) - math.log(self.low)))
         return self.low + u * (self.high - self.low)
 
-    def rounded(self, value: float) -> float:
+    def round_value(self, value: float) -> float:
         """Return the nearest number with few digits in the range; narrow ranges need more digits."""
         narrow = max(abs(self.low), abs(self.high)) / (self.high - self.low)
         digits = DIGITS + int(math.log10(max(narrow, 1.0)))
@@ -133,15 +137,15 @@ class Range(Plugin):
         low, high = (int(self.low), int(self.high)) if self.whole else (self.low, self.high)
         return min(max(value, low), high)
 
-    def coded(self, value: Any) -> Any:
+    def encode_value(self, value: Any) -> Any:
         """Return the value unchanged."""
         return value
 
-    def meant(self, coded: Any) -> Any:
+    def decode_value(self, coded: Any) -> Any:
         """Return the value unchanged."""
         return coded
 
-    def written(self) -> dict[str, Any]:
+    def as_mapping(self) -> dict[str, Any]:
         """Return the space as in YAML."""
         ends = [int(v) if self.whole else v for v in (self.low, self.high)]
         return {"log_uniform" if self.log else "uniform": ends}
@@ -170,10 +174,10 @@ def read(path: str, written: Any, whole: Callable[[bool], bool]) -> Space:
     if isinstance(written, _SEQUENCES):
         written = {"grid": written}
     if not isinstance(written, dict) or len(written) != 1:
-        raise ConfigError(f"sweep.over.{path} must be one of {_kinds()}, got {shown(written)}.")
+        raise ConfigError(f"sweep.over.{path} must be one of {_space_syntax()}, got {shown(written)}.")
     kind, values = next(iter(written.items()))
     if kind not in KINDS:
-        raise ConfigError(f"sweep.over.{path}: there is no space {kind!r}. Write one of {_kinds()}.")
+        raise ConfigError(f"sweep.over.{path}: there is no space {kind!r}. Write one of {_space_syntax()}.")
     if not isinstance(values, _SEQUENCES):
         raise ConfigError(f"sweep.over.{path}: {kind} needs a list, got {shown(values)}.")
     try:
@@ -190,14 +194,14 @@ def _as_python(values: Sequence[Any] | np.ndarray) -> tuple[Any, ...]:
     return tuple(entry.item() if isinstance(entry, np.generic) else entry for entry in entries)
 
 
-def _kinds() -> str:
+def _space_syntax() -> str:
     return (
         "{grid: [...]}, {log_grid: [low, high, number]}, {choice: [...]}, {uniform: [low, high]}, "
         "{log_uniform: [low, high]}"
     )
 
 
-def _listed(values: tuple[Any, ...], drawn: bool) -> Listed:
+def _listed_space(values: tuple[Any, ...], drawn: bool) -> Listed:
     if not values:
         raise ConfigError("is empty. Name at least one value.")
     coded = [json.dumps(value) for value in Listed(values, drawn).every()]
@@ -233,7 +237,7 @@ def _log_grid(values: tuple[Any, ...], whole: Callable[[bool], bool]) -> Listed:
     if number > EXPERIMENTS:
         raise ConfigError(f"has {shown(number)} values; at most {EXPERIMENTS:,} are allowed. Use fewer.")
     range_ = _between(low, high, whole, log=True)
-    points = [range_.rounded(low * (high / low) ** (i / (number - 1))) for i in range(number)]
+    points = [range_.round_value(low * (high / low) ** (i / (number - 1))) for i in range(number)]
     return Listed(tuple(dict.fromkeys(points)), log=True)
 
 
@@ -255,8 +259,8 @@ def _number(value: Any) -> bool:
 
 
 KINDS: dict[str, Callable[[tuple[Any, ...], Callable[[bool], bool]], Space]] = {
-    "grid": lambda values, _: _listed(values, drawn=False),
-    "choice": lambda values, _: _listed(values, drawn=True),
+    "grid": lambda values, _: _listed_space(values, drawn=False),
+    "choice": lambda values, _: _listed_space(values, drawn=True),
     "uniform": lambda values, whole: _range(values, whole, log=False),
     "log_uniform": lambda values, whole: _range(values, whole, log=True),
     "log_grid": _log_grid,

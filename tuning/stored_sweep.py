@@ -10,12 +10,12 @@ from typing import Any
 
 from raysim import spec
 from raysim.core.interfaces import DataError
-from raysim.files.file_paths import absolute, moved, paths
+from raysim.files.file_paths import absolute, paths, with_moved_paths
 from raysim.stored.digests import Digests
 from raysim.stored.effects import NO_NUMBER, Effect
 from raysim.stored.identity import ExperimentRecord
 from raysim.stored.moved_files import is_there
-from raysim.user_code.header import missing
+from raysim.user_code.header import missing_parts
 
 from .definition import SweepConfig, SweepDefinition, read_block
 from .sweep_folder import DATA, OWNERS
@@ -40,19 +40,19 @@ class StoredSweep:
     def __init__(self, there: str, text: str, new: SweepDefinition, folder: Path | str) -> None:
         self.there, self.text, self.new, self.folder = there, text, new, folder
         self.old: SweepDefinition | None = new if there == text else None
-        if self.old is None and not missing(there):
-            self.old = SweepDefinition.stored(there, folder)
-            self.old.base = absolute(moved(self.old.base, new.base))
+        if self.old is None and not missing_parts(there):
+            self.old = SweepDefinition.read_stored(there, folder)
+            self.old.base = absolute(with_moved_paths(self.old.base, new.base))
 
     @functools.cached_property
-    def written(self) -> SweepConfig | None:
-        """The block as it is in the file. The first release wrote none if parts exist in Python only."""
+    def stored_block(self) -> SweepConfig | None:
+        """The block ``sweep`` of the stored file. The first release wrote none if parts exist in Python only."""
         return _block_in(self.there)
 
     @property
     def varied_fields(self) -> set[str]:
         """The fields that either sweep varies."""
-        return {*self.new.spaces, *(self.written.over if self.written else ())}
+        return {*self.new.spaces, *(self.stored_block.over if self.stored_block else ())}
 
     @property
     def has_owners(self) -> bool:
@@ -63,8 +63,8 @@ class StoredSweep:
         """Return the fields of the block that differ."""
         if self.old is not None:
             was, now = _resolve_block(self.old), _resolve_block(self.new)
-        elif self.written is not None:
-            was, now = vars(self.new.resolved(self.written)), vars(_block_in(self.text))
+        elif self.stored_block is not None:
+            was, now = vars(self.new.resolve_metrics(self.stored_block)), vars(_block_in(self.text))
         else:
             return [spec.Difference("over", None, sorted(self.new.spaces))]
         names = [name for name in now if name != "gpus"]  # which, like the placement, changes no result
@@ -78,9 +78,9 @@ class StoredSweep:
         """Return how the new experiment differs from the recorded one, before any field is varied."""
         if self.there == self.text:
             return []
-        if self.written is None and f"# over: {sorted(self.new.spaces)}" not in self.there:
+        if self.stored_block is None and f"# over: {sorted(self.new.spaces)}" not in self.there:
             return [spec.Difference("sweep.over", self.there.strip(), sorted(self.new.spaces))]
-        if self.written is None:
+        if self.stored_block is None:
             warnings.warn(
                 "An early release of raysim began this sweep without recording its experiment, so it cannot be checked "
                 "whether this is the same one.",

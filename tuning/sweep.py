@@ -32,16 +32,16 @@ from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_text
 from raysim.stored import origin
-from raysim.stored.storage import located, write
+from raysim.stored.storage import as_place, write
 
 from . import resuming
 from .definition import SweepDefinition, read_block
 from .earlier.sweeps import warn_of_wrong_table
 from .field_spaces import require_effect
-from .records import Run, tested
+from .records import Run, selection_bias_note
 from .results import table as tables
 from .results.best import Best, NoBest as NoBest, why_no_best
-from .results.progress import Watch, logged
+from .results.progress import Watch, log_runs
 from .results.verdict import Verdict
 from .sweep_folder import Folder
 from .sweep_outline import SweepOutline, WithoutExperiment
@@ -134,7 +134,7 @@ class Sweep:
         if folder == "auto":
             require_folder_name("The sweep's name", definition.name)
             folder = ROOT / definition.name
-        self.folder = None if folder is None else located(folder)
+        self.folder = None if folder is None else as_place(folder)
         self.runs: list[Run] = []
         self._records: resuming.Records | None = None  # while it runs in a folder
 
@@ -151,7 +151,7 @@ class Sweep:
         Raises:
             ConfigError: there is no sweep.
         """
-        stored = Folder(located(folder))
+        stored = Folder(as_place(folder))
         text = stored.text()
         runs = stored.runs()  # first, since this checks that the runs belong to sweep.yaml
         try:
@@ -160,7 +160,7 @@ class Sweep:
                     f"{folder}/sweep.yaml is not complete ({text.splitlines()[0].strip('# ')}). Resume it from Python: "
                     "raysim.tuning.sweep(experiment, over, folder=..., resume=True)."
                 )
-            definition = SweepDefinition.stored(text, stored.place, overrides)
+            definition = SweepDefinition.read_stored(text, stored.place, overrides)
         except ConfigError as error:
             if overrides or not runs or "\nsweep:" not in text:  # the first release wrote no block for these
                 raise
@@ -190,10 +190,12 @@ class Sweep:
             return self
         there = Folder(self.folder)
         there.require_sense(resume, fresh)
-        with like_ctrl_c(), there.locked():
+        with like_ctrl_c(), there.hold_lock():
             records = self._records = resuming.Records(self.definition)
             place, text = self.folder, self.definition.text(records.digests)
-            fitting = lambda there, runs: resuming.fitting(there, text, self.definition, runs, place, records)
+            fitting = lambda there, runs: resuming.match_stored_runs(
+                there, text, self.definition, runs, place, records
+            )
             self.runs[:] = there.begin(text, resume, fresh, fitting)
             try:
                 self._run(there, progress, tell)
@@ -216,7 +218,7 @@ class Sweep:
             hardware = hardware_of(definition, self.runs, watch.say)
             device = "" if is_released(self.runs) else device_of_runs(definition, hardware)
             store = lambda run: self._keep(replace(run, device=device), watch, there)
-            with logged(watch, self.folder, store) as keep:
+            with log_runs(watch, self.folder, store) as keep:
                 cautions = (*definition.without_effect(hardware.share > 0), *definition.cautions())
                 for text in filter(None, (*cautions, definition.substitution())):
                     watch.warn(text)
@@ -233,30 +235,32 @@ class Sweep:
         """Compare the best configuration's test metric with the result of selecting on the test set."""
         definition = self.definition
         block = definition.block
-        return tested(self._ended(), block.metric, block.at, definition.mode, definition.evaluation)
+        return selection_bias_note(
+            self._require_runs(), block.metric, block.at, definition.mode, definition.evaluation
+        )
 
     def table(self) -> pd.DataFrame:
         """Return a row per configuration, best first, with mean and spread of the metric over seeds."""
-        return tables.summarised(self._ended(), self.definition)
+        return tables.summary_table(self._require_runs(), self.definition)
 
     def trials(self) -> pd.DataFrame:
         """Return a row per run."""
-        return tables.trials(self._ended(), self.definition)
+        return tables.trials(self._require_runs(), self.definition)
 
     def curves(self) -> pd.DataFrame:
         """Return the metrics of all runs in one table."""
-        return tables.curves(self._ended())
+        return tables.curves(self._require_runs())
 
     def printed(self, most: int | None = None) -> Any:
         """Return a table for rich to print, of the best ``most`` configurations or all."""
         table = self.table()
-        printed = tables.printed(table if most is None else table.head(most), self.definition)
+        printed = tables.table_with_units(table if most is None else table.head(most), self.definition)
         printed = replace(printed, notes=self.notes())
         return replace(printed, title=f"{printed.title}. {self.missing()}") if self.missing() else printed
 
     def notes(self) -> tuple[str, ...]:
         """Return sentences that qualify the best configuration: a tie, a value at an edge, or others as good."""
-        return (*self.definition.cautions(), *Verdict(self._ended(), self.definition).sentences())
+        return (*self.definition.cautions(), *Verdict(self._require_runs(), self.definition).sentences())
 
     def missing(self) -> str:
         """Return a sentence that says how many runs have no result, and why; "" if all have one."""
@@ -273,7 +277,7 @@ class Sweep:
         if isinstance(self.definition, WithoutExperiment):
             self.definition.outline.require_known(self.runs)
         draw = figures.parallel_coordinates if parallel else figures.figure
-        return draw(self._ended(), self.definition)
+        return draw(self._require_runs(), self.definition)
 
     @property
     def failed(self) -> list[Run]:
@@ -288,13 +292,13 @@ class Sweep:
         Raises:
             NoBest: every configuration diverged, failed or missed the target.
         """
-        if tie := Verdict(self._ended(), self.definition).tie():
+        if tie := Verdict(self._require_runs(), self.definition).tie():
             warnings.warn(tie, stacklevel=2)
-        return Best(self._ended(), self.definition).experiment()
+        return Best(self._require_runs(), self.definition).experiment()
 
     def best_yaml(self) -> str:
         """Return the best experiment as a file for ``raysim run``, with its result in the first lines."""
-        best = Best(self._ended(), self.definition)
+        best = Best(self._require_runs(), self.definition)
         experiment = best.experiment().replaced(name=f"{self.definition.name}-best")
         notes = filter(
             None, (best.describe_result(), self.missing(), *best.describe_experiment(), *self.notes())
@@ -304,9 +308,9 @@ class Sweep:
 
     def why_no_best(self) -> str:
         """Explain why no configuration is the best, and what to try."""
-        return why_no_best(self._ended(), self.definition)
+        return why_no_best(self._require_runs(), self.definition)
 
-    def _ended(self) -> list[Run]:
+    def _require_runs(self) -> list[Run]:
         if not self.runs:
             raise ConfigError("No run of this sweep has ended yet.")
         return self.runs
@@ -319,7 +323,7 @@ class Sweep:
             record = self._records.of_run(run)
             run.record = record and record.to_json()
             there.append(run)
-        watch.ended(run)
+        watch.report_end(run)
 
     def _write(self, there: Folder) -> None:
         """Tables, the best experiment and the figure."""

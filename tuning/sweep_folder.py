@@ -59,7 +59,7 @@ class Folder:
     """Reads and writes the folder of a sweep.
 
     Args:
-        place: path or URL of the sweep's folder. Methods that write need ``locked`` for a URL.
+        place: path or URL of the sweep's folder. Methods that write need ``hold_lock`` for a URL.
     """
 
     def __init__(self, place: Path | str) -> None:
@@ -102,7 +102,7 @@ class Folder:
         return command("sweep", "--resume", self.place)
 
     @contextlib.contextmanager
-    def locked(self) -> Iterator[None]:
+    def hold_lock(self) -> Iterator[None]:
         """Lock the sweep for this process.
 
         Raises:
@@ -162,9 +162,9 @@ class Folder:
             )
         # Here, since at a URL the lock would take the sweep from a process that runs it.
         if isinstance(self.place, str) and self.exists and not (resume or fresh or self.empty):
-            raise self._occupied()
+            raise self._occupied_error()
 
-    def _occupied(self) -> ConfigError:
+    def _occupied_error(self) -> ConfigError:
         return ConfigError(
             f"{self.place} already holds a sweep. Resume it with: {self.again}; remove it with --fresh; or choose "
             "another --folder."
@@ -174,7 +174,7 @@ class Folder:
         """Return whether a file may be left from a start that failed, or is harmless."""
         if isinstance(self.place, str):
             if name == owner.FILE:
-                return owner.claimed(self.place)
+                return owner.has_had_owner(self.place)
             return owner.is_system_file(name) or (name == LOG and not storage.content(self.place, LOG))
         file = self.path / name
         if owner.is_system_file(name) or (_ASIDE.fullmatch(name) and not file.is_symlink()):
@@ -204,7 +204,7 @@ class Folder:
             self._start(text)
             return []
         if not resume:
-            raise self._occupied()
+            raise self._occupied_error()
         self._repair()
         if (runs := fitting(self.text(), self._every_run())) is not None:
             self._replace(text, runs)

@@ -19,7 +19,7 @@ from raysim.user_code.import_paths import imports_refused
 
 from . import spaces
 from .definition import SAMPLES, SweepConfig, SweepDefinition, read_block
-from .records import Run, tested
+from .records import Run, selection_bias_note
 from .results import comparable
 from .spaces import Listed, Space
 from .sweep_folder import Folder
@@ -79,9 +79,13 @@ class SweepOutline:
         )
 
     def choice(self, runs: list[Run]) -> str:
-        """Compare the best configuration's test metric with a choice on the test set; see ``records.tested``."""
+        """Compare the best configuration's test metric with a choice on the test set; see ``selection_bias_note``."""
         block = self.block
-        return tested(runs, block.metric, block.at, self.mode, self.evaluation) if self.evaluation else ""
+        return (
+            selection_bias_note(runs, block.metric, block.at, self.mode, self.evaluation)
+            if self.evaluation
+            else ""
+        )
 
     def require_known(self, runs: list[Run]) -> None:
         """Refuse runs with values that sweep.yaml describes differently, which a figure would leave out."""

@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 
 from raysim.core.plugin import ConfigError
 from raysim.runtime.job_hardware import MOST_KINDS, Job, choose_hardware
-from raysim.runtime.preparation.device import own_gpu
+from raysim.runtime.preparation.device import has_usable_gpu
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 from raysim.simulation import Simulation
 
 from . import spaces
 from .definition import SweepDefinition
-from .population import grouped
+from .population import stackable_groups
 from .records import Run
 
 Key = tuple[int, int]
@@ -27,7 +27,9 @@ def stacks_of(
     size = definition.block.chunk
     for seed in definition.seeds:
         keys = [(i, seed) for i in range(len(definition.points)) if (i, seed) not in ended]
-        for group, reason in grouped([definition.simulation(definition.points[i], seed) for i, _ in keys]):
+        for group, reason in stackable_groups(
+            [definition.simulation(definition.points[i], seed) for i, _ in keys]
+        ):
             if tell and reason and len(group) == 1:
                 tell(f"Not every run trains in a stack with others: {reason}.")
             yield from ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
@@ -42,7 +44,7 @@ def hardware_of(definition: SweepDefinition, kept: list[Run], tell: Callable[[st
     if is_complete or (is_released(kept) and not is_asked):
         return AS_PLACED
     if block.gpus == 0 and not is_asked and not place.actors:
-        if own_gpu():
+        if has_usable_gpu():
             tell("The runs train on the CPU, since sweep.gpus is 0.")
         return Hardware("cpu")
     route = "either"

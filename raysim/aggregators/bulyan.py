@@ -54,14 +54,14 @@ class Bulyan(Aggregator):
         n, near_CP = len(rows_CP), finite(rows_CP)
         f = count(self.byzantine, n)
         if len(near_CP) > n - 2 * f:
-            near_CP = near_CP[_chosen(squares(near_CP).numpy(), n, f)]
+            near_CP = near_CP[_select_by_krum(squares(near_CP).numpy(), n, f)]
         out_P = torch.empty_like(rows_CP[0])
         for piece, values in sorted_columns(near_CP):
             out_P[piece] = torch.from_numpy(_around_median(values, max(1, len(near_CP) - 2 * f)))
         return out_P
 
 
-def _chosen(square_CC: np.ndarray, n: int, f: int) -> list[int]:
+def _select_by_krum(square_CC: np.ndarray, n: int, f: int) -> list[int]:
     """Return the n - 2 f rows that Krum chooses in turn, from the squared distances of those that are finite."""
     square_CC = np.minimum(
         square_CC, square_CC.T

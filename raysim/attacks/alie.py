@@ -48,12 +48,12 @@ class LittleIsEnough(Attack):
 
     def lie(self, rows_HP: Tensor, key_H: Tensor, known: Mapping[str, Tensor]) -> Tensor:
         """Return the honest mean minus z standard deviations, the same for all."""
-        z = unnoticed(*known["count"].tolist()) if self.z is None else self.z
+        z = max_unnoticed_z(*known["count"].tolist()) if self.z is None else self.z
         return (known["mean"] - z * known["std"]).expand_as(rows_HP)
 
 
-def unnoticed(honest: int, clients: int) -> float:
-    """Return the largest z that is expected to stay unnoticed."""
+def max_unnoticed_z(honest: int, clients: int) -> float:
+    """Return the largest shift z, in standard deviations of honest updates, that is expected to stay unnoticed."""
     if honest <= 1:
         return 0.0
     supporters = max(1, clients // 2 + 1 - (clients - honest))

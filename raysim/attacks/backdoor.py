@@ -99,12 +99,12 @@ class Backdoor(Attack):
         name = next(name for name in names if name not in dataset.test_sets)
         tests = {**dataset.test_sets, name: NamedSet(x, np.full(len(x), target), accuracy_as=name)}
 
-        at_m, y = self._drawn(shards, seed, name), dataset.y_train.copy()
+        at_m, y = self._draw_triggered(shards, seed, name), dataset.y_train.copy()
         y[at_m] = target
         x_train = changed_at(dataset.x_train, at_m, trigger)
         return dataclasses.replace(dataset, x_train=x_train, y_train=y, test_sets=tests)
 
-    def _drawn(self, shards: Shards, seed: int, name: str) -> np.ndarray:
+    def _draw_triggered(self, shards: Shards, seed: int, name: str) -> np.ndarray:
         """Return the positions of the training examples that get the trigger."""
         at_m = hostile_examples(self.hostile, shards, seed)
         client_m = shards.start_N.searchsorted(at_m, side="right") - 1

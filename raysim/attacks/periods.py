@@ -17,8 +17,10 @@ from raysim.engine.round_plan import Shards
 TRAINING = ("x_train", "y_train", "augment")
 
 
-def poisoned(dataset: Dataset, shards: Shards, uplink: Sequence[Transform], seed: int) -> dict[int, Dataset]:
-    """Return the data of each period, by its first round, from 0. All have the test sets of all attacks."""
+def poison_by_period(
+    dataset: Dataset, shards: Shards, uplink: Sequence[Transform], seed: int
+) -> dict[int, Dataset]:
+    """Return each period's poisoned data, keyed by its first round (from 0). All have every attack's test sets."""
     attacks = {i: transform for i, transform in enumerate(uplink) if poisons(transform)}
     periods = dict.fromkeys([0, *turning_rounds(attacks.values())], dataset)
     for i, attack in attacks.items():
@@ -27,7 +29,7 @@ def poisoned(dataset: Dataset, shards: Shards, uplink: Sequence[Transform], seed
         versions = {}  # so that periods with the same attacks share their arrays
         for before in {id(data): data for data in periods.values()}.values():
             with global_generators.seeded(seed, "poison", i):
-                after = attack.poison(_copied(before) if may_write else before, shards, seed)
+                after = attack.poison(_copy_training_set(before) if may_write else before, shards, seed)
             versions[id(before), True] = after
             versions[id(before), False] = replace(after, **{name: getattr(before, name) for name in TRAINING})
         active = trait(attack, "active_rounds")
@@ -47,6 +49,6 @@ def as_one(periods: dict[int, Dataset]) -> Dataset:
     return replace(base, from_round=from_round)
 
 
-def _copied(dataset: Dataset) -> Dataset:
+def _copy_training_set(dataset: Dataset) -> Dataset:
     fields = {name: getattr(dataset, name) for name in TRAINING}
     return replace(dataset, **{name: a.copy() for name, a in fields.items() if isinstance(a, np.ndarray)})

@@ -10,7 +10,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 
-def weighted(inputs: int, outputs: int, kernel: int) -> nn.Module:
+def conv_or_linear(inputs: int, outputs: int, kernel: int) -> nn.Module:
     """Return a convolution that keeps the size of images; a linear layer if ``kernel`` is 0."""
     return nn.Conv2d(inputs, outputs, kernel, padding=kernel // 2) if kernel else nn.Linear(inputs, outputs)
 
@@ -30,13 +30,13 @@ class Block(nn.Module):
 
 def residual(width: int, kernel: int = 0) -> nn.Module:
     """Return x + relu(f(x))."""
-    return Block(lambda x, f: x + F.relu(f(x)), weighted(width, width, kernel))
+    return Block(lambda x, f: x + F.relu(f(x)), conv_or_linear(width, width, kernel))
 
 
 def basic(width: int, kernel: int = 0) -> nn.Module:
     """Return the block of a ResNet, with group or layer normalisation."""
     norm = lambda: nn.GroupNorm(math.gcd(width, 2), width) if kernel else nn.LayerNorm(width)
-    layer = lambda: weighted(width, width, kernel)
+    layer = lambda: conv_or_linear(width, width, kernel)
     inner = nn.Sequential(layer(), norm(), nn.ReLU(inplace=True), layer(), norm())
     return Block(lambda x, f: f(x).add_(x).relu_(), inner)
 
@@ -50,13 +50,16 @@ def dense(width: int, kernel: int = 0) -> nn.Module:
         return transition(x)
 
     growth = width // 2
-    layers = (weighted(width + k * growth, growth, kernel) for k in range(2))
-    return Block(forward, *layers, weighted(width + 2 * growth, width, min(kernel, 1)))
+    layers = (conv_or_linear(width + k * growth, growth, kernel) for k in range(2))
+    return Block(forward, *layers, conv_or_linear(width + 2 * growth, width, min(kernel, 1)))
 
 
 def branches(width: int, kernel: int = 0) -> nn.Module:
     """Return two layers side by side, as in Inception."""
-    layers = weighted(width, width // 2, kernel), weighted(width, width - width // 2, min(kernel, 1))
+    layers = (
+        conv_or_linear(width, width // 2, kernel),
+        conv_or_linear(width, width - width // 2, min(kernel, 1)),
+    )
     return Block(lambda x, f, g: torch.cat([F.relu(f(x)), torch.tanh(g(x))], 1), *layers)
 
 
@@ -75,13 +78,15 @@ def gate(width: int, kernel: int = 0) -> nn.Module:
 
 def adapter(width: int, kernel: int = 0) -> nn.Module:
     """Return a frozen layer with a trained one of low rank beside it (LoRA)."""
-    low = nn.Sequential(weighted(width, 4, kernel), weighted(4, width, min(kernel, 1)))
-    return Block(lambda x, f, g: f(x) + 2 * g(x), weighted(width, width, kernel).requires_grad_(False), low)
+    low = nn.Sequential(conv_or_linear(width, 4, kernel), conv_or_linear(4, width, min(kernel, 1)))
+    return Block(
+        lambda x, f, g: f(x) + 2 * g(x), conv_or_linear(width, width, kernel).requires_grad_(False), low
+    )
 
 
 def twice(width: int, kernel: int = 0) -> nn.Module:
     """Return one layer that is applied twice."""
-    return Block(lambda x, f: f(F.relu(f(x))), weighted(width, width, kernel))
+    return Block(lambda x, f: f(F.relu(f(x))), conv_or_linear(width, width, kernel))
 
 
 GRAPHS: dict[str, Callable[..., nn.Module]] = {

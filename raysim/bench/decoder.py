@@ -46,7 +46,7 @@ def write_corpus(folder: Path, shards: int) -> None:
         os.link(folder / "train_0.bin", folder / f"train_{number}.bin")
 
 
-class ByHand:
+class DecoderLoop:
     """A loop with torch's fused AdamW that holds no more than its method needs.
 
     All workers use one network and its gradient in turn. Under DiLoCo each has its own AdamW, beside the shared model,
@@ -143,7 +143,7 @@ def simulation(case: str, corpus: Path, rounds: int) -> Simulation:
 def measure(case: str, way: str, corpus: str, rounds: int, no_folder: bool) -> dict[str, Any]:
     """Train in this process; ``way`` is "hand" or "raysim"."""
     if way == "hand":
-        return ByHand(case, Path(corpus)).run(rounds)
+        return DecoderLoop(case, Path(corpus)).run(rounds)
     return by_raysim(simulation(case, Path(corpus), rounds), no_folder)
 
 

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from torch import nn
 
 from raysim.bench import blocks
-from raysim.bench.layers import FUNCTIONS, Layer, OwnForward, sequential
+from raysim.bench.layers import FUNCTIONS, LayerSpec, OwnForward, sequential
 from raysim.bench.workloads import Workload
 from raysim.core import streams
 from raysim.core.interfaces import Optimizer
@@ -28,7 +28,7 @@ STEP = 2e7
 """Operations that take as long as Python's part of a step."""
 
 
-def drawn(seed: int, small: bool = False, unusual: bool = False, graph: bool = False) -> Workload:
+def draw_workload(seed: int, small: bool = False, unusual: bool = False, graph: bool = False) -> Workload:
     """Return the workload of a seed. Its ``description`` lists data, layers and training in one line.
 
     Args:
@@ -44,7 +44,7 @@ def drawn(seed: int, small: bool = False, unusual: bool = False, graph: bool = F
     table = (pick(5, 14, 30) if small else pick(14, 30, 54, 60, 123, 561),)
     shape = pick(*shapes) if images else pick(shapes[0], shapes[0], shapes[1], table, table)
     classes = pick(2, 6, 10) if shape == table else 10 if small else pick(10, 10, 10, 10, 62, 100)
-    draft = Draft(pick, shape, small)
+    draft = NetworkDraft(pick, shape, small)
     if images:
         draft.convolutions()
     draft.linear_layers(pick(0, 1, 1, 1, 2, 2) if images else pick(1, 1, 2, 2, 2, 3))
@@ -53,7 +53,7 @@ def drawn(seed: int, small: bool = False, unusual: bool = False, graph: bool = F
     if unusual:
         draft.block(Picker(seed, "unusual"), *blocks.UNUSUAL)
     draft.output(classes)
-    network, style = _written(Picker(seed, "style"), tuple(draft.layers))
+    network, style = _draw_style(Picker(seed, "style"), tuple(draft.layers))
     pick = Picker(seed, "training")
     optimizer, named = _optimizer(pick)
     clients, examples, batch = _sizes(pick, 6 * draft.products, small)
@@ -78,7 +78,7 @@ class Picker:
         return options[int(streams.integers(next(self._keys), len(options), 1))]
 
 
-class Draft:
+class NetworkDraft:
     """A network that grows layer by layer. As in most networks, its hidden layers are alike.
 
     Args:
@@ -89,12 +89,12 @@ class Draft:
 
     def __init__(self, pick: Picker, shape: tuple[int, ...], small: bool) -> None:
         self.pick, self.shape, self.small = pick, shape, small
-        self.layers: list[Layer] = []
+        self.layers: list[LayerSpec] = []
         self.products = 0
         """Multiplications by weights for one example."""
-        leaky = Layer("leaky", (pick(0.01, 0.1, 0.2),))
+        leaky = LayerSpec("leaky", (pick(0.01, 0.1, 0.2),))
         self.activation = pick(
-            *map(Layer, ("relu", "relu", "relu", "relu", "relu_", "tanh", "sigmoid", "gelu")), leaky
+            *map(LayerSpec, ("relu", "relu", "relu", "relu", "relu_", "tanh", "sigmoid", "gelu")), leaky
         )
         self.norm = pick("", "", "", "", "", "batch", "group", "layer")
         self.dropout = pick(0.0, 0.0, 0.0, 0.0, 0.1, 0.2, 0.25, 0.5)
@@ -104,7 +104,7 @@ class Draft:
 
     def add(self, kind: str, *arguments: Any) -> None:
         """Append a layer."""
-        self.layers.append(Layer(kind, arguments))
+        self.layers.append(LayerSpec(kind, arguments))
 
     def convolutions(self) -> None:
         """Append one to three convolutions, each with its normalisation, activation, pooling and dropout."""
@@ -117,7 +117,7 @@ class Draft:
         padding, shrinks = pick(0, 0, 1, kernel // 2), pick(*["maxpool"] * 5, "avgpool", "avgpool", "stride")
         window = pick(*[(2,)] * 7, (3, 2))
         first_keeps_size, pools_first = pick(False, False, False, True), pick(False, False, True)
-        dropout = Layer(pick("dropout2d", "dropout2d", "dropout"), (self.dropout,))
+        dropout = LayerSpec(pick("dropout2d", "dropout2d", "dropout"), (self.dropout,))
         dropout_at, drops_in = pick(0, 1, 2), pick((), widths[-1:], widths)
         for i, channels in enumerate(widths):
             inputs, size = self.shape[0], self.shape[-1]
@@ -136,7 +136,7 @@ class Draft:
                 )
             after = [self.activation]
             if how.endswith("pool") and size >= window[0]:
-                after.insert(0 if pools_first else 1, Layer(how, window))
+                after.insert(0 if pools_first else 1, LayerSpec(how, window))
                 size = (size - window[0]) // 2 + 1
             if self.dropout and channels in drops_in:
                 after.insert(dropout_at, dropout)
@@ -147,7 +147,7 @@ class Draft:
         """Flatten images, and append this many hidden layers."""
         pick, width = self.pick, math.prod(self.shape)
         if len(self.shape) > 1:
-            self.layers.append(pick(Layer("flatten"), Layer("view", (width,))))
+            self.layers.append(pick(LayerSpec("flatten"), LayerSpec("view", (width,))))
             self.shape = (width,)
         usual = (
             (6, 10, 16, 20) if self.small else (32, 50, 64, 84, 100, 120, 128, 128, 200, 200, 256, 256, 512)
@@ -166,7 +166,7 @@ class Draft:
                 self.add(f"{self.norm}norm", units)
             after = [self.activation]
             if self.dropout:
-                after.insert(0 if drops_first else 1, Layer("dropout", (self.dropout,)))
+                after.insert(0 if drops_first else 1, LayerSpec("dropout", (self.dropout,)))
             self.layers += after
 
     def make_graph(self, pick: Picker) -> None:
@@ -179,17 +179,17 @@ class Draft:
                 i for i, layer in enumerate(self.layers) if layer.kind in ("conv", "linear", *blocks.GRAPHS)
             ]
             for i in weighted[: pick(1, 2, len(weighted))]:
-                self.layers[i] = Layer(self.layers[i].kind, self.layers[i].arguments, frozen=True)
+                self.layers[i] = LayerSpec(self.layers[i].kind, self.layers[i].arguments, frozen=True)
 
     def block(self, pick: Picker, *kinds: str) -> None:
         """Add a block that keeps the shape, behind the last convolution or the last hidden layer."""
         width = self.shape[0]
         if self._maps and (width > 512 or pick(False, True, True)):
             position, channels, size = self._maps
-            self.layers.insert(position, Layer(pick(*kinds), (channels, 3)))
+            self.layers.insert(position, LayerSpec(pick(*kinds), (channels, 3)))
             self.products += (3 * channels * size) ** 2
         else:
-            self.layers.append(Layer(pick(*kinds), (width,)))
+            self.layers.append(LayerSpec(pick(*kinds), (width,)))
             self.products += width**2
 
     def output(self, classes: int) -> None:
@@ -204,8 +204,8 @@ class Draft:
         self.shape = (units,)
 
 
-def _written(pick: Picker, layers: tuple[Layer, ...]) -> tuple[Callable[[], nn.Module], str]:
-    """Return what creates the network, and the name of the way in which it is written."""
+def _draw_style(pick: Picker, layers: tuple[LayerSpec, ...]) -> tuple[Callable[[], nn.Module], str]:
+    """Draw how the network is written: as Sequential or with a forward. Return its factory and the style's name."""
     if pick(True, False):
         return partial(sequential, layers), "Sequential"
     functions = tuple(kind for kind in FUNCTIONS if kind in ("flatten", "view") or pick(True, True, False))

@@ -21,7 +21,7 @@ from torch.profiler import ProfilerActivity, profile
 
 from raysim.bench.measuring import Row, Stopwatch, run_python
 from raysim.bench.networks import NETWORKS
-from raysim.bench.reference import Loop, Stacked
+from raysim.bench.reference import ReferenceLoop, ReferenceStack
 from raysim.bench.workloads import WORKLOADS, Workload, simulation
 from raysim.core.gpu_arithmetic import Arithmetic, gpu_arithmetic
 from raysim.core.machine.cores import cores
@@ -61,7 +61,7 @@ def workload(name: str) -> Workload:
 # ---- measurements, in the process of a part ------------------------------------------------------------------
 
 
-def rate_by_hand(kind: type[Loop], w: Workload) -> Row:
+def rate_by_hand(kind: type[ReferenceLoop], w: Workload) -> Row:
     """Measure a loop by hand, in float32 as raysim."""
     with gpu_arithmetic(torch.device(DEVICE), Arithmetic(deterministic=False)):
         loop = kind(w, DEVICE)
@@ -115,7 +115,7 @@ def wait() -> None:
         torch.cuda.synchronize()
 
 
-def profiled(w: Workload) -> Row:
+def profile_rounds(w: Workload) -> Row:
     """Return where a round's time goes: launches, waits and copies, and the operations that take longest."""
     activities = [ProfilerActivity.CPU, *([ProfilerActivity.CUDA] if CUDA else [])]
     profiler = profile(activities=activities)
@@ -173,9 +173,9 @@ def measurements(part: str) -> dict[str, Callable[[], Row]]:
     w = workload(part)
     return {
         "raysim": lambda: rate(w),
-        "loop by hand": lambda: rate_by_hand(Loop, w),
-        "stacked by hand": lambda: rate_by_hand(Stacked, w),
-        "a round of raysim": lambda: profiled(w),
+        "loop by hand": lambda: rate_by_hand(ReferenceLoop, w),
+        "stacked by hand": lambda: rate_by_hand(ReferenceStack, w),
+        "a round of raysim": lambda: profile_rounds(w),
     }
 
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-from raysim.bench.measuring import HAS_COUNTERS, Memory, RoundTimer, Stopwatch, call_in_process
+from raysim.bench.measuring import HAS_COUNTERS, ProcessMemory, RoundTimer, Stopwatch, call_in_process
 from raysim.report.events import Event, Ready
 
 if TYPE_CHECKING:
@@ -172,7 +172,7 @@ def measure(name: str, way: str, rule: str, rounds: int, form: str, no_folder: b
     return by_raysim(simulation(CASES[name], rule, rounds, int(way), form), no_folder)
 
 
-def _line(name: str, way: str, found: dict[str, Any], peak: Memory) -> str:
+def _line(name: str, way: str, found: dict[str, Any], peak: ProcessMemory) -> str:
     who = {"hand": "loop by hand", "0": "raysim, in process"}.get(way, f"raysim, {way} actors")
     sizes = (f"{size / 1e9:.2f}" if size else "" for size in (peak.total, peak.ray, found.get("predicted")))
     seconds = statistics.median(found["seconds"][1:])  # the first round creates the state

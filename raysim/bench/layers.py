@@ -12,7 +12,7 @@ from torch.nn import functional as F
 from raysim.bench import blocks
 
 
-class Layer(NamedTuple):
+class LayerSpec(NamedTuple):
     """One layer.
 
     Args:
@@ -58,7 +58,7 @@ FUNCTIONS: dict[str, Callable[..., Tensor]] = {
 """What a ``forward`` may call instead of a module."""
 
 
-def sequential(layers: Sequence[Layer]) -> nn.Module:
+def sequential(layers: Sequence[LayerSpec]) -> nn.Module:
     """Return the layers as ``nn.Sequential``."""
     return nn.Sequential(*(layer.module() for layer in layers))
 
@@ -72,7 +72,7 @@ class OwnForward(nn.Module):
         by_kind: registers the modules kind by kind, not in the order of use.
     """
 
-    def __init__(self, layers: Sequence[Layer], functions: Sequence[str], by_kind: bool) -> None:
+    def __init__(self, layers: Sequence[LayerSpec], functions: Sequence[str], by_kind: bool) -> None:
         super().__init__()
         self.calls = [(f"{layer.kind}{i}", layer) for i, layer in enumerate(layers)]
         self.functions = tuple(functions)

@@ -51,8 +51,8 @@ def examples(steps: int) -> tuple[Tensor, Tensor]:
     return x_N, torch.arange(len(x_N)) % CLASSES
 
 
-class ByHand:
-    """One of ``METHODS`` with its default settings, for clients that take so many steps."""
+class MethodLoop:
+    """A plain PyTorch loop for one of ``METHODS`` with default settings and a given number of local steps."""
 
     def __init__(self, method: str, steps: int) -> None:
         x_N, y_N = examples(steps)
@@ -106,7 +106,7 @@ def _class_means(body: Callable[[Tensor], Tensor], x_n: Tensor, y_n: Tensor) -> 
 
 
 def simulation(method: str, steps: int, rounds: int) -> Simulation:
-    """Return the experiment that ``ByHand`` computes."""
+    """Return the experiment that ``MethodLoop`` computes."""
     x_N, y_N = examples(steps)
     return Simulation(
         data=Arrays(x_N.numpy(), y_N.numpy(), x_N[:BATCH].numpy(), y_N[:BATCH].numpy()),
@@ -120,14 +120,14 @@ def simulation(method: str, steps: int, rounds: int) -> Simulation:
     )
 
 
-_loop: ByHand
+_loop: MethodLoop
 """The loop by hand, in its process."""
 
 
 def _start(method: str, steps: int) -> None:
     global _loop
     torch.set_num_threads(1)
-    _loop = ByHand(method, steps)
+    _loop = MethodLoop(method, steps)
 
 
 def _round() -> float:

@@ -102,7 +102,7 @@ class RoundTimer:
 # ---- memory ----------------------------------------------------------------------------------------------------
 
 
-class Memory(NamedTuple):
+class ProcessMemory(NamedTuple):
     """Bytes of a process and its descendants.
 
     Args:
@@ -114,12 +114,12 @@ class Memory(NamedTuple):
     ray: int = 0
 
 
-def memory() -> Memory:
+def memory() -> ProcessMemory:
     """Return the memory of this process and its descendants (Linux; elsewhere 0)."""
     return next(_samples(os.getpid()))
 
 
-def _samples(root: int) -> Iterator[Memory]:
+def _samples(root: int) -> Iterator[ProcessMemory]:
     """Yield the memory of a process whenever asked. The slow search for descendants serves many samples."""
     while True:
         pids = _with_descendants(root)
@@ -149,7 +149,7 @@ def _shared_files(pid: int) -> Iterator[Path]:
                     yield file
 
 
-def _memory(pids: list[int], files: list[Path]) -> Memory:
+def _memory(pids: list[int], files: list[Path]) -> ProcessMemory:
     private = of_ray = mapped = 0
     for pid in pids:
         with contextlib.suppress(OSError, IndexError):  # it has ended
@@ -165,7 +165,7 @@ def _memory(pids: list[int], files: list[Path]) -> Memory:
         with contextlib.suppress(OSError):
             found = file.stat()
             shared[found.st_dev, found.st_ino] = 512 * found.st_blocks
-    return Memory(private + mapped + sum(shared.values()), of_ray)
+    return ProcessMemory(private + mapped + sum(shared.values()), of_ray)
 
 
 def _counter(status: bytes, name: bytes) -> int:
@@ -193,7 +193,7 @@ class Measurement:
     errors: str = ""
     exit_code: int | None = None
     seconds: float = 0.0
-    peak: Memory = field(default_factory=Memory)
+    peak: ProcessMemory = field(default_factory=ProcessMemory)
 
     def rows(self) -> list[Row]:
         """Return all results, also those before a failure."""
@@ -246,7 +246,7 @@ def run_python(
         ) as process,
     ):
         try:
-            samples = _samples(process.pid) if with_memory else itertools.repeat(Memory())
+            samples = _samples(process.pid) if with_memory else itertools.repeat(ProcessMemory())
             _follow(process.pid, Path(output.name), samples, limit, measured)
         finally:
             process.returncode = measured.exit_code
@@ -257,10 +257,12 @@ def run_python(
     return measured
 
 
-def _follow(pid: int, output: Path, samples: Iterator[Memory], limit: float, measured: Measurement) -> None:
+def _follow(
+    pid: int, output: Path, samples: Iterator[ProcessMemory], limit: float, measured: Measurement
+) -> None:
     """Fill in a measurement until its process ends or its time is over."""
     stopwatch = Stopwatch()
-    peak = Memory()
+    peak = ProcessMemory()
     unfinished = b""
     with output.open("rb") as printed:
         while measured.exit_code is None and stopwatch.seconds() < limit:
@@ -275,10 +277,10 @@ def _follow(pid: int, output: Path, samples: Iterator[Memory], limit: float, mea
             if ended:
                 measured.exit_code = os.waitstatus_to_exitcode(status)
                 if not HAS_COUNTERS:
-                    measured.peak = Memory(usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024))
+                    measured.peak = ProcessMemory(usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024))
 
 
-def call_in_process(module: str, function: str, *arguments: str | int) -> tuple[Row, Memory]:
+def call_in_process(module: str, function: str, *arguments: str | int) -> tuple[Row, ProcessMemory]:
     """Call a function in a new process with one thread; return its result and the peak memory.
 
     Raises:

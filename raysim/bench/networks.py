@@ -109,7 +109,7 @@ class ViT(nn.Module):
         return self.head(self.encoder(x).mean(1))
 
 
-class Characters(nn.Module):
+class CharRNN(nn.Module):
     """A recurrent network that predicts the next character at every position."""
 
     def __init__(self, kind: type[nn.LSTM] | type[nn.GRU], hidden: int, layers: int) -> None:
@@ -138,7 +138,7 @@ class TextCNN(nn.Module):
         return self.head(torch.cat([F.relu(layer(x)).amax(-1) for layer in self.convolutions], 1))
 
 
-class Tabular(nn.Module):
+class EmbeddingMLP(nn.Module):
     """Embeddings of 26 columns, 100 categories each, in one table, and a perceptron."""
 
     def __init__(self, width: int = 16) -> None:
@@ -169,7 +169,7 @@ class Adapted(nn.Linear):
         return super().forward(input) + 2 * self.b(self.a(input))
 
 
-class Block(nn.Module):
+class GPTBlock(nn.Module):
     """A block of GPT-2 with adapters on queries, keys and values."""
 
     def __init__(self, width: int, heads: int) -> None:
@@ -195,7 +195,7 @@ class GPT(nn.Module):
     def __init__(self, tokens: int = 1000, width: int = 192, layers: int = 4, heads: int = 6) -> None:
         super().__init__()
         self.tokens, self.positions = nn.Embedding(tokens, width), nn.Embedding(64, width)
-        self.blocks = nn.Sequential(*(Block(width, heads) for _ in range(layers)))
+        self.blocks = nn.Sequential(*(GPTBlock(width, heads) for _ in range(layers)))
         self.norm, self.head = nn.LayerNorm(width), nn.Linear(width, tokens, bias=False)
         for name, p in self.named_parameters():
             p.requires_grad_(".a." in name or ".b." in name)
@@ -290,10 +290,10 @@ NETWORKS = {
     "resnet18-batch": Workload(lambda: resnet18(nn.BatchNorm2d), CIFAR, 2, 10, 10, 2, 5),
     "resnet18-group": Workload(lambda: resnet18(groups), CIFAR, 2, 10, 10, 2, 5),
     "vit": Workload(ViT, CIFAR, 8, 40, 20, 8, 7),
-    "lstm": TEXT(lambda: Characters(nn.LSTM, 256, 2), (80,), 4, 20, 10, 4, 7),
-    "gru": TEXT(lambda: Characters(nn.GRU, 128, 1), (80,), 16, 20, 10, 16, 7),
+    "lstm": TEXT(lambda: CharRNN(nn.LSTM, 256, 2), (80,), 4, 20, 10, 4, 7),
+    "gru": TEXT(lambda: CharRNN(nn.GRU, 128, 1), (80,), 16, 20, 10, 16, 7),
     "text-cnn": Workload(TextCNN, (60,), 16, 40, 20, 16, 7, tokens=5000),
-    "tabular": Workload(Tabular, (26,), 40, 100, 20, 40, 9, tokens=100, classes=2),
+    "tabular": Workload(EmbeddingMLP, (26,), 40, 100, 20, 40, 9, tokens=100, classes=2),
     "gpt-lora": Workload(GPT, (64,), 4, 16, 8, 4, 7, tokens=1000, classes=1000, sequence=True),
     "logistic": Workload(lambda: nn.Linear(10_000, 10), (10_000,), 40, 40, 20, 40, 9, filled=0.01),
     "mlp-200": Workload(perceptron, MNIST, 40, 60, 20, 40, 9),

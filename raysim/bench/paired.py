@@ -17,7 +17,7 @@ import torch
 
 from raysim.bench.measuring import RoundTimer, reference_process, seconds_of
 from raysim.bench.networks import NETWORKS
-from raysim.bench.reference import Loop
+from raysim.bench.reference import ReferenceLoop
 from raysim.bench.workloads import WORKLOADS, Workload, simulation
 from raysim.engine.machine.allocator import reusing_memory
 from raysim.engine.machine.threads import threads
@@ -29,7 +29,7 @@ WARM = 2
 TURN = 1_000
 """Client updates that a workload makes at least before the other has its turn."""
 
-_loop: Loop
+_loop: ReferenceLoop
 """The loop by hand, in its process."""
 
 
@@ -110,7 +110,7 @@ def _start(workload: Callable[[], Workload]) -> np.ndarray:
     """Set up the loop, and return its initial parameters."""
     global _loop
     torch.set_num_threads(1)
-    _loop = Loop(workload())
+    _loop = ReferenceLoop(workload())
     return _parameters()
 
 

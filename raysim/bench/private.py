@@ -43,7 +43,7 @@ def tabular() -> nn.Module:
     return nn.Sequential(nn.Linear(30, 32), nn.ReLU(), nn.Linear(32, 10))
 
 
-def strided() -> nn.Module:
+def strided_cnn() -> nn.Module:
     """Return a small network with two strided convolutions, as is usual for private training on MNIST."""
     first = nn.Conv2d(1, 16, 8, 2, padding=3)
     second = nn.Conv2d(16, 32, 4, 2)
@@ -59,7 +59,7 @@ def embedding() -> nn.Module:
 CASES: dict[str, tuple[Callable[[], nn.Module], tuple[int, ...]]] = {
     "MLP 30-32-10": (tabular, (30,)),
     "MLP 784-64-10": (perceptron, (784,)),
-    "CNN, strided": (strided, (1, 28, 28)),
+    "CNN, strided": (strided_cnn, (1, 28, 28)),
     "CNN, 5 x 5": (convolutional, (1, 28, 28)),
     "embedding": (embedding, (32,)),
 }

@@ -20,7 +20,7 @@ from raysim.network import torch_generator
 from raysim.optimizers import SGD, Adam
 
 
-class Loop:
+class ReferenceLoop:
     """The loop, with one model object and an optimiser from ``torch.optim`` for each client.
 
     Args:
@@ -121,7 +121,7 @@ class Unrolled(nn.Module):
         return x, None
 
 
-class Stacked(Loop):
+class ReferenceStack(ReferenceLoop):
     """The same training with the whole cohort as one stack, as ``torch.func`` makes it easy to write.
 
     It trains with SGD only. Clients with momentum must all be in the cohort.
@@ -163,7 +163,7 @@ def zeros_like(tensors: list[Tensor]) -> list[Tensor]:
 
 def rate(w: Workload, rounds: int, warm: int = 1) -> float:
     """Return the loop's client updates per second."""
-    loop = Loop(w)
+    loop = ReferenceLoop(w)
     stopwatch = Stopwatch()
     for r in range(warm + rounds):
         if r == warm:

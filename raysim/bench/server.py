@@ -51,7 +51,7 @@ def llama(vocabulary: int = 19_200, width: int = 512, hidden: int = 1408, depth:
     return Shapes({"embedding": Size([vocabulary, width]), **blocks, "norm": Size([width])}, matrices)
 
 
-def timed(optimizer: Optimizer, shapes: Shapes, steppers: list[Stepper], steps: int) -> list[float]:
+def time_steppers(optimizer: Optimizer, shapes: Shapes, steppers: list[Stepper], steps: int) -> list[float]:
     """Return the median seconds of a step for each stepper. They take turns, and must give the same bits."""
     optimizer = with_layers(optimizer, shapes)
     size = sum(shape.numel() for shape in shapes.values())
@@ -122,7 +122,7 @@ def print_times() -> None:
     vectors.reuse(True)
     with threads(1), reusing_memory():
         for name, optimizer in OPTIMIZERS.items():
-            seconds = timed(optimizer, llama(), steppers, STEPS[name])
+            seconds = time_steppers(optimizer, llama(), steppers, STEPS[name])
             sys.stdout.write(f"| {name} | {' | '.join(f'{taken:.2f} s' for taken in seconds)} |\n")
 
 

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from raysim.bench import paired
-from raysim.bench.drawn import drawn
+from raysim.bench.drawn import draw_workload
 from raysim.bench.measuring import ONE_THREAD, run_python
 from raysim.bench.networks import NETWORKS
 from raysim.bench.workloads import WORKLOADS, Workload
@@ -89,8 +89,8 @@ def networks(names: list[str], tell: Tell) -> Iterator[dict[str, Any]]:
 def drawn_networks(
     seeds: list[int], tell: Tell, form: str = "auto", unusual: bool = False, graph: bool = False
 ) -> Iterator[dict[str, Any]]:
-    """Measure drawn networks beside the hand-written loop, in this process; see ``drawn`` for the options."""
-    workloads = [partial(drawn, seed, unusual=unusual, graph=graph) for seed in seeds]
+    """Measure drawn networks beside the hand-written loop, in this process; see ``draw_workload`` for the options."""
+    workloads = [partial(draw_workload, seed, unusual=unusual, graph=graph) for seed in seeds]
     for found, seed, workload in zip(paired.pairs(workloads, form), seeds, workloads, strict=True):
         row = {**found, "seed": seed, "description": workload().description}
         tell(f"seed {seed}: {row['ratio']:.2f} times the loop by hand, as {row['form']}")
@@ -160,13 +160,13 @@ def _number(row: dict[str, Any], key: str, form: str) -> str:
     return format(row[key], form) if row.get(key) else ""
 
 
-def known(names: list[str]) -> list[str]:
+def workload_names(names: list[str]) -> list[str]:
     """Return the given workloads, or all if there are none.
 
     Raises:
         ConfigError: there is no workload of that name.
     """
-    return _known(names, WORKLOADS)
+    return _require_known(names, WORKLOADS)
 
 
 def known_networks(names: list[str]) -> list[str]:
@@ -175,7 +175,7 @@ def known_networks(names: list[str]) -> list[str]:
     Raises:
         ConfigError: there is no network of that name.
     """
-    _known(names, {**NETWORKS, **WORKLOADS})
+    _require_known(names, {**NETWORKS, **WORKLOADS})
     return names or list(NETWORKS)
 
 
@@ -197,7 +197,7 @@ def known_seeds(words: list[str]) -> list[int]:
     return seeds
 
 
-def _known(names: list[str], among: Mapping[str, Workload]) -> list[str]:
+def _require_known(names: list[str], among: Mapping[str, Workload]) -> list[str]:
     wrong = [n for n in names if n not in among]
     if wrong:
         raise ConfigError(f"There is no workload {wrong[0]!r}. Known: {', '.join(among)}.")

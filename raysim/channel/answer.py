@@ -20,17 +20,26 @@ import torch
 from torch import Tensor
 
 from raysim.channel.encoding import FLOAT
-from raysim.channel.exchange import Exchange, Partial, Reduce, Tree, added, joined_reports, name_of, parts_of
+from raysim.channel.exchange import (
+    Exchange,
+    Partial,
+    Reduce,
+    Tree,
+    add_sums,
+    joined_reports,
+    name_of,
+    parts_of,
+)
 from raysim.channel.recorded import record, recorded_sum
 from raysim.channel.sending import send
-from raysim.channel.watched import READ_AT_CLIENT, watched
+from raysim.channel.watched import READ_AT_CLIENT, watch_reads
 from raysim.core.gpu_arithmetic import gpu_arithmetic
 from raysim.core.plugin import ConfigError
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
 from raysim.engine.host import ClientError, Host
 from raysim.engine.machine import global_generators
-from raysim.engine.machine.alignment import aligned
+from raysim.engine.machine.alignment import align_tensor
 from raysim.engine.machine.stack_sizes import stack_size
 from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import RoundPlan
@@ -59,7 +68,7 @@ class BlockResult(NamedTuple):
     work: Work
 
 
-def reduced(parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
+def reduce_block(parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
     """Return the weighted sums of a block's rows, or copies of them: the next block overwrites the rows."""
     if reduce == "rows":
         return tuple(part.clone() if cohort.device.type == "cpu" else part.cpu() for part in parts)
@@ -82,7 +91,7 @@ def _by_group(parts: Parts, cohort: Cohort, group_C: np.ndarray) -> Parts:
 
 
 def run_block(
-    cohort: Cohort, exchange: Exchange, reduce: Callable[[Parts, Cohort, Reduce], Parts] = reduced
+    cohort: Cohort, exchange: Exchange, reduce: Callable[[Parts, Cohort, Reduce], Parts] = reduce_block
 ) -> BlockResult:
     """Run an exchange for one block of clients: compute, transform, record, deliver, reduce, commit.
 
@@ -137,10 +146,10 @@ def _with_watched_function(exchange: Exchange, cohort: Cohort) -> Exchange:
         return getattr(cohort, name)
 
     @functools.wraps(function)
-    def watching(_: Cohort, *shared: Any, **options: Any) -> Any:
-        return function(watched(cohort, read), *shared, **options)
+    def call_watched(_: Cohort, *shared: Any, **options: Any) -> Any:
+        return function(watch_reads(cohort, read), *shared, **options)
 
-    return replace(exchange, function=watching)
+    return replace(exchange, function=call_watched)
 
 
 def _weights(cohort: Cohort, reduce: Reduce) -> Tensor:
@@ -207,7 +216,7 @@ def answer(host: Host, exchange: Exchange) -> Partial:
     code = (exchange.function, exchange.shared, [stage.transform for stage in exchange.uplink])
     # Users' code must draw the same numbers on any host.
     needs_seed = host.own_code or global_generators.has_own_code(code)
-    kind = kind_of(exchange)
+    kind = memory_key(exchange)
     sums = _Sums(exchange)
 
     def compute(begin: int, end: int) -> BlockResult:
@@ -216,14 +225,14 @@ def answer(host: Host, exchange: Exchange) -> Partial:
             host, plan, begin, end, request.measure, request.statistics_S, exchange=request.number
         )
         if not needs_seed:
-            return _explained(cohort, request)
+            return _run_or_explain(cohort, request)
         round = plan.round if plan.tasks.round_C is None else int(plan.tasks.round_C[begin])
         global_generators.seed(host.seed, round, "block", *cohort.ids_C[:1].tolist(), request.number)
-        return _explained(cohort, request)
+        return _run_or_explain(cohort, request)
 
     def trial(few: RoundPlan) -> ClientState:
         cohort = Cohort(host, few, 0, len(few.ids_C), True, request.statistics_S)
-        _explained(cohort, request)
+        _run_or_explain(cohort, request)
         return cohort.state
 
     with gpu_arithmetic(host.device, host.arithmetic):
@@ -237,7 +246,7 @@ def answer(host: Host, exchange: Exchange) -> Partial:
                 stacks = (host.stacks.over(kind, a, b, compute, max_clients) for a, b in pieces)
                 sums.add(block, itertools.chain.from_iterable(stacks))
         partial = sums.partial(keeps=bool(host.rows.tensors))
-        return _held(host, partial, exchange.hold.ticket) if exchange.hold else partial
+        return _hold_sums(host, partial, exchange.hold.ticket) if exchange.hold else partial
 
 
 def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, int]]:
@@ -251,15 +260,15 @@ def _same_attacks(exchange: Exchange, begin: int, end: int) -> list[tuple[int, i
     return list(itertools.pairwise([begin, *cuts.tolist(), end]))
 
 
-def _held(host: Host, partial: Partial, ticket: int) -> Partial:
-    """Keep the sums of an answer on the host, and return it with a bound on them in their place."""
+def _hold_sums(host: Host, partial: Partial, ticket: int) -> Partial:
+    """Keep an answer's sums on the host. Return the answer with only a bound on their magnitude."""
     host.held[ticket] = partial.nodes
     extremes = [extreme for parts in partial.nodes.values() for part in parts for extreme in part.aminmax()]
     return replace(partial, nodes={}, bound=torch.stack(extremes).abs().sum().item())
 
 
-def kind_of(exchange: Exchange) -> Hashable:
-    """Return what tells exchanges apart that may take different amounts of memory."""
+def memory_key(exchange: Exchange) -> Hashable:
+    """Return a key that tells apart exchanges that may need different amounts of memory."""
     functions = (getattr(f, "func", f) for f in (exchange.function, *exchange.shared) if callable(f))
     names = (getattr(f, "__qualname__", type(f).__qualname__) for f in functions)
     return (*names, bool(exchange.uplink), bool(exchange.record))
@@ -271,7 +280,7 @@ def on_device(value: Any, device: torch.device) -> Any:
         return value  # its copy will be aligned
     if isinstance(value, Table):
         return replace(value, rows_GP=on_device(value.rows_GP, device))
-    return aligned(value.to(device)) if isinstance(value, Tensor) else value
+    return align_tensor(value.to(device)) if isinstance(value, Tensor) else value
 
 
 class _Sums:
@@ -291,16 +300,16 @@ class _Sums:
 
     def add(self, block: int, stacks: Iterator[BlockResult]) -> None:
         """Add a block, from the results of its stacks."""
-        parts = map(self._noted, stacks)
+        parts = map(self._record_result, stacks)
         if self._reduce == "rows":
             self._partial.rows += parts
             return
-        total = functools.reduce(added, parts)
+        total = functools.reduce(add_sums, parts)
         if self._reduce != "none":
             self._tree.add((0, block), total)
 
-    def _noted(self, result: BlockResult) -> Parts:
-        """Keep everything of a result but its parts, and return these."""
+    def _record_result(self, result: BlockResult) -> Parts:
+        """Record a block's reports, bits and work. Return its parts, which are not kept here."""
         self._reports.append(result.reports)
         if result.bits_C is not None:
             self._bits.append(result.bits_C)
@@ -334,7 +343,7 @@ def _as_array(parts: list[Tensor]) -> np.ndarray:
 # ---- failures --------------------------------------------------------------------------------------------------
 
 
-def _explained(cohort: Cohort, exchange: Exchange) -> BlockResult:
+def _run_or_explain(cohort: Cohort, exchange: Exchange) -> BlockResult:
     """Return the result of ``run_block``, or explain its error. If memory ran out, the caller tries fewer clients.
 
     Raises:

@@ -118,7 +118,7 @@ class Arrivals(Ledger):
         if self.number == 1:
             return [self.sum(weight_C)]
         rows: dict[int, Tensor] = {}
-        for clients, starts, order_C in self._exchanged():
+        for clients, starts, order_C in self._each_exchange():
             rows |= zip(order_C.tolist(), clients.rows(self._work, starts), strict=True)
         return [rows[c] * weight for c, weight in enumerate(weight_C.tolist())]
 
@@ -127,13 +127,13 @@ class Arrivals(Ledger):
     def _trained_together(self, weight_C: np.ndarray) -> Tensor:
         """Return the weighted sum over all exchanges."""
         total_P = None
-        for clients, starts, order_C in self._exchanged():
+        for clients, starts, order_C in self._each_exchange():
             sum_P = clients.weighted(self._work, starts, weight_C=weight_C[order_C])
             total_P = sum_P if total_P is None else total_P + sum_P
         assert total_P is not None
         return total_P
 
-    def _exchanged(self) -> Iterator[tuple[Clients, Table, np.ndarray]]:
+    def _each_exchange(self) -> Iterator[tuple[Clients, Table, np.ndarray]]:
         """Yield clients for an exchange, their models and their positions in this round; then count the exchange.
 
         There are several if a client finished more than once.
@@ -176,7 +176,7 @@ class Arrivals(Ledger):
     def _train_all(self) -> None:
         """Train all clients that will arrive and have not been trained yet, and keep their rows and reports."""
         tasks = self.flight.tasks
-        place_C = np.array([place for place in self.flight.succeeding if place not in self._rows])
+        place_C = np.array([place for place in self.flight.sure_slots if place not in self._rows])
         place_C = place_C[np.argsort(tasks[place_C, CLIENT])]
         ids_C = tasks[place_C, CLIENT]
         clients, starts = self._handle(ClientTasks(ids_C, tasks[place_C, VERSION], tasks[place_C, ROUND]))

@@ -34,7 +34,7 @@ from raysim.channel.at_server.held_sums import HeldSums
 from raysim.channel.at_server.message_names import MessageNames
 from raysim.channel.at_server.ring_sums import Encoded, round_again
 from raysim.channel.at_server.server_model import ServerModel
-from raysim.channel.at_server.server_side import NO_ROOM, Progress, ServerSide
+from raysim.channel.at_server.server_side import NO_ROOM, ServerSide, ServerWork
 from raysim.channel.at_server.server_statistics import ServerStatistics
 from raysim.channel.at_server.uplink import Uplink
 from raysim.channel.channel import Channel
@@ -44,7 +44,7 @@ from raysim.channel.groups import Groups
 from raysim.channel.ledger import Ledger, sent_bits
 from raysim.channel.named_shapes import NamedShapes
 from raysim.channel.over_senders import OverSenders
-from raysim.channel.recorded import COMPARED, compared
+from raysim.channel.recorded import COMPARED, compare_with_step
 from raysim.channel.sending import honest_rows
 from raysim.channel.transforms import Compressor, for_sums
 from raysim.channel.uncounted import timed_work, warn_of_free_tensors
@@ -125,7 +125,7 @@ class Clients(Ledger):
         self.held_sums: HeldSums | None = None
         self.model: tuple[nn.Module, NetworkFunction, Layout] | None = None
         self.dataset: Dataset | None = None
-        self._progress = Progress(channel.seed, plan.round)
+        self._progress = ServerWork(channel.seed, plan.round)
         self.initial_models: Callable[[int], Tensor] | None = None
         self._names = MessageNames()
         self._downlink = (KindDownlink if channel.kinds else Downlink)(channel, plan, self.total, state)
@@ -166,7 +166,7 @@ class Clients(Ledger):
             self.looks.append((exchange.function, exchange.measure))
         if not exchange.measure:
             self._exchanges += 1
-            work = self._checked(exchange, answer)
+            work = self._check_work(exchange, answer)
             self._continue_reports(answer)
             self.count([answer], sends and not self._on_ring)  # reports, work, and bits to the server
             sent: float | np.ndarray | Collective | None = None
@@ -177,10 +177,12 @@ class Clients(Ledger):
             elif sends:
                 sent = sent_bits(answer)
             if self.clock:
-                self.clock.exchange(self.received - before, work, sent, self._drawn(answer), exchange.wait)
+                self.clock.exchange(
+                    self.received - before, work, sent, self._training_counts(answer), exchange.wait
+                )
         return [answer]
 
-    def _checked(self, exchange: Exchange, answer: Partial) -> Work:
+    def _check_work(self, exchange: Exchange, answer: Partial) -> Work:
         """Return the work for the clock, and warn of work and traffic that are not counted."""
         if self.round.bit_count() <= 1:  # ever more rarely, since small rounds take only microseconds
             warn_of_free_tensors(exchange, self._downlink.values_sent, self._P)
@@ -202,15 +204,15 @@ class Clients(Ledger):
     def _collective(self, answer: Partial, exchange: Exchange) -> Collective:
         """Return how rows travel without a server. Only dense rows can be added on their way."""
         bits_C = np.broadcast_to(sent_bits(answer), self.number)
-        encoded = self._encoded(exchange)
+        encoded = self._message_encoding(exchange)
         plain = (bits_C == FLOAT * answer.width).all()
         quantised = encoded is not None and encoded.compressor.dense
         if exchange.reduce != "rows" and (plain or quantised):
             return all_reduce(float(bits_C.max()), self.number)
         return all_gather(bits_C, self.ids)
 
-    def _encoded(self, exchange: Exchange) -> Encoded | None:
-        """Return how the messages are written: by the last compressor that they pass."""
+    def _message_encoding(self, exchange: Exchange) -> Encoded | None:
+        """Return the encoding of the clients' messages, which is that of the last compressor they pass."""
         channel = self._channel
         for stage in reversed(exchange.uplink):
             if isinstance(stage.transform, Compressor):
@@ -220,7 +222,7 @@ class Clients(Ledger):
 
     def _round_sums(self, answer: Partial, exchange: Exchange) -> None:
         """Round the sums of an all-reduce to the format in which they travel back."""
-        encoded = self._encoded(exchange)
+        encoded = self._message_encoding(exchange)
         if encoded is None or exchange.reduce == "rows" or not encoded.compressor.dense:
             return
         compressor = for_sums(encoded.compressor)
@@ -239,7 +241,7 @@ class Clients(Ledger):
         self._bits_mixed += bits
         return collective
 
-    def _drawn(self, answer: Partial) -> tuple[np.ndarray, np.ndarray] | None:
+    def _training_counts(self, answer: Partial) -> tuple[np.ndarray, np.ndarray] | None:
         """Return the steps and examples that a training function drew, unless the round was planned by others."""
         if self.late is not None or EXAMPLES not in answer.reports:
             return None
@@ -349,8 +351,8 @@ class Clients(Ledger):
         module, network, layout = self.model
         x_P = x_P.cpu()
         if isinstance(layout, PersonalLayers):
-            own_K = self.mean(own_layers, uniform=True, measure=True)
-            x_P = layout.joined(x_P, own_K[None])[0]
+            own_K = self.mean(personal_parameters, uniform=True, measure=True)
+            x_P = layout.join_rows(x_P, own_K[None])[0]
         return separate_module(Modules(module, network), x_P)
 
     @property
@@ -488,7 +490,7 @@ class Clients(Ledger):
         plan = replace(self.plan, weight_C=weight_C)
         request = Exchange(function, shared, plan, "mean", measure, wait=wait, encoded=encoded)
         total = self.exchange(request, compressor)[0].parts
-        return _unwrap(total if measure else self._uplink.received(total, weight_C, uniform))
+        return _unwrap(total if measure else self._uplink.receive_sums(total, weight_C, uniform))
 
     def sum(
         self,
@@ -499,7 +501,7 @@ class Clients(Ledger):
     ) -> Any:
         """Plain sum over the cohort of the rows that ``function`` returns; arguments as for ``mean``."""
         total = self.exchange(Exchange(function, shared, self.plan, "sum", measure), compressor)[0].parts
-        return _unwrap(total if measure else self._uplink.received(total, np.ones(1), True))
+        return _unwrap(total if measure else self._uplink.receive_sums(total, np.ones(1), True))
 
     def rows(
         self,
@@ -576,7 +578,7 @@ class Clients(Ledger):
         width = sum(self.fleet.mix(name, mixing) for name in names)
         bits_C = np.full(self.number, 32 * width) if bits_C is None else bits_C
         if self.clock:
-            self.clock.mixed(mixing, bits_C)
+            self.clock.time_mixing(mixing, bits_C)
         bits = int(np.dot(mixing.messages(), bits_C))
         self.bits_C[np.argsort(self.ids)] += mixing.messages() * bits_C
         self.bits_up += bits
@@ -614,7 +616,7 @@ class Clients(Ledger):
         self.bits_up += 32 * rows_KP.numel()
         self.bits_C[np.isin(self.ids, ids)] += 32 * rows_KP.shape[1]
         if self.clock:
-            self.clock.fetched(ids, 32 * rows_KP.shape[1])
+            self.clock.time_fetch(ids, 32 * rows_KP.shape[1])
         return rows_KP
 
     def _check_kept(self, how: str) -> None:
@@ -665,7 +667,7 @@ class Clients(Ledger):
         if self.protects:
             self.ignore_diverged_clients()  # such a transform sends zeros for rows that are not finite
         if self.statistics:
-            server = self.statistics.settled(server)
+            server = self.statistics.update_server(server)
         return self.skipped(server)
 
     def skipped(self, server: Server) -> Server:
@@ -719,14 +721,16 @@ class Clients(Ledger):
         """
         if not self._rows_fit:
             warnings.warn(NO_COSINES, stacklevel=2)
-        reports = ask(self.fleet, Exchange(compared, (step_P,), self.plan, "none", measure=True)).reports
+        reports = ask(
+            self.fleet, Exchange(compare_with_step, (step_P,), self.plan, "none", measure=True)
+        ).reports
         return {name: reports[name] for name in COMPARED}
 
 
-def own_layers(cohort: Cohort) -> Tensor:
+def personal_parameters(cohort: Cohort) -> Tensor:
     """Return the parameters of the clients' personal layers, [C, K]. This is a client function."""
     assert isinstance(cohort.layout, PersonalLayers)
-    return cohort.layout.own(cohort.state)
+    return cohort.layout.personal_rows(cohort.state)
 
 
 def _as_rows(cohort: Cohort, score: Callable[..., Tensor], *shared: Any) -> Tensor:

@@ -18,7 +18,7 @@ from raysim.channel.at_server.ring_sums import Encoded
 from raysim.channel.transforms import Transform
 from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
-from raysim.engine.examples.measured_sets import TEST, Scores
+from raysim.engine.examples.measured_sets import TEST, EvalResults
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.rows.mixing import Mixing
 from raysim.engine.work import Work
@@ -79,7 +79,7 @@ class Exchange:
         record: what hosts keep of the rows for ``Simulation.record`` (see ``recorded.py``).
         sums: the function may be given the clients' weights, and then returns the sum of its rows.
         wait: see ``Clients.mean``.
-        group_N: each client's group, for a sum of each group (see ``added``); None for one sum.
+        group_N: each client's group, for a sum of each group (see ``add_sums``); None for one sum.
         hold: hosts keep their sums; None to send them.
         collect: the ticket of sums that hosts send instead of running the function. The plan must be theirs.
         kind: all clients compute with the network of this kind, or that of the ``SERVER``, and get the values as they
@@ -151,11 +151,11 @@ class Partial:
 
     @property
     def parts(self) -> tuple[Tensor, ...]:
-        """The sums or rows of a result that covers the whole cohort (see ``joined``)."""
+        """The sums or rows of a result that covers the whole cohort (see ``join_answers``)."""
         return self.rows[0] if self.rows else next(iter(self.nodes.values()), ())
 
 
-def added(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool = True) -> tuple[Tensor, ...]:
+def add_sums(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool = True) -> tuple[Tensor, ...]:
     """Return the sum of two sums, part by part; in the tensors of the first, if it may be overwritten.
 
     Sums by group have a row for only those groups that are in them. Their first part lists these groups, as integers in
@@ -165,7 +165,7 @@ def added(own: tuple[Tensor, ...], more: tuple[Tensor, ...], overwrite: bool = T
         add = Tensor.add_ if overwrite else vectors.add
         return tuple(add(a, b) for a, b in zip(own, more, strict=True))
     if torch.equal(own[0], more[0]):
-        return own[0].clone(), *added(own[1:], more[1:], overwrite)
+        return own[0].clone(), *add_sums(own[1:], more[1:], overwrite)
     group_K, place = torch.unique(torch.cat([own[0], more[0]]), return_inverse=True)
     own_at, more_at = place.split([len(own[0]), len(more[0])])
     own_at, more_at = own_at.to(own[1].device), more_at.to(own[1].device)
@@ -194,7 +194,7 @@ class Tree:
                 other = self.nodes.pop(sibling)
                 # The sum of two numbers is the same in either order.
                 own, more = (value, other) if sibling in self._borrowed else (other, value)
-                value, borrowed = added(own, more, not (borrowed and sibling in self._borrowed)), False
+                value, borrowed = add_sums(own, more, not (borrowed and sibling in self._borrowed)), False
             elif index & 1 or (index + 1) << level < self.leaves:
                 break  # the sibling is on another host, or has not arrived yet
             level, index = level + 1, index >> 1
@@ -202,8 +202,8 @@ class Tree:
         if borrowed:
             self._borrowed.add((level, index))
 
-    def owned(self) -> dict[Node, tuple[Tensor, ...]]:
-        """The nodes, with copies of those that are still borrowed."""
+    def unshared_nodes(self) -> dict[Node, tuple[Tensor, ...]]:
+        """Return the nodes' sums, with copies of those whose memory is still borrowed from the caller."""
         copies = lambda value: tuple(map(vectors.copy, value))
         return {node: copies(v) if node in self._borrowed else v for node, v in self.nodes.items()}
 
@@ -227,10 +227,10 @@ def sums_sent(blocks: int, senders: int) -> int:
 
 def ask(fleet: Fleet, exchange: Exchange) -> Partial:
     """Return the answer of the whole cohort to a request. Nothing is counted."""
-    return joined(fleet.exchange(exchange), exchange.plan.blocks)
+    return join_answers(fleet.exchange(exchange), exchange.plan.blocks)
 
 
-def joined(partials: list[Partial], blocks: int) -> Partial:
+def join_answers(partials: list[Partial], blocks: int) -> Partial:
     """Join the hosts' answers for a cohort of so many blocks into one, on the CPU."""
     first, tree = partials[0], Tree(blocks)
     for partial in partials:
@@ -239,7 +239,7 @@ def joined(partials: list[Partial], blocks: int) -> Partial:
     bits = [p.bits_C for p in partials if p.bits_C is not None]
     return Partial(
         nodes=tree.nodes,
-        rows=[gathered(partials)] if first.rows else [],
+        rows=[concat_rows(partials)] if first.rows else [],
         reports=joined_reports([p.reports for p in partials]),
         bits_C=np.concatenate(bits) if bits else None,
         width=first.width,
@@ -260,11 +260,11 @@ def joined_reports(parts: list[dict[str, np.ndarray]]) -> dict[str, np.ndarray]:
 
 
 def summed(partials: list[Partial], blocks: int) -> tuple[Tensor, ...]:
-    """The sum over all hosts. raysim uses ``joined``; this stays for rules that call ``Clients.exchange`` directly."""
-    return joined(partials, blocks).parts
+    """The sum over all hosts. raysim uses ``join_answers``; this is for rules that call ``Clients.exchange``."""
+    return join_answers(partials, blocks).parts
 
 
-def gathered(partials: list[Partial]) -> tuple[Tensor, ...]:
+def concat_rows(partials: list[Partial]) -> tuple[Tensor, ...]:
     """The rows of all clients, in the order of the plan."""
     columns = zip(*[block for p in partials for block in p.rows], strict=True)
     return tuple(torch.cat([torch.as_tensor(r).cpu() for r in column]) for column in columns)
@@ -299,7 +299,7 @@ class Fleet(Protocol):
         """Mean loss and accuracy on a set of examples (see ``measured_sets.py``), or those of one kind."""
         ...
 
-    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:
+    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
         """Score the model on each example of a set; with ``outputs``, return these too."""
         ...
 

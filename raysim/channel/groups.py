@@ -99,7 +99,7 @@ class Groups:
             largest_K1 = np.zeros((len(group_K), 1))
             np.maximum.at(largest_K1[:, 0], place_C, plan.weight_C)
             for mean_P, largest_1 in zip(mean_KP, largest_K1, strict=True):
-                mean_P.copy_(self._uplink.received((mean_P,), largest_1, uniform)[0])
+                mean_P.copy_(self._uplink.receive_sums((mean_P,), largest_1, uniform)[0])
         return GroupMeans(group_K, mean_KP, weight_K)
 
     def send_up(
@@ -109,12 +109,12 @@ class Groups:
         bits_K = np.full(len(group_K), float(FLOAT * rows_KP.shape[1]))
         if compressor is not None:
             trained = self._channel.P - self._channel.statistics
-            sent_KP, bits = self._compressed(rows_KP[:, :trained].contiguous(), group_K, compressor)
+            sent_KP, bits = self._compress_rows(rows_KP[:, :trained].contiguous(), group_K, compressor)
             rows_KP[:, :trained] = sent_KP
             bits_K += 0 if bits is None else np.asarray(bits) - FLOAT * trained
         self._count("top_bits_up", int(bits_K.sum()))
         if self._clock:
-            self._clock.to_top(group_K, link.sending(bits_K))
+            self._clock.to_top(group_K, link.upload_time(bits_K))
         return rows_KP
 
     def send_down(self, x_P: Tensor, link: Link, compressor: Compressor | None = None) -> Tensor:
@@ -131,13 +131,13 @@ class Groups:
         self._state |= {_DOWN + name: value for name, value in downlink.copies.items()}
         self._count("top_bits_down", downlink.bits)
         if self._clock:
-            self._clock.from_top(link.receiving(downlink.downloaded))
+            self._clock.from_top(link.download_time(downlink.downloaded))
         return received_P
 
     def _count(self, name: str, bits: int) -> None:
         self._state[name] = self._state.get(name, torch.tensor(0)) + bits
 
-    def _compressed(
+    def _compress_rows(
         self, rows_KP: Tensor, group_K: np.ndarray, compressor: Compressor
     ) -> tuple[Tensor, Tensor | float | None]:
         """Apply a compressor, whose memory has a row for each group."""

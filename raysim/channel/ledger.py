@@ -116,7 +116,7 @@ class Ledger:
         """
         lost_C = np.zeros(len(self._weight_C), bool)
         for name, value_C in self.reports.items():
-            lost_C |= np.isinf(value_C) if self._returned(name) else ~np.isfinite(value_C)
+            lost_C |= np.isinf(value_C) if self._is_from_training(name) else ~np.isfinite(value_C)
         self._lost_C = lost_C & ~lost_C.all()
         if self._lost_C.any():
             self.note("lost_clients", self._lost_C.sum())
@@ -126,14 +126,14 @@ class Ledger:
         """Metrics of the round: the weighted mean over the cohort of every report, in float64, and all notes."""
         means = {}
         for name, value_C in self.reports.items():
-            kept_C = ~self._lost_C & (~np.isnan(value_C) if self._returned(name) else True)
-            if kept_C.any() or not self._returned(name):
+            kept_C = ~self._lost_C & (~np.isnan(value_C) if self._is_from_training(name) else True)
+            if kept_C.any() or not self._is_from_training(name):
                 weight_C = self._weight_C[kept_C] / self._weight_C[kept_C].sum()
                 means[name] = float((value_C[kept_C].astype(np.float64) * weight_C).sum())
         return means | self.notes
 
-    def _returned(self, name: str) -> bool:
-        """Return whether a training function returned this number: then NaN means that a client has none."""
+    def _is_from_training(self, name: str) -> bool:
+        """Return whether this report comes from a training function. Then NaN means that a client has no value."""
         return EXAMPLES in self.reports and name.startswith("train_")
 
 

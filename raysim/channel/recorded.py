@@ -17,7 +17,7 @@ from raysim.engine.rows.sent_updates import Task
 from raysim.engine.training.local_training import weighted_sum
 
 COMPARED = ("update_norm", "cosine")
-"""Names of the metrics that ``compared`` reports."""
+"""Names of the metrics that ``compare_with_step`` reports."""
 
 
 def record(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> None:
@@ -52,9 +52,9 @@ def recorded_sum(cohort: Cohort, exchange: Exchange, weight_C: Tensor) -> Tensor
     return total
 
 
-def compared(cohort: Cohort, step_P: Tensor) -> None:
+def compare_with_step(cohort: Cohort, step_P: Tensor) -> None:
     """Client function: report the norm of what each client sent, and its cosine with the server's step."""
-    comparisons = cohort.host.sent.compared(cohort.round, tasks_of(cohort), cohort.trained(step_P))
+    comparisons = cohort.host.sent.norms_and_cosines(cohort.round, tasks_of(cohort), cohort.trained(step_P))
     for name, value_C in zip(COMPARED, comparisons, strict=True):
         cohort.report(name, torch.tensor(value_C, dtype=torch.float64))
 

@@ -32,7 +32,7 @@ def send(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> tuple
     """
     known, sent = [stage.known for stage in exchange.uplink], list[Tensor]()
     for part in parts:
-        sent.append(_unshared(cohort, part.to(cohort.device), (*exchange.values, *sent)))
+        sent.append(_copy_if_shared(cohort, part.to(cohort.device), (*exchange.values, *sent)))
     bits_C, untouched = torch.zeros(len(cohort), dtype=torch.float64, device=cohort.device), 0
     for p, part in enumerate(sent):
         bits: Tensor | float = FLOAT * part[0].numel()
@@ -77,17 +77,17 @@ def _several_sent(
 def _parameters_sent(
     cohort: Cohort, exchange: Exchange, p: str, rows_CP: Tensor, known: Known
 ) -> tuple[Tensor, Tensor | float]:
-    """As ``_sent``, but running statistics (the last columns) skip the transforms unless one must see them."""
+    """As ``_transform_part``, but running statistics skip the transforms unless one must see them."""
     if not cohort.statistics or any(stage.transform.covers for stage in exchange.uplink):
-        return _sent(cohort, exchange, p, rows_CP, known)
+        return _transform_part(cohort, exchange, p, rows_CP, known)
     trained, P = cohort.P - cohort.statistics, cohort.P
     cut = lambda v: v[..., :trained] if v.shape[-1:] == (P,) else v
     known = [{name: cut(v) for name, v in announced.items()} for announced in known]
-    sent_CP, bits = _sent(cohort, exchange, p, rows_CP[:, :trained].contiguous(), known)
+    sent_CP, bits = _transform_part(cohort, exchange, p, rows_CP[:, :trained].contiguous(), known)
     return torch.cat([sent_CP, rows_CP[:, trained:]], 1), bits + FLOAT * cohort.statistics
 
 
-def _sent(
+def _transform_part(
     cohort: Cohort, exchange: Exchange, p: str, rows_CP: Tensor, known: Known
 ) -> tuple[Tensor, Tensor | float]:
     """Part p of the rows as the server receives it, and the bits that each client sent for it."""
@@ -134,7 +134,7 @@ def warn_of_untouched(transforms: tuple[Transform, ...], what: str) -> None:
         )
 
 
-def _unshared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) -> Tensor:
+def _copy_if_shared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) -> Tensor:
     """Rows that may be overwritten: a copy if they share memory with rows that clients keep or with other values."""
     kept = [*cohort.host.rows.tensors.values(), *cohort.state.handed_out()]
     kept += [v.rows_GP if isinstance(v, Table) else v for v in others if isinstance(v, (Table, Tensor))]

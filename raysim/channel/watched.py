@@ -23,7 +23,7 @@ def broken_by(report: str) -> tuple[str, ...]:
     return BOTH if report == "train_loss" else (EPSILON,)
 
 
-def watched(target: T, read: Callable[[str], Any]) -> T:
+def watch_reads(target: T, read: Callable[[str], Any]) -> T:
     """Return a stand-in for an object, whose attributes are ``read(name)``. What its methods read is not noticed."""
     return cast("T", _StandIn(target, read))
 

@@ -47,11 +47,11 @@ COMMANDS = (
 
 def _print_version(wanted: bool) -> None:
     if wanted:
-        typer.echo(f"raysim {_installed()}")
+        typer.echo(f"raysim {_installed_version()}")
         raise typer.Exit
 
 
-def _installed() -> str:
+def _installed_version() -> str:
     """Return the installed version, with the commit if pip recorded one."""
     package = distribution("raysim")
     source = json.loads(package.read_text("direct_url.json") or "{}")

@@ -37,11 +37,16 @@ def serve(
     ] = False,
 ) -> None:
     """Show runs in a browser, and start or stop them from the page."""
-    from raysim.service.connection import named
+    from raysim.service.connection import address_from_env
     from raysim.web.page_server import Server
 
     server = Server(
-        folder, host=host, port=port, address=address or named(), names=tuple(name or ()), token=token
+        folder,
+        host=host,
+        port=port,
+        address=address or address_from_env(),
+        names=tuple(name or ()),
+        token=token,
     )
     typer.echo(
         f"Showing {folder} at {server.url} (stop with Ctrl-C; runs started from the page keep running)"

@@ -29,7 +29,7 @@ def read_study(
     from raysim.study.study import Study
     from raysim.user_code.import_paths import looked_for_in
 
-    with looked_for_in(*([code] if code else []), expanded(path).parent):
+    with looked_for_in(*([code] if code else []), expand_home(path).parent):
         return Study.from_yaml(text(path), overrides, path.stem, seeds)
 
 
@@ -37,10 +37,10 @@ def text(path: Path) -> str:
     """Return the text of an experiment file."""
     from raysim.spec.yaml_text import read_text
 
-    return read_text(expanded(path), "The experiment")
+    return read_text(expand_home(path), "The experiment")
 
 
-def expanded(path: Path) -> Path:
+def expand_home(path: Path) -> Path:
     """Expand ``~``, which shells do not do in ``--out=~/figure.png``."""
     from raysim.files import folder_names
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raysim.cli.common import config_error, expanded
+from raysim.cli.common import config_error, expand_home
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -45,7 +45,7 @@ def figure_file(out: Path | None, name: str) -> Path:
         ConfigError: the file cannot be written, or belongs to the user.
     """
     if out is not None:
-        return _named(expanded(out))
+        return _check_figure_file(expand_home(out))
     name = name.replace("/", "-")
     first = Path(f"{name}.png")
     if _free(first):
@@ -56,7 +56,7 @@ def figure_file(out: Path | None, name: str) -> Path:
     return free
 
 
-def _named(file: Path) -> Path:
+def _check_figure_file(file: Path) -> Path:
     from matplotlib.backend_bases import FigureCanvasBase
 
     known = FigureCanvasBase.get_supported_filetypes()
@@ -115,7 +115,7 @@ def target(file: Path, ending: str, known: str) -> Path:
     Raises:
         ConfigError: the file belongs to the user, or its folder does not exist.
     """
-    file = expanded(file)
+    file = expand_home(file)
     require_parent(file)
     if file.exists() and not (file.suffix == ending and known.encode() in _content(file)):
         raise config_error(

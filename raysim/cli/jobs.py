@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raysim.cli.common import REFUSED, config_error, expanded, read, read_study, text
+from raysim.cli.common import REFUSED, config_error, expand_home, read, read_study, text
 
 if TYPE_CHECKING:
     from raysim.service.cluster import Cluster
-    from raysim.service.states import Run
+    from raysim.service.states import ClusterRun
     from raysim.service.submitting import Submitted
     from raysim.simulation import Simulation
 
@@ -69,11 +69,11 @@ def submit(
     from raysim import spec
     from raysim.service import job_kinds, submitting
 
-    given, code = overrides or [], code and expanded(code)
+    given, code = overrides or [], code and expand_home(code)
     if resume is not None:
         if storage or again:
             raise config_error("A resumed run stays in its folder: omit --storage and --again.")
-        cluster = connected(address)
+        cluster = connect_cluster(address)
         done = submitting.resume(cluster, resume, [experiment, *given] if experiment else given, code)
     elif experiment is None:
         raise config_error("Give an experiment to submit, or a run to resume: --resume ID")
@@ -85,11 +85,11 @@ def submit(
         _submit_study(Path(experiment), given, address, storage, code)
         return
     elif job_kinds.of_tree(tree) is not job_kinds.RUN:
-        cluster = connected(address)
-        done = submitting.submit_tuning(cluster, expanded(Path(experiment)), given, storage, code, again)
+        cluster = connect_cluster(address)
+        done = submitting.submit_tuning(cluster, expand_home(Path(experiment)), given, storage, code, again)
     else:
         simulation = read(Path(experiment), given, here=False, code=code)
-        cluster = connected(address)
+        cluster = connect_cluster(address)
         done = submitting.submit(cluster, simulation, storage, code, again)
         _warn(simulation, cluster, done)
     if done.already:
@@ -117,7 +117,7 @@ def _submit_study(
     from raysim.stored.storage import is_url
 
     study = read_study(file, overrides, code=code)
-    runs = submitting.submit_study(connected(address), study, storage, code)
+    runs = submitting.submit_study(connect_cluster(address), study, storage, code)
     for run in runs:
         typer.echo(run.id)
     old, root = sum(bool(run.already) for run in runs), submitting.root_of(storage, study.name)
@@ -135,7 +135,7 @@ def runs(address: Address = None) -> None:
     from raysim.service import states
     from raysim.service.submitting import since
 
-    cluster = connected(address)
+    cluster = connect_cluster(address)
     listed = [states.run_of(cluster, job) for job in states.latest(cluster.jobs())]
     if not listed:
         typer.echo(f"No run has been submitted to {cluster.address}.")
@@ -156,8 +156,8 @@ def status(run: IdOrUrl, address: Address = None) -> None:
     from raysim.service import states
     from raysim.stored.storage import is_url
 
-    state = _stored(run, address) if is_url(run) else states.find(connected(address), run)
-    for line in _described(state):
+    state = _run_at_url(run, address) if is_url(run) else states.find(connect_cluster(address), run)
+    for line in _status_lines(state):
         typer.echo(line)
 
 
@@ -174,7 +174,7 @@ def logs(
     from raysim.service import states
     from raysim.service.log_reader import Reader
 
-    cluster = connected(address)
+    cluster = connect_cluster(address)
     state = states.find(cluster, run)
     if follow:
         _follow(cluster, state.id, json)
@@ -189,7 +189,7 @@ def stop(run: Id, address: Address = None) -> None:
     """Stop a run after its current round, with a checkpoint."""
     from raysim.service import submitting
 
-    typer.echo(submitting.stop(connected(address), run))
+    typer.echo(submitting.stop(connect_cluster(address), run))
 
 
 def fetch(
@@ -209,36 +209,36 @@ def fetch(
     from raysim.stored.storage import is_url
 
     if is_url(run):
-        cluster = connected(address) if address else None
+        cluster = connect_cluster(address) if address else None
         folder, name = run, run.rstrip("/").rpartition("/")[2]
     else:
-        cluster = connected(address)
+        cluster = connect_cluster(address)
         state = states.find(cluster, run)
         folder, name = state.folder, state.base
     if to is None:
         require_folder_name("The run's id, without --to,", name)
-    destination = Path("runs") / name if to is None else expanded(to)
+    destination = Path("runs") / name if to is None else expand_home(to)
     typer.echo(str(fetching.fetch(cluster, folder, destination, checkpoints)))
     if not checkpoints:
         typer.echo("Add --checkpoints to get the models too, and to resume the run here.", err=True)
 
 
-def connected(address: str | None) -> Cluster:
+def connect_cluster(address: str | None) -> Cluster:
     """Return the cluster at a dashboard's address; None reads it from the environment."""
     from raysim.service.cluster import Cluster
 
     return Cluster(address)
 
 
-def _stored(url: str, address: str | None) -> Run:
+def _run_at_url(url: str, address: str | None) -> ClusterRun:
     """Return the run at a URL, from its job on the cluster if it has one, otherwise from the folder."""
     from raysim.core.plugin import ConfigError
     from raysim.service import connection, job_kinds, states
     from raysim.stored import checkpoint, reading, storage
 
-    if address or connection.named():
+    if address or connection.address_from_env():
         try:
-            cluster = connected(address)
+            cluster = connect_cluster(address)
             jobs = [job for job in cluster.jobs() if job.metadata.get("folder") == url.rstrip("/")]
             if jobs:
                 return states.find(cluster, states.base_of(jobs[-1].id))
@@ -248,10 +248,12 @@ def _stored(url: str, address: str | None) -> Run:
     if kind and kind is not job_kinds.RUN:
         from raysim.service import tuning_jobs
 
-        return states.stored(url, tuning_jobs.stored_status(url, kind))
+        return states.run_from_status(url, tuning_jobs.stored_status(url, kind))
     rows = reading.read_metrics(url)
     at = checkpoint.last_round(url)
-    return states.stored(url, reading.read_status(url) | (rows[-1] if rows else {}) | {"checkpoint": at})
+    return states.run_from_status(
+        url, reading.read_status(url) | (rows[-1] if rows else {}) | {"checkpoint": at}
+    )
 
 
 def _follow(cluster: Cluster, id: str, raw: bool) -> None:
@@ -285,7 +287,7 @@ def _code(cluster: Cluster, id: str) -> int:
     return REFUSED if run.job and run.job.code == REFUSED else states.CODES.get(run.state, 0)
 
 
-def _described(run: Run) -> list[str]:
+def _status_lines(run: ClusterRun) -> list[str]:
     from raysim.service import states
     from raysim.service.submitting import since
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand
 
-from raysim.cli.common import config_error, expanded, read
+from raysim.cli.common import config_error, expand_home, read
 from raysim.cli.files import target
 from raysim.core.plugin import ConfigError
 
@@ -33,13 +33,13 @@ def describe(
     if write is not None:
         if name or yaml:
             raise config_error("--write writes the whole reference: give no name, and omit --yaml.")
-        _write_reference(expanded(write), context.find_root().command)
+        _write_reference(expand_home(write), context.find_root().command)
     elif name is None:
         Console(highlight=False).print(known.listing())
     elif yaml:
         typer.echo(known.snippet(known.find(name)), nl=False)
     else:
-        Console(highlight=False).print(known.described(name))
+        Console(highlight=False).print(known.description_of(name))
 
 
 def _write_reference(folder: Path, program: Any) -> None:
@@ -164,7 +164,7 @@ def bench(
         found = suite.networks(suite.known_networks(names[1:]), tell)
         table = suite.table_of_networks
     else:
-        names = suite.known(names)
+        names = suite.workload_names(names)
         table = suite.markdown
         found = suite.blocks(names, tell) if blocks else suite.suite(names, actors, tell)
     json_file = json_file and target(json_file, ".json", '"updates_per_s":')

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from raysim.cli.common import config_error, expanded
+from raysim.cli.common import config_error, expand_home
 from raysim.cli.tokens import progress
 from raysim.files.folder_names import command
 from raysim.files.installed import PACKAGE
@@ -83,7 +83,7 @@ def new(
     from raysim.proposal.proposing import propose
     from raysim.runtime.prepare import prepare
 
-    data = expanded(data)
+    data = expand_home(data)
     file = _free(out, data.resolve().name.partition(".")[0] or "experiment")
     draft = propose(data, file.resolve().parent, target, clients, text or (), encoder, tokenizer, progress())
     _write(file, draft.text(str(file)))
@@ -99,7 +99,7 @@ def new(
 
 def _free(out: Path | None, name: str) -> Path:
     """Return the file to write, which must not exist."""
-    file = expanded(out) if out else Path(f"{name}.yaml")
+    file = expand_home(out) if out else Path(f"{name}.yaml")
     if file.exists():
         raise config_error(f"{file} exists. Choose another file with --out, or delete it.")
     return file

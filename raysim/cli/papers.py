@@ -10,13 +10,13 @@ import typer
 
 from raysim.cli.common import STOPPED, config_error
 from raysim.cli.files import figure_file, save, target
-from raysim.report.output import lasting
+from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
     from tuning.papers import Paper, Results, Size
 
 
-@lasting()
+@tolerate_closing()
 def papers(
     names: Annotated[
         list[str] | None,
@@ -76,7 +76,7 @@ def papers(
     results_page = claims.results_page
     size = claims.Size("full" if chosen == "paper" else chosen, data)
     source = paper_files.PUBLISHED if published else paper_files.FOLDER
-    files = paper_files.found(names or [], source)
+    files = paper_files.find_papers(names or [], source)
     if chosen == "paper" and data is not None:
         files = {name: paper_files.at_scale(file) for name, file in files.items()}
     asked = {name: paper_files.read(file) for name, file in files.items()}

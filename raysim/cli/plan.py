@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from raysim.cli.common import config_error, expanded, read
+from raysim.cli.common import config_error, expand_home, read
 
 
 def plan(
@@ -73,7 +73,7 @@ def plan(
         "gpu_memory_gb": gpu_memory_gb,
     }
     if cluster is not None:
-        where = machines.read(expanded(cluster), nodes, worker_type, **known)
+        where = machines.read(expand_home(cluster), nodes, worker_type, **known)
     elif nodes > 1 or worker_type or any(value is not None for value in known.values()):
         raise config_error(
             "--nodes, --worker-type and the options for machines need a cluster: add --cluster cluster/aws.yaml."
@@ -82,7 +82,7 @@ def plan(
         where = predicting.on_this_machine()
     per_node = actors or predicting.actors_per_node(simulation, where, actors_per_gpu)
 
-    file = calibration and expanded(calibration)
+    file = calibration and expand_home(calibration)
     if file and file.exists():
         facts = measuring.Calibration.read(file, simulation)
     else:
@@ -91,7 +91,7 @@ def plan(
         if file:
             facts.save(file)
     number = None if clients is None else round(clients)
-    found = predicting.predicted(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
+    found = predicting.predict_run(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
     rows = predicting.rows(found)
     h200_s = h200.seconds(simulation, facts, number)
     if h200_s is not None:

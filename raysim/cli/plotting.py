@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raysim.cli.common import STOPPED, config_error, expanded, read, read_study
+from raysim.cli.common import STOPPED, config_error, expand_home, read, read_study
 from raysim.cli.files import Out, figure_file, save, target
 from raysim.cli.reading import tables
-from raysim.report.output import lasting
+from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -113,7 +113,7 @@ def plot(
         name = next(iter(options)).removesuffix("s")
         raise config_error(f"--{name} is for learning curves. Leave it out here.")
     table = csv and target(csv, ".csv", _HEADS[round is not None])
-    with _fitted(width) as fit:
+    with _style_for_width(width) as fit:
         if clients is not None:
             figure, file, numbers = *_of_clients(clients, metric or "loss", out), None
         elif experiments:
@@ -141,7 +141,7 @@ _UNITS = {"in": 1.0, "cm": 1 / 2.54, "mm": 1 / 25.4, "pt": 1 / 72.27}
 
 
 @contextmanager
-def _fitted(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
+def _style_for_width(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
     """Set the font size for a width, and yield a function that resizes a figure to that width."""
     from matplotlib import rc_context
 
@@ -215,7 +215,7 @@ def _curves(
         metric = metric or headline(metrics_by_run.values())
         figure = _of_runs(metrics_by_run, metric, against, options)
         lines = {name: [table] for name, table in metrics_by_run.items()}
-    return figure, figure_file(out, metric), summary.drawn(lines, [*against, metric])
+    return figure, figure_file(out, metric), summary.curve_data(lines, [*against, metric])
 
 
 def _of_runs(runs: dict[str, DataFrame], metric: str, against: list[str], options: Options) -> Figure:
@@ -230,7 +230,7 @@ def _of_sweep(folder: str) -> dict[str, list[DataFrame]]:
     from raysim.report.headline import metrics_table, ranks_clients
     from raysim.tuning import sweep_folder
 
-    sweep = sweep_folder.Folder(expanded(Path(folder)))
+    sweep = sweep_folder.Folder(expand_home(Path(folder)))
     if not sweep.exists:
         return {}
     runs = [
@@ -264,10 +264,10 @@ def _of_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, Pat
     from raysim.runtime.experiment_pictures import draw_experiment, draw_run
     from raysim.stored import origin, reading
 
-    run = expanded(path).is_dir()
+    run = expand_home(path).is_dir()
     name = f"{path.name if run else path.stem}-{kind}"
     file = figure_file(out, name)
-    place = expanded(path)
+    place = expand_home(path)
     if not (run and (place / "run.json").exists()):
         return draw_experiment(kind, read(path / "experiment.yaml" if run else path), name), file
     return draw_run(
@@ -298,7 +298,7 @@ def _of_round(runs: list[str], round: int, out: Path | None) -> tuple[Figure, Pa
     return draw_round(clients, f"{result.label}, round {round}: {len(clients)} clients"), file, clients
 
 
-@lasting()
+@tolerate_closing()
 def compare(
     runs: Annotated[
         list[str] | None,
@@ -363,7 +363,7 @@ def compare(
     else:
         _run(study, folder or "auto", fresh)
     Console(highlight=False).print(study.printed(panels))
-    with _fitted(width) as fit:
+    with _style_for_width(width) as fit:
         save(fit(study.figure(panels, **options)), file)
 
 
@@ -380,7 +380,7 @@ def _study(given: list[str], seeds: int | None) -> Study | None:
     path = Path(given[0])
     if path.suffix not in (".yaml", ".yml"):
         return None
-    return read_study(path, given[1:], seeds).anchored(expanded(path).parent)
+    return read_study(path, given[1:], seeds).anchored(expand_home(path).parent)
 
 
 def compare_runs(
@@ -402,7 +402,7 @@ def compare_runs(
     said = () if metric else notes(metrics.values())
     metric = metric or headline(metrics.values())
     table = comparison(metrics, metric, mode)
-    with _fitted(width) as fit:
+    with _style_for_width(width) as fit:
         figure = fit(_of_runs(metrics, metric, against.split(","), options or {}))
         Console(highlight=False).print(replace(comparison_table(table, metric, mode), notes=said))
         save(figure, figure_file(out, f"compare-{metric}"))

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from raysim.cli.common import config_error, expanded
+from raysim.cli.common import config_error, expand_home
 from raysim.files.tables.endings import EXCEL, JSON_LINES, PARQUET
 
 
@@ -33,7 +33,7 @@ def predict(
     from raysim.result import Result
     from raysim.stored.single_parts import stored_part
 
-    if out is not None and expanded(out).exists():
+    if out is not None and expand_home(out).exists():
         raise config_error(f"{out} exists. Choose another file with --out, or delete it.")
     if out is not None and out.name.lower().endswith((*EXCEL, *JSON_LINES, *PARQUET)):
         raise config_error(f"--out writes CSV, but {out} is named like another format. Let it end in .csv.")
@@ -42,4 +42,4 @@ def predict(
     by_number = client is not None and client.isdecimal() and client not in names.get("names", ())
     predictions = result.predict(rows, int(client) if client and by_number else client)
     table = stored_part(result.folder or folder, "data")  # a Table, or predict() would have raised
-    prediction_rows.write(predictions, new_rows.complete(result.data_notes, table), out and expanded(out))
+    prediction_rows.write(predictions, new_rows.complete(result.data_notes, table), out and expand_home(out))

@@ -24,9 +24,9 @@ def tables(folders: list[str]) -> dict[str, DataFrame]:
     from raysim.report.headline import metrics_table
     from raysim.result import was_personal
     from raysim.stored.reading import read_status
-    from raysim.stored.storage import located
+    from raysim.stored.storage import as_place
 
-    places = [located(folder) for folder in folders]
+    places = [as_place(folder) for folder in folders]
     metrics_by_place, left_out = {}, []
     for place in places:
         rows, why = _metrics(place, alone=len(places) == 1)

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raysim.cli.common import DIVERGED, STOPPED, expanded, read
+from raysim.cli.common import DIVERGED, STOPPED, expand_home, read
 from raysim.core.machine.imports import preload
-from raysim.report.output import lasting
+from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
     from raysim.result import Result
@@ -18,7 +18,7 @@ Experiment = Annotated[Path, typer.Argument(help="Experiment as YAML; `raysim ne
 Quiet = Annotated[bool, typer.Option("--quiet", help="Print only the run's folder.")]
 
 
-@lasting()
+@tolerate_closing()
 def run(
     experiment: Experiment,
     overrides: Annotated[
@@ -47,11 +47,11 @@ def run(
     from raysim.runtime import launch
     from raysim.stored import reading, storage
 
-    simulation = read(experiment, overrides, code=code and expanded(code))
+    simulation = read(experiment, overrides, code=code and expand_home(code))
     if not continue_:
         _finish(simulation.run("auto" if folder is None else folder, progress=not quiet), quiet)
         return
-    place = storage.located(Path("runs", simulation.name) if folder is None else folder)
+    place = storage.as_place(Path("runs", simulation.name) if folder is None else folder)
     result = launch.run_or_resume(simulation, place, progress=not quiet)
     if result is not None:
         _finish(result, quiet)
@@ -61,7 +61,7 @@ def run(
     raise typer.Exit(DIVERGED if status == "diverged" else 0)
 
 
-@lasting()
+@tolerate_closing()
 def resume(
     folder: Annotated[str, typer.Argument(help="Folder of the run, a path or a URL (s3://...).")],
     overrides: Annotated[

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from raysim.cli.common import expanded
+from raysim.cli.common import expand_home
 from raysim.files.folder_names import command
 
 _SECONDS = 5  # between two lines of progress
@@ -38,7 +38,7 @@ def tokenize(
     """
     from raysim.data.tokens import tokenizing
 
-    record = tokenizing.tokenize(documents, expanded(out), tokenizer, text, progress())
+    record = tokenizing.tokenize(documents, expand_home(out), tokenizer, text, progress())
     parts = ", ".join(f"{count:,} {part}" for part, count in record.tokens.items())
     typer.echo(f"{out} has {record.documents:,} documents. Tokens: {parts}.")
     typer.echo(f"Tokenizer: {record.tokenizer}, with a vocabulary of {record.vocabulary:,}.")

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raysim.cli.common import DIVERGED, FAILED, STOPPED, config_error, expanded, text
+from raysim.cli.common import DIVERGED, FAILED, STOPPED, config_error, expand_home, text
 from raysim.cli.files import Out, figure_file, save, target
 from raysim.core.machine.imports import preload
 from raysim.files.folder_names import command
-from raysim.report.output import lasting
+from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
     from raysim.tuning import Sweep
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _ROWS = 40  # configurations to print
 
 
-@lasting()
+@tolerate_closing()
 def sweep(
     source: Annotated[
         str,
@@ -56,7 +56,7 @@ def sweep(
 
     if continue_ and fresh:
         raise config_error("--continue keeps a sweep and --fresh removes it: leave one of them out.")
-    opened = _opened(source, list(overrides or []), folder, resume or continue_)
+    opened = _open_sweep(source, list(overrides or []), folder, resume or continue_)
     if continue_ and opened.folder is not None:
         resume = sweep_folder.Folder(opened.folder).exists
     try:
@@ -70,7 +70,7 @@ def sweep(
     _close(opened, quiet)
 
 
-@lasting()
+@tolerate_closing()
 def regimes(
     experiment: Annotated[Path, typer.Argument(help="Experiment with a `regimes` block.")],
     overrides: Annotated[
@@ -98,7 +98,7 @@ def regimes(
 
     file = figure_file(out, experiment.stem)
     table = table and target(table, ".csv", ",lr,iterations,")
-    beside, console = expanded(experiment).parent, Console(highlight=False)
+    beside, console = expand_home(experiment).parent, Console(highlight=False)
     with looked_for_in(beside):
         probe = Regimes.from_yaml(text(experiment), overrides, experiment.stem).anchored(beside)
     try:
@@ -122,14 +122,14 @@ def regimes(
     save(probe.figure(), file)
 
 
-def _opened(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep:
-    from raysim.stored.storage import located
+def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep:
+    from raysim.stored.storage import as_place
     from raysim.tuning import Sweep, definition
 
-    source = located(given)
+    source = as_place(given)
     if isinstance(source, Path) and not source.is_dir():
         plan = definition.SweepDefinition.from_yaml(text(source), overrides, source.stem, source.parent)
-        return Sweep(plan, "auto" if folder is None else located(folder))
+        return Sweep(plan, "auto" if folder is None else as_place(folder))
     if not resume:
         raise config_error(
             f"{source} is a folder. Resume the sweep in it with: {command('sweep', '--resume', source)}"

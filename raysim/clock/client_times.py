@@ -114,10 +114,10 @@ class ClientTimes:
     def compute(
         self, ids_C: np.ndarray, work: Work, steps_C: np.ndarray, round_C: int | np.ndarray | None
     ) -> np.ndarray:
-        """Computing time of clients in nanoseconds, [C] int64; arguments as for ``computing``."""
-        return whole(self.computing(ids_C, work, steps_C, round_C))
+        """Computing time of clients in nanoseconds, [C] int64; arguments as for ``compute_seconds``."""
+        return whole(self.compute_seconds(ids_C, work, steps_C, round_C))
 
-    def computing(
+    def compute_seconds(
         self,
         ids_C: np.ndarray,
         work: Work,
@@ -134,16 +134,16 @@ class ClientTimes:
             round_C: the round, or one for each client; None to leave out the jitter.
             drawn: the steps and the examples of each client's training, if they were counted.
         """
-        seconds_C = self._computing(ids_C, work, steps_C, round_C, drawn)
+        seconds_C = self._base_seconds(ids_C, work, steps_C, round_C, drawn)
         if self.kinds is None:
             return seconds_C
         kind_C = self.kinds.kind_N[ids_C]
         for kind, own in (work.of_kinds or {}).items():
-            own_C = self._computing(ids_C, replace(own, factor_C=work.factor_C), steps_C, round_C, drawn)
+            own_C = self._base_seconds(ids_C, replace(own, factor_C=work.factor_C), steps_C, round_C, drawn)
             seconds_C = np.where(kind_C == kind, own_C, seconds_C)
         return seconds_C * self.kinds.cost_G[kind_C]
 
-    def _computing(
+    def _base_seconds(
         self,
         ids_C: np.ndarray,
         work: Work,
@@ -151,7 +151,7 @@ class ClientTimes:
         round_C: int | np.ndarray | None,
         drawn: tuple[np.ndarray, np.ndarray] | None,
     ) -> np.ndarray:
-        """As ``computing``, if all clients do the same work with the costliest network."""
+        """As ``compute_seconds``, if all clients do the same work with the costliest network."""
         sizes_C = self.sizes_N[ids_C]
         batch_C = np.minimum(sizes_C, self.local.examples_per_step or sizes_C)
         per_epoch_C = -(-sizes_C // np.maximum(batch_C, 1))
@@ -188,7 +188,7 @@ class ClientTimes:
 
     def step(self, ids_C: np.ndarray, round_C: int | np.ndarray) -> np.ndarray:
         """Duration of one local step of each client in seconds, [C]."""
-        return self.computing(ids_C, Work(rounds=1), np.ones(len(ids_C), np.int64), round_C)
+        return self.compute_seconds(ids_C, Work(rounds=1), np.ones(len(ids_C), np.int64), round_C)
 
     @functools.cached_property
     def example_seconds(self) -> float:
@@ -210,17 +210,17 @@ class ClientTimes:
 
     def download(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
         """Duration of a message to each client in nanoseconds, [C] int64."""
-        return whole(self.receiving(ids_C, bits))
+        return whole(self.download_seconds(ids_C, bits))
 
     def upload(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
         """Duration of a message from each client in nanoseconds, [C] int64."""
-        return whole(self.sending(ids_C, bits))
+        return whole(self.upload_seconds(ids_C, bits))
 
-    def receiving(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
+    def download_seconds(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
         """Duration of a message from the server to each client in seconds, if it is alone, [C]."""
         return self.message(ids_C, bits, self.down_N, self.devices.server_down)
 
-    def sending(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
+    def upload_seconds(self, ids_C: np.ndarray, bits: float | np.ndarray) -> np.ndarray:
         """Duration of a message from each client to the server in seconds, if it is alone, [C]."""
         return self.message(ids_C, bits, self.up_N, self.devices.server_up)
 
@@ -276,7 +276,7 @@ class ClientTimes:
         """Numbers of these clients in a table of sessions."""
         return ids_C if self._there_N is None else self._there_N[ids_C]
 
-    def ended(
+    def task_outcomes(
         self, ids_C: np.ndarray, begin_C: np.ndarray, arrival_C: np.ndarray, round_C: int | np.ndarray
     ) -> tuple[np.ndarray, np.ndarray]:
         """Return when the server learns each task's outcome, [C] int64, and which tasks were lost, [C] bool.

@@ -167,7 +167,7 @@ class Flight:
         return {*version_k[:1].tolist(), *version_k[1:][version_k[1:] != version_k[:-1]].tolist()}
 
     @property
-    def succeeding(self) -> list[int]:
+    def sure_slots(self) -> list[int]:
         """The slots of the tasks that are certain to succeed."""
         places = np.flatnonzero(self.tasks[:, STATUS] == WORKING).tolist()
         return [place for place in places if not self.link.may_fail(place)] if self.link else places

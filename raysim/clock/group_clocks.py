@@ -23,11 +23,11 @@ class Link(NamedTuple):
     down: float | None = None
     latency: float = 0.0
 
-    def sending(self, bits_K: np.ndarray) -> np.ndarray:
+    def upload_time(self, bits_K: np.ndarray) -> np.ndarray:
         """Return the duration of messages to the top in nanoseconds, [K]."""
         return whole(bits_K / (self.up or np.inf) + self.latency)
 
-    def receiving(self, bits: float) -> int:
+    def download_time(self, bits: float) -> int:
         """Return the duration of a message from the top in nanoseconds."""
         return int(whole(np.array(bits / (self.down or np.inf) + self.latency)))
 

@@ -164,12 +164,12 @@ class RoundClock:
             received: bits that each client receives; 0 if it need not hear from the server.
             work: what each client computes.
             sent: bits that each client sends, one number for all, or a collective; None if nothing is sent.
-            drawn: see ``ClientTimes.computing``.
+            drawn: see ``ClientTimes.compute_seconds``.
             wait: whether clients wait until they have sent it.
         """
         if received.any() if isinstance(received, np.ndarray) else received:
             self._receive(received)
-        computing_C = self.times.computing(self.ids_C, work, self.steps_C, self.round, drawn)
+        computing_C = self.times.compute_seconds(self.ids_C, work, self.steps_C, self.round, drawn)
         self._computed_C = self._computed_C + computing_C
         self._take("computes", computing_C)
         if sent is not None:
@@ -204,7 +204,7 @@ class RoundClock:
             self.ready_C = np.maximum(self.ready_C, server_C)
             if not self.times.devices.collectives:
                 wait_C = self._wait(bits, self.times.down_N, self.times.devices.server_down)
-                self._take("receives", wait_C + self.times.receiving(self.ids_C, bits))
+                self._take("receives", wait_C + self.times.download_seconds(self.ids_C, bits))
 
     def _answer(self, sent: float | np.ndarray | Collective, computing_C: np.ndarray, wait: bool) -> None:
         """Clients send what they have just computed, in so many seconds."""
@@ -218,7 +218,7 @@ class RoundClock:
                 self._take("sends", np.full(len(done_C), sent.seconds(self.times, self.ids_C)))
                 self.ready_C = np.maximum(self.ready_C, done_C.max())  # all need the last client's result
             else:
-                self._send(self.times.sending(self.ids_C, sent), sent)
+                self._send(self.times.upload_seconds(self.ids_C, sent), sent)
         self.now = max(self.now, int(self.ready_C.max(initial=0)))
         self._answered = True
         if self._groups:
@@ -244,14 +244,14 @@ class RoundClock:
         if self._link_C is not None:
             self.ready_C, self._link_C = np.maximum(self.ready_C, self._link_C), None
 
-    def fetched(self, ids: np.ndarray, bits: int) -> None:
+    def time_fetch(self, ids: np.ndarray, bits: int) -> None:
         """Advance the clock while some clients send one row each."""
         for other in self._others:
-            other.fetched(ids, bits)
+            other.time_fetch(ids, bits)
         self._finish_sending()
         chosen_C = np.isin(self.ids_C, ids)
         self.ready_C = np.where(chosen_C, np.maximum(self.ready_C, self.now), self.ready_C)
-        self._send(np.where(chosen_C, self.times.sending(self.ids_C, bits), 0.0), bits * chosen_C)
+        self._send(np.where(chosen_C, self.times.upload_seconds(self.ids_C, bits), 0.0), bits * chosen_C)
         self.now = max(self.now, int(self.ready_C[chosen_C].max(initial=0)))
 
     def _send(self, seconds_C: np.ndarray, bits: float | np.ndarray) -> None:
@@ -275,15 +275,15 @@ class RoundClock:
         self._waits.append(wait_C)
         return wait_C
 
-    def mixed(self, mixing: Mixing, bits_C: np.ndarray) -> None:
-        """Clients send rows to their neighbours at the same time, and continue when they have received theirs.
+    def time_mixing(self, mixing: Mixing, bits_C: np.ndarray) -> None:
+        """Advance the clock while all clients send rows to their neighbours. Each goes on once it has theirs.
 
         Args:
             mixing: the links, by increasing id.
             bits_C: length of each client's row, by increasing id.
         """
         for other in self._others:
-            other.mixed(mixing, bits_C)
+            other.time_mixing(mixing, bits_C)
         self._finish_sending()
         order = np.argsort(self.ids_C)
         ids_C, ready_C = self.ids_C[order], self.ready_C[order]
@@ -343,7 +343,7 @@ class RoundClock:
         ready_N = torch.from_numpy(self._ready_N()) if self.stay else None
         others = tuple(replace(other.state, computing=None) for other in self._others)
         groups_G = torch.from_numpy(self._groups.done_G) if self._groups and self._groups.apart else None
-        computing = torch.from_numpy(self._computing())
+        computing = torch.from_numpy(self._busy_and_elapsed())
         return ClockState(self.now, ready_N, self.skipped_bits, computing, others, groups_G)
 
     def _ready_N(self) -> np.ndarray:
@@ -354,7 +354,7 @@ class RoundClock:
         ready_N[self.ids_C] = self.ready_C
         return ready_N
 
-    def _computing(self) -> np.ndarray:
+    def _busy_and_elapsed(self) -> np.ndarray:
         """Return the seconds that a client has computed so far on average, and the seconds that have passed."""
         before = self._before
         passed = max(self.now, int(self.ready_C.max(initial=0))) / SECOND - _seconds(before)
@@ -367,7 +367,7 @@ class RoundClock:
         end_C = self.ready_C if self.stay else self._server_C
         whole = float((end_C - self._began_C).sum())
         metrics = {"idle": 1 - float(self._busy_C.sum()) / whole if whole else 0.0}
-        computed, passed = self._computing().tolist()
+        computed, passed = self._busy_and_elapsed().tolist()
         metrics["computing"] = min(1.0, computed / passed) if passed else 0.0
         if self.stay:
             metrics["clock_spread"] = float(np.ptp(self.ready_C)) / SECOND

@@ -16,7 +16,7 @@ from torch import Tensor
 
 from raysim.clock.client_times import ClientTimes, too_long
 from raysim.clock.kinds import LONGEST, NEVER, SECOND
-from raysim.clock.shared_link import FOREVER, TICKS, LinkState, Message, SharedLink
+from raysim.clock.shared_link import FOREVER, TICKS, LinkState, SharedLink, Transfer
 from raysim.core.plugin import ConfigError
 
 Upload = tuple[int, float, float, int]
@@ -77,7 +77,7 @@ class TaskLinks:
         """The tasks whose end is not known yet, by slot."""
         rates = times.devices.server_down, times.devices.server_up
         self._down, self._up = (
-            None if rate is None else SharedLink(rate, now, (Message(*message) for message in unsent))
+            None if rate is None else SharedLink(rate, now, (Transfer(*message) for message in unsent))
             for rate, (now, unsent) in zip(rates, links, strict=True)
         )
 
@@ -85,7 +85,7 @@ class TaskLinks:
     def state(self) -> Callable[[], Tensor]:
         """A function that returns the present state. Only few rounds need it, and it takes long for many tasks."""
         links = (link.state if link else LinkState(0, 0, {}, {}) for link in (self._down, self._up))
-        return functools.partial(_stored, self.tasks.copy(), *links)
+        return functools.partial(_serialise_links, self.tasks.copy(), *links)
 
     def begin(
         self, place: int, client: int, span: tuple[int, int], bits: tuple[float, float], left: int
@@ -140,7 +140,7 @@ class TaskLinks:
                 yield place, end + delay
 
 
-def _stored(tasks: dict[int, Upload], *links: LinkState) -> Tensor:
+def _serialise_links(tasks: dict[int, Upload], *links: LinkState) -> Tensor:
     """Tasks and messages as the bytes of a JSON text, since their integers have more than 64 bits."""
     text = json.dumps([sorted(tasks.items()), *((link.now, link.unsent()) for link in links)])
     return torch.frombuffer(bytearray(text.encode()), dtype=torch.uint8)

@@ -21,7 +21,7 @@ FOREVER = 1 << 200
 """A time, in ticks, that is never reached."""
 
 
-class Message(NamedTuple):
+class Transfer(NamedTuple):
     """A message on a link.
 
     Args:
@@ -53,7 +53,7 @@ class _Group:
         entry: its current entry in a heap of ends.
     """
 
-    heap: list[tuple[int, Message]] = field(default_factory=list)
+    heap: list[tuple[int, Transfer]] = field(default_factory=list)
     number: int = 0
     entry: tuple[int, int] | None = None
 
@@ -70,16 +70,16 @@ class LinkState(NamedTuple):
 
     now: int
     served: int
-    messages: dict[int, Message]
+    messages: dict[int, Transfer]
     offsets: dict[int, tuple[bool, int]]
 
-    def unsent(self) -> list[Message]:
+    def unsent(self) -> list[Transfer]:
         """The messages with what is left of them, as if they had not entered the link."""
 
-        def left(message: Message) -> Message:
+        def left(message: Transfer) -> Transfer:
             limited, offset = self.offsets[message.rate]
             progress = offset + (message.rate * self.now if limited else self.served)
-            return Message(*message[:5], message.rest - progress)
+            return Transfer(*message[:5], message.rest - progress)
 
         return sorted(left(message) if message.flying else message for message in self.messages.values())
 
@@ -93,10 +93,10 @@ class SharedLink:
         unsent: messages of an earlier link (``LinkState.unsent``).
     """
 
-    def __init__(self, rate: float, now: int = 0, unsent: Iterable[Message] = ()) -> None:
-        self._most, self._capacity, self.now, self._served = rate, _scaled(rate), now, 0
-        self._messages: dict[int, Message] = {}
-        self._begins: list[tuple[int, int, Message]] = []  # heaps, with messages that are gone
+    def __init__(self, rate: float, now: int = 0, unsent: Iterable[Transfer] = ()) -> None:
+        self._most, self._capacity, self.now, self._served = rate, _fixed_point(rate), now, 0
+        self._messages: dict[int, Transfer] = {}
+        self._begins: list[tuple[int, int, Transfer]] = []  # heaps, with messages that are gone
         self._cuts: list[tuple[int, int]] = []
         self._groups: dict[int, _Group] = {}
         self._offsets: dict[int, tuple[bool, int]] = {}
@@ -116,14 +116,14 @@ class SharedLink:
 
     def alone(self, bits: float, rate: float) -> int:
         """Ticks that a message takes on the empty link, if its own link has this rate."""
-        return -(-_scaled(bits) * SECOND * TICKS // _scaled(min(rate, self._most)))
+        return -(-_fixed_point(bits) * SECOND * TICKS // _fixed_point(min(rate, self._most)))
 
     def add(self, key: int, begin: int, bits: float, rate: float, until: int = FOREVER) -> None:
         """Add a message that enters the link at ``begin``, with at most ``rate`` bits per second, until it is cut."""
-        own, amount = _scaled(min(rate, self._most)), _scaled(bits) * SECOND * TICKS
-        self._plan(Message(key, max(begin, self.now), until, own, -(-amount // own), amount))
+        own, amount = _fixed_point(min(rate, self._most)), _fixed_point(bits) * SECOND * TICKS
+        self._plan(Transfer(key, max(begin, self.now), until, own, -(-amount // own), amount))
 
-    def _plan(self, message: Message) -> None:
+    def _plan(self, message: Transfer) -> None:
         self._messages[message.key], self._next = message, None
         heapq.heappush(self._begins, (message.begin, message.rate, message))
         if message.until < FOREVER:
@@ -165,20 +165,20 @@ class SharedLink:
         self._balance()
         return left
 
-    def _enter(self, message: Message) -> None:
+    def _enter(self, message: Transfer) -> None:
         rate = message.rate
         if rate not in self._groups:
             place = bisect_left(self._rates, rate)
             self._rates.insert(place, rate)
             self._groups[rate], self._offsets[rate] = _Group(), (place < self._limited, 0)
             self._limited += place < self._limited
-        message = Message(*message[:5], message.rest + self._progress(rate), True)
+        message = Transfer(*message[:5], message.rest + self._progress(rate), True)
         self._messages[message.key] = message
         heapq.heappush(self._groups[rate].heap, (message.rest, message))
         self._count(rate, 1)
         self._foresee(rate)
 
-    def _remove(self, message: Message) -> tuple[int, int]:
+    def _remove(self, message: Transfer) -> tuple[int, int]:
         """Take a message off the link; return its key, and its delay if any rest of it were sent at its own rate."""
         del self._messages[message.key]
         if not message.flying:
@@ -250,7 +250,7 @@ class SharedLink:
         return ends
 
 
-def _scaled(number: float) -> int:
-    """Bits, or bits per second, as a whole number above 0."""
+def _fixed_point(number: float) -> int:
+    """Return bits, or bits per second, as a positive fixed-point integer with 64 fractional bits."""
     above, below = float(number).as_integer_ratio()
     return max(1, (above << 64) // below)

@@ -31,7 +31,7 @@ class _Side(NamedTuple):
     shapes: NamedShapes
     columns: list[slice]
 
-    def taken(self, rows_CP: Tensor) -> Tensor:
+    def take_columns(self, rows_CP: Tensor) -> Tensor:
         return torch.cat([rows_CP[:, part] for part in self.columns], 1)
 
     def put(self, rows_CP: Tensor, own_CK: Tensor) -> None:
@@ -148,7 +148,7 @@ class ByLayer(SideBySide):
         """Return the fields of both messages."""
         code: Code = {}
         for side in self._sides(sender.shapes):
-            own_CK = side.taken(rows_CP)
+            own_CK = side.take_columns(rows_CP)
             if side.compressor is None:
                 fields = {"values": Field(own_CK)}
             else:
@@ -175,14 +175,14 @@ class ByLayer(SideBySide):
         for side in self._sides(sender.shapes):
             bits = None
             if side.compressor is not None:
-                sent_CK, bits = side.compressor.apply(side.taken(rows_CP), side.senders(sender))
+                sent_CK, bits = side.compressor.apply(side.take_columns(rows_CP), side.senders(sender))
                 side.put(rows_CP, sent_CK)
             total = total + (FLOAT * sum(layer_widths(side.shapes)) if bits is None else bits)
         return rows_CP, total
 
     def _sides(self, shapes: list[torch.Size]) -> Iterator[_Side]:
         """Yield the layers that match and the others, unless this row has none of them."""
-        named = self._checked(shapes)
+        named = self._check_shapes(shapes)
         matches = {name: any(fnmatchcase(name, pattern) for pattern in self.names) for name in named.among}
         ends = itertools.accumulate(layer_widths(named), initial=0)
         columns = list(itertools.starmap(slice, itertools.pairwise(ends)))
@@ -193,7 +193,7 @@ class ByLayer(SideBySide):
                 own_shapes = NamedShapes([named[i] for i in own], [named.names[i] for i in own], among)
                 yield _Side(side, compressor, own_shapes, [columns[i] for i in own])
 
-    def _checked(self, shapes: list[torch.Size]) -> NamedShapes:
+    def _check_shapes(self, shapes: list[torch.Size]) -> NamedShapes:
         """Return the shapes if they have names, and every pattern matches one."""
         if not isinstance(shapes, NamedShapes) or len(shapes.names) != len(shapes):
             raise ConfigError(

@@ -43,7 +43,7 @@ class Cast(Compressor):
 
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return the bits of each float."""
-        signed_CP = self._rounded(rows_CP).view(torch.int16).to(torch.int32)
+        signed_CP = self._round_to_16_bits(rows_CP).view(torch.int16).to(torch.int32)
         return {"floats": Field(signed_CP.bitwise_and_(0xFFFF), BITS)}
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
@@ -52,7 +52,7 @@ class Cast(Compressor):
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, float]:
         """Encode and decode at once, without integers."""
-        return rows_CP.copy_(self._rounded(rows_CP)), float(BITS * rows_CP.shape[1])
+        return rows_CP.copy_(self._round_to_16_bits(rows_CP)), float(BITS * rows_CP.shape[1])
 
     def error(self, shapes: list[torch.Size]) -> float:
         """Return 2⁻¹⁶ for bfloat16, and 1 for float16, in which a whole row may become zero."""
@@ -62,7 +62,7 @@ class Cast(Compressor):
         """Sums travel in the same format."""
         return self
 
-    def _rounded(self, rows_CP: Tensor) -> Tensor:
+    def _round_to_16_bits(self, rows_CP: Tensor) -> Tensor:
         if self.format == "float16":
             _warn_of_range(rows_CP)
         return rows_CP.to(TYPES[self.format])

@@ -63,7 +63,7 @@ class Feedback(Compressor):
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Compress the sum of memory and row."""
         inner = sender.within("inner")
-        memory_CP = self._gathered(rows_CP, sender)
+        memory_CP = self._add_to_memory(rows_CP, sender)
         code = self.compressor.encode(memory_CP, inner)
         memory_CP.sub_(self.compressor.decode(code, inner))
         return code
@@ -74,10 +74,10 @@ class Feedback(Compressor):
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
         """Encode and decode at once: the memory keeps what is left out, the rows become what is sent."""
-        memory_CP = self._gathered(rows_CP, sender)
+        memory_CP = self._add_to_memory(rows_CP, sender)
         return self.compressor.split(memory_CP, rows_CP, sender.within("inner"))
 
-    def _gathered(self, rows_CP: Tensor, sender: Sender) -> Tensor:
+    def _add_to_memory(self, rows_CP: Tensor, sender: Sender) -> Tensor:
         """Add the rows to the memory, and return it."""
         memory_CP = sender.memory("memory", vectors.zeros(rows_CP[0]))
         return (memory_CP if self.decay == 1 else memory_CP.mul_(self.decay)).add_(rows_CP)

@@ -65,7 +65,7 @@ class MomentumCorrection(Compressor):
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Compress everything that was not sent yet."""
         inner = sender.within("inner")
-        u_CP, v_CP = self._gathered(rows_CP, sender)
+        u_CP, v_CP = self._add_to_memories(rows_CP, sender)
         code = self.compressor.encode(v_CP, inner)
         sent_CP = self.compressor.decode(code, inner)
         v_CP.sub_(sent_CP)
@@ -78,12 +78,12 @@ class MomentumCorrection(Compressor):
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
         """Encode and decode at once."""
-        u_CP, v_CP = self._gathered(rows_CP, sender)
+        u_CP, v_CP = self._add_to_memories(rows_CP, sender)
         sent_CP, bits = self.compressor.split(v_CP, rows_CP, sender.within("inner"))
         self._mask(u_CP, sent_CP)
         return sent_CP, bits
 
-    def _gathered(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor]:
+    def _add_to_memories(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor]:
         """Add the rows to both memories, u and v, and return these."""
         zero_P = torch.zeros_like(rows_CP[0])
         u_CP = sender.memory("velocity", zero_P).mul_(self.momentum).add_(rows_CP)

@@ -42,7 +42,7 @@ class Natural(Compressor):
         """Return signs and the exponents of floats."""
         return {
             "negative": Field(rows_CP < 0, 1),
-            "exponents": Field((self._rounded(rows_CP, sender) >> MANTISSA).to(torch.uint8), 8),
+            "exponents": Field((self._round_exponents(rows_CP, sender) >> MANTISSA).to(torch.uint8), 8),
         }
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
@@ -54,7 +54,7 @@ class Natural(Compressor):
         """Return 1/8, which is attained at 4/3 of a power of two."""
         return 1 / 8
 
-    def _rounded(self, rows_CP: Tensor, sender: Sender) -> Tensor:
+    def _round_exponents(self, rows_CP: Tensor, sender: Sender) -> Tensor:
         """Return the magnitudes' bits as integers, of which only the exponent is rounded correctly."""
         # NaN would overflow in the sum:
         size_CP = (rows_CP.view(torch.int32) & 0x7FFFFFFF).clamp_(max=INFINITE)

@@ -65,9 +65,9 @@ class PowerSGD(Compressor):
             if not self._compresses(shape):
                 fields["vectors"].append(part)
                 continue
-            matrix_Cnm = _padded(part.unflatten(1, _sides(shape)), rows=True)
+            matrix_Cnm = _pad_matrices(part.unflatten(1, _sides(shape)), rows=True)
             start_Crm = next(kept)
-            right_Crm = _padded(_directed(start_Crm, next(fresh)))
+            right_Crm = _pad_matrices(_normalise_q(start_Crm, next(fresh)))
             left_Crn = orthonormal(rescaled(right_Crm @ matrix_Cnm.transpose(1, 2)).rows)
             start_Crm.copy_((left_Crn @ matrix_Cnm)[..., : start_Crm.shape[2]])
             fields["P"].append(left_Crn[..., : shape[0]].flatten(1))
@@ -89,7 +89,7 @@ class PowerSGD(Compressor):
                 sent += shape.numel()
                 continue
             n, m = _sides(shape)
-            product_Cnm = _padded(next(lefts)).transpose(1, 2) @ _padded(next(rights))
+            product_Cnm = _pad_matrices(next(lefts)).transpose(1, 2) @ _pad_matrices(next(rights))
             part.unflatten(1, (n, m)).copy_(product_Cnm[:, :n, :m])
         return rows_CP
 
@@ -143,7 +143,7 @@ def orthonormal(rows_Crn: Tensor) -> Tensor:
     return rows_Crn
 
 
-def _directed(kept_Crm: Tensor, fresh_rm: Tensor) -> Tensor:
+def _normalise_q(kept_Crm: Tensor, fresh_rm: Tensor) -> Tensor:
     """Normalise the columns of Q so that P has the size of M; it has the same span. Zero columns restart."""
     kept = rescaled(kept_Crm)
     begun_Crm = torch.where(kept.size > 0, kept.rows, fresh_rm)
@@ -160,7 +160,7 @@ def _sides(shape: torch.Size) -> tuple[int, int]:
     return shape[0], shape[1:].numel()
 
 
-def _padded(matrix_Cnm: Tensor, rows: bool = False) -> Tensor:
+def _pad_matrices(matrix_Cnm: Tensor, rows: bool = False) -> Tensor:
     """Append zeros to every row, and rows of zeros, up to whole cache lines.
 
     All matrices then have the same alignment, so the bits of their products do not depend on a client's position.

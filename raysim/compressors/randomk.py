@@ -66,19 +66,19 @@ class RandomK(Compressor):
         P = rows_CP.shape[1]
         at_Ck = self._positions(sender, P)
         values_Ck = rows_CP.gather(1, at_Ck).mul_(self._factor(P))
-        return rows_CP.zero_().scatter_(1, at_Ck, values_Ck), float(FLOAT * self._kept(P))
+        return rows_CP.zero_().scatter_(1, at_Ck, values_Ck), float(FLOAT * self._number_kept(P))
 
     def error(self, shapes: list[torch.Size]) -> float:
         """Return P/k - 1 if scaled, else 1 - k/P."""
         P = sum(s.numel() for s in shapes)
-        return P / self._kept(P) - 1 if self.scaled else 1 - self._kept(P) / P
+        return P / self._number_kept(P) - 1 if self.scaled else 1 - self._number_kept(P) / P
 
-    def _kept(self, P: int) -> int:
+    def _number_kept(self, P: int) -> int:
         return max(1, round(self.fraction * P))
 
     def _factor(self, P: int) -> float:
-        return P / self._kept(P) if self.scaled else 1.0
+        return P / self._number_kept(P) if self.scaled else 1.0
 
     def _positions(self, sender: Sender, P: int) -> Tensor:
         """Return the positions of the k largest of P random integers, [C, k]."""
-        return chosen(sender.key("positions"), lambda key_C: streams.bits(key_C, P), P, self._kept(P))
+        return chosen(sender.key("positions"), lambda key_C: streams.bits(key_C, P), P, self._number_kept(P))

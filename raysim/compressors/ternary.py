@@ -44,19 +44,19 @@ class Ternary(Compressor):
     def encode(self, rows_CP: Tensor, sender: Sender) -> Code:
         """Return the scales, and minus, zero or plus as 0, 1 or 2, five per byte."""
         scale_CL, sign_CP = self._signs(rows_CP, sender)
-        return {"scales": Field(scale_CL), "trits": Field(_packed(sign_CP), 8)}
+        return {"scales": Field(scale_CL), "trits": Field(_pack_trits(sign_CP), 8)}
 
     def decode(self, code: Code, sender: Sender) -> Tensor:
         """Return scale times sign."""
-        sign_CP = _unpacked(code["trits"].values, sum(s.numel() for s in sender.shapes))
-        return self._scaled(code["scales"].values, sign_CP, sender)
+        sign_CP = _unpack_trits(code["trits"].values, sum(s.numel() for s in sender.shapes))
+        return self._scale_signs(code["scales"].values, sign_CP, sender)
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, float]:
         """Encode and decode at once, without packing signs into bytes."""
         bits = FLOAT * len(layer_widths(sender.shapes, self.per_layer)) + 8 * math.ceil(
             rows_CP.shape[1] / TRITS
         )
-        return self._scaled(*self._signs(rows_CP, sender), sender), float(bits)
+        return self._scale_signs(*self._signs(rows_CP, sender), sender), float(bits)
 
     def error(self, shapes: list[torch.Size]) -> float:
         """Return ½ (√d - 1) for the longest layer."""
@@ -73,14 +73,14 @@ class Ternary(Compressor):
         hit_CP = chance_CP.sub_(draw_CP).ceil_()  # draw < chance, as 0 or 1
         return scale_CL, hit_CP.mul_(rows_CP.sign())
 
-    def _scaled(self, scale_CL: Tensor, sign_CP: Tensor, sender: Sender) -> Tensor:
+    def _scale_signs(self, scale_CL: Tensor, sign_CP: Tensor, sender: Sender) -> Tensor:
         """Multiply each layer's signs by its scale, in place."""
         for i, layer in enumerate(sign_CP.split(layer_widths(sender.shapes, self.per_layer), 1)):
             layer.mul_(scale_CL[:, i : i + 1])
         return sign_CP
 
 
-def _packed(sign_CP: Tensor) -> Tensor:
+def _pack_trits(sign_CP: Tensor) -> Tensor:
     """Pack five signs into a number below 243, the first one most significant, after padding with zeros."""
     C, P = sign_CP.shape
     trit = sign_CP.new_ones(C, math.ceil(P / TRITS) * TRITS, dtype=torch.uint8)
@@ -92,7 +92,7 @@ def _packed(sign_CP: Tensor) -> Tensor:
     return byte
 
 
-def _unpacked(byte: Tensor, P: int) -> Tensor:
+def _unpack_trits(byte: Tensor, P: int) -> Tensor:
     """Return the first P signs as floats."""
     trit = byte.new_empty(*byte.shape, TRITS)
     for j in reversed(range(TRITS)):

@@ -123,7 +123,7 @@ class TileTopK(Compressor):
         c = 0.0 if self.values is None else self.values.error(self._sent_shapes(shapes))
         if c is None:
             return None
-        return max(c, 1 - (1 - c) * min(self._kept(t) / t.size for t in self._tilings(shapes)))
+        return max(c, 1 - (1 - c) * min(self._number_kept(t) / t.size for t in self._tilings(shapes)))
 
     def _message(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor, Tensor | float]:
         """Return the columns that are sent, their numbers as they are received, and the bits."""
@@ -141,7 +141,7 @@ class TileTopK(Compressor):
             found = []
             for band in tiles.bands(layer_CP):
                 tiles_Tn = band.transpose(2, 3).reshape(-1, tiles.size)
-                at_Tk = chosen(tiles_Tn, magnitude, tiles.size, self._kept(tiles))
+                at_Tk = chosen(tiles_Tn, magnitude, tiles.size, self._number_kept(tiles))
                 found.append(at_Tk.view(C, -1, at_Tk.shape[1]))
                 values.append(tiles_Tn.gather(1, at_Tk).view(C, -1))
             positions.append(found[0] if len(found) == 1 else torch.cat(found, 1))
@@ -159,15 +159,15 @@ class TileTopK(Compressor):
     def _tilings(self, shapes: list[torch.Size]) -> list[Tiling]:
         return [tiling(shape, self.tile) for shape in shapes if shape.numel()]
 
-    def _kept(self, tiles: Tiling) -> int:
+    def _number_kept(self, tiles: Tiling) -> int:
         return min(self.k or kept(self.fraction or 1, tiles.size), tiles.size)
 
     def _position_bits(self, tiles: Tiling) -> int:
-        k = self._kept(tiles)
+        k = self._number_kept(tiles)
         return 0 if k == tiles.size else min(k * position_bits(tiles.size), tiles.size)
 
     def _sent_shapes(self, shapes: list[torch.Size]) -> list[torch.Size]:
-        return [torch.Size([tiles.number * self._kept(tiles)]) for tiles in self._tilings(shapes)]
+        return [torch.Size([tiles.number * self._number_kept(tiles)]) for tiles in self._tilings(shapes)]
 
     def _inner(self, sender: Sender) -> Sender:
         return sender.within("values", self._sent_shapes(sender.shapes))

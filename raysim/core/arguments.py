@@ -69,13 +69,13 @@ class Binding:
         positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
         named = positional + [p for p in parameters if p.kind is p.KEYWORD_ONLY]
         unset = [p for p in named if p.name not in given]
-        self.needed = _matching(names, [p.name for p in unset if p.default is p.empty])
+        self.needed = _match_names(names, [p.name for p in unset if p.default is p.empty])
         if any(p.name == CLIENT for p in named):
             self.needed[CLIENT] = CLIENT
         self._fill([p for p in positional if p.name not in given])
         others = {argument: names[argument] for argument in names if argument not in self.needed}
         left = [p.name for p in named if p.default is None and p.name not in self.needed.values()]
-        self.optional = _matching(others, left)
+        self.optional = _match_names(others, left)
 
         # A decorator may have other names than the signature that it shows, so the first arguments go by position.
         argument_of = {name: argument for argument, name in self.needed.items()}
@@ -114,7 +114,7 @@ class Binding:
         return function(*(values[key] for key in self._first), **named)
 
 
-def _matching(patterns: Mapping[str, str], names: list[str]) -> dict[str, str]:
+def _match_names(patterns: Mapping[str, str], names: list[str]) -> dict[str, str]:
     """Return the first name that fits each pattern."""
     found: dict[str, str] = {}
     for name in names:

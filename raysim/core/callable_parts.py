@@ -44,15 +44,15 @@ class Called(Plugin):
         """Return the fields as arguments. Lists, which fields hold as tuples, are passed as lists."""
         parameters = inspect.signature(type(self).thing).parameters.values()
         tuples = {p.name for p in parameters if isinstance(p.default, tuple)}
-        return {name: v if name in tuples else _as_list(v) for name, v in self._given().items()}
+        return {name: v if name in tuples else _as_list(v) for name, v in self._field_values().items()}
 
-    def _given(self) -> dict[str, Any]:
+    def _field_values(self) -> dict[str, Any]:
         fields = dataclasses.fields(self)  # type: ignore[arg-type]  # the subclasses are dataclasses
         return {f.name: getattr(self, f.name) for f in fields}
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle by the function or class: another process creates the part's class again."""
-        return _again, (type(self).thing, type(self).__bases__[0], self._given())
+        return _again, (type(self).thing, type(self).__bases__[0], self._field_values())
 
 
 def code_of(cls: type[Plugin]) -> Callable[..., Any]:
@@ -60,7 +60,7 @@ def code_of(cls: type[Plugin]) -> Callable[..., Any]:
     return cls.thing if issubclass(cls, Called) else cls
 
 
-def called(thing: Callable[..., Any], kind: type[P], given: Iterable[str] = ()) -> type[P]:
+def part_class_for(thing: Callable[..., Any], kind: type[P], given: Iterable[str] = ()) -> type[P]:
     """Return the class of parts that call a function or class.
 
     Args:
@@ -90,12 +90,12 @@ def called_without_fields(thing: Callable[..., Any], kind: type[P]) -> P:
 
     Args:
         thing: the function or class.
-        kind: as for ``called``.
+        kind: as for ``part_class_for``.
 
     Raises:
         ConfigError: it has required parameters.
     """
-    cls = called(thing, kind)
+    cls = part_class_for(thing, kind)
     needed = [f.name for f in dataclasses.fields(cls) if f.default is dataclasses.MISSING]  # type: ignore[arg-type]  # as above
     if needed:
         values = ", ".join(f"{name}=..." for name in needed)
@@ -125,7 +125,7 @@ def _part_class(thing: Callable[..., Any], kind: type[P], more: tuple[str, ...])
 
 
 def _again(thing: Callable[..., Any], kind: type[P], fields: dict[str, Any]) -> P:
-    return called(thing, kind, fields)(**fields)
+    return part_class_for(thing, kind, fields)(**fields)
 
 
 def _parameters(

@@ -126,7 +126,7 @@ def _other_conflicts(experiment: Any) -> Iterator[str]:
             yield f"the probe {type(probe).__name__} measures distances between clients"
 
 
-def assigned(
+def assign_kinds(
     model: ModelWithKinds, cost_G: np.ndarray, speed_N: np.ndarray, seed: int, in_order: InOrder
 ) -> np.ndarray:
     """Return the kind of each client, int64 [N].
@@ -151,7 +151,7 @@ def assigned(
         return kind_N
     chance_N = streams.uniform(streams.key(seed, "kinds"), clients).numpy()
     if model.assign == "random":
-        return _dealt(model, np.argsort(chance_N, kind="stable"), np.arange(kinds))
+        return _deal_clients(model, np.argsort(chance_N, kind="stable"), np.arange(kinds))
     by_cost_G = np.argsort(cost_G, kind="stable")
     speeds, tier_N = np.unique(speed_N, return_inverse=True)
     if len(speeds) == 1 and kinds > 1:
@@ -160,11 +160,11 @@ def assigned(
         )
     if model.shares is None and len(speeds) == kinds:
         return by_cost_G[tier_N]
-    return _dealt(model, np.lexsort((chance_N, speed_N)), by_cost_G)
+    return _deal_clients(model, np.lexsort((chance_N, speed_N)), by_cost_G)
 
 
-def _dealt(model: ModelWithKinds, order_N: np.ndarray, order_G: np.ndarray) -> np.ndarray:
-    """Give each kind in turn its share of the clients, in their order."""
+def _deal_clients(model: ModelWithKinds, order_N: np.ndarray, order_G: np.ndarray) -> np.ndarray:
+    """Return each client's kind. The kinds of ``order_G`` take their shares of ``order_N`` in turn."""
     share_G = np.ones(len(order_G)) if model.shares is None else np.array(model.shares)[order_G]
     end_G = np.rint(np.cumsum(share_G) / share_G.sum() * len(order_N)).astype(np.int64)
     kind_N = np.empty(len(order_N), np.int64)

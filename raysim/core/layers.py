@@ -97,7 +97,7 @@ class Group(NamedTuple):
         Raises:
             ConfigError: the optimiser has no field for a setting.
         """
-        settings = {name: getattr(entries[i], name) for name, i in _deciding(entries).items()}
+        settings = {name: getattr(entries[i], name) for name, i in _deciding_entries(entries).items()}
         chosen: Any = settings.pop("optimizer", optimizer)
         factor, own = settings.pop("lr_factor", 1.0), {f.name for f in fields_of(type(chosen))}
         for name, value in settings.items():
@@ -110,7 +110,7 @@ class Group(NamedTuple):
         return cls(dataclasses.replace(chosen, **changes) if changes else chosen, factor)
 
 
-def _deciding(entries: Sequence[Layers]) -> dict[str, int]:
+def _deciding_entries(entries: Sequence[Layers]) -> dict[str, int]:
     """Return for each setting the entry that decides it. An optimiser brings its own step size."""
     found: dict[str, int] = {}
     for i, entry in enumerate(entries):
@@ -138,7 +138,7 @@ def groups_of(optimizer: Optimizer, layers: Sequence[Layers], axes: Mapping[str,
     for chosen in dict.fromkeys(matching):
         entries = [layers[i] for i in chosen]
         groups[chosen] = Group.of(optimizer, entries)
-        used |= {(chosen[place], name) for name, place in _deciding(entries).items()}
+        used |= {(chosen[place], name) for name, place in _deciding_entries(entries).items()}
     for i, entry in enumerate(layers):
         for name in SETTINGS:
             if getattr(entry, name) is not None and (i, name) not in used:

@@ -26,7 +26,7 @@ from raysim.core.arguments import (
     SCHEDULER,
     Binding,
 )
-from raysim.core.callable_parts import Called, called
+from raysim.core.callable_parts import Called, part_class_for
 from raysim.core.optimizer import Coefficient, Optimizer, Rows, Velocity
 from raysim.core.plugin import ConfigError, Plugin, Rate, Schedule, counts_steps, shown
 
@@ -76,7 +76,7 @@ class OwnOptimizer(OwnCode, Optimizer):
 
     def formula(self, state: Rows, lr: Coefficient) -> Velocity | None:
         """Return the step of ``torch.optim.SGD``, for rules that need to know it; None for any other."""
-        of = self._given()
+        of = self._field_values()
         if type(self).thing is not torch.optim.SGD or of["dampening"] or of["maximize"]:
             return None
         ahead = (1.0, of["momentum"]) if of["nesterov"] else (0.0, 1.0)
@@ -103,7 +103,7 @@ class OwnFunction(OwnCode):
 
     def filled_parameters(self) -> Binding:
         """Return the parameters that raysim fills."""
-        fields = self._given()
+        fields = self._field_values()
         binding = Binding(type(self).thing, self._usual_names, fields)
         # A device of None asks the function to choose one.
         optional = binding.optional.items()
@@ -202,9 +202,9 @@ def as_part(value: Any, kind: type[K], where: str = "") -> Any:
         or (isinstance(value, type) and issubclass(value, Plugin))
     ):
         return value
-    code, given = _named(value)
+    code, given = _code_and_fields(value)
     try:
-        cls = called(code, kind, given)
+        cls = part_class_for(code, kind, given)
     except ConfigError as error:
         raise ConfigError(f"{where}: {error}") from None
     fields = dataclasses.fields(cls)  # type: ignore[arg-type]  # it is a dataclass
@@ -220,8 +220,8 @@ def as_part(value: Any, kind: type[K], where: str = "") -> Any:
     return cls(**given)
 
 
-def _named(value: Callable[..., Any]) -> tuple[Any, dict[str, Any]]:
-    """Return code that has a name, and its arguments. Only plain values leave a ``partial`` to become fields."""
+def _code_and_fields(value: Callable[..., Any]) -> tuple[Any, dict[str, Any]]:
+    """Return a named callable and its fields. A ``partial`` is unpacked only if it binds just plain keywords."""
     code, given = value, {}
     if (
         isinstance(value, functools.partial)

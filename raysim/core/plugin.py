@@ -69,7 +69,9 @@ class Plugin:
             where = f"{type(self).__name__}.{name}"
             value = getattr(self, name)
             object.__setattr__(
-                self, name, _validated(where, adapter, value) if opaque else checked(where, adapter, value)
+                self,
+                name,
+                _validate_value(where, adapter, value) if opaque else checked(where, adapter, value),
             )
         if _deeper(self, LEVELS):
             raise ConfigError(f"{type(self).__name__} holds plug-ins nested deeper than {LEVELS} levels.")
@@ -199,7 +201,7 @@ def checked(where: str, adapter: TypeAdapter, value: Any) -> Any:
     except NotPlain as error:
         inside = ".".join([where, *error.path])
         raise ConfigError(f"{inside} {error}, got {shown(error.value)}.") from None
-    return _validated(where, adapter, value)
+    return _validate_value(where, adapter, value)
 
 
 def _is_part(cls: type[Plugin]) -> bool:
@@ -207,7 +209,7 @@ def _is_part(cls: type[Plugin]) -> bool:
     return dataclasses.is_dataclass(cls) or not cls.__module__.startswith("raysim.")
 
 
-def _validated(where: str, adapter: TypeAdapter, value: Any) -> Any:
+def _validate_value(where: str, adapter: TypeAdapter, value: Any) -> Any:
     if isinstance(value, list):
         value = tuple(value)
     try:
@@ -215,7 +217,7 @@ def _validated(where: str, adapter: TypeAdapter, value: Any) -> Any:
     except ValidationError as error:
         if isinstance(value, (str, Plugin)) and any(e["type"] == "tuple_type" for e in error.errors()):
             try:  # a single entry needs no list
-                return _validated(where, adapter, (value,))
+                return _validate_value(where, adapter, (value,))
             except ConfigError:
                 if isinstance(value, Plugin):
                     raise

@@ -186,7 +186,7 @@ class ServerState(MutableMapping[str, Any]):
 
         def take(pattern: str) -> dict[str, Tensor]:
             """Move entries out of ``rule``; their names become what the pattern's group matches."""
-            matches = [re.fullmatch(pattern, name) for name in rule if _owned(name)]
+            matches = [re.fullmatch(pattern, name) for name in rule if _has_owner_prefix(name)]
             return {match[1]: rule.pop(match[0]) for match in matches if match}
 
         uplink: dict[int, dict[str, Tensor]] = {}
@@ -212,14 +212,14 @@ class ServerState(MutableMapping[str, Any]):
 
     def updated(self, entries: Mapping[str, Tensor]) -> ServerState:
         """A copy with these entries added or replaced."""
-        if any(map(_owned, entries)):
+        if any(map(_has_owner_prefix, entries)):
             return ServerState.from_stored({**self.stored, **entries})
         return replace(self, rule={**self.rule, **entries})
 
     # ---- as a mapping ----------------------------------------------------------------------------------------
 
     def __getitem__(self, name: str) -> Any:
-        return self.stored[name] if _owned(name) else self.rule[name]
+        return self.stored[name] if _has_owner_prefix(name) else self.rule[name]
 
     def __setitem__(self, name: str, value: Any) -> None:
         self._replace_all(self.updated({name: value}))
@@ -248,8 +248,8 @@ class ServerState(MutableMapping[str, Any]):
         return dict(self.stored)
 
 
-def _owned(name: str) -> bool:
-    """Return True if an entry's name may belong to an owner other than the rule."""
+def _has_owner_prefix(name: str) -> bool:
+    """Return whether a state entry's name has a prefix in ``OWNERS``, so that it may not be the rule's."""
     return name.partition(".")[0] in OWNERS and "." in name
 
 

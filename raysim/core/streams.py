@@ -22,19 +22,19 @@ from torch import Tensor
 from raysim.core.machine.portable import square_root
 
 
-def _signed(x: int) -> int:
+def _as_int64(x: int) -> int:
     """Return the int64 with the bits of a 64-bit constant."""
     x &= (1 << 64) - 1
     return x - (1 << 64) if x >> 63 else x
 
 
 _ALL = (1 << 64) - 1
-GOLDEN = _signed(0x9E3779B97F4A7C15)
-MUL1 = _signed(0xBF58476D1CE4E5B9)
-MUL2 = _signed(0x94D049BB133111EB)
+GOLDEN = _as_int64(0x9E3779B97F4A7C15)
+MUL1 = _as_int64(0xBF58476D1CE4E5B9)
+MUL2 = _as_int64(0x94D049BB133111EB)
 
 
-def _shifted(z: Any, bits: int) -> Any:
+def _shift_right(z: Any, bits: int) -> Any:
     return (z >> bits) & ((1 << (64 - bits)) - 1)
 
 
@@ -44,9 +44,9 @@ def mix(z: Any) -> Any:
     Args:
         z: a tensor or an array.
     """
-    z = (z ^ _shifted(z, 30)) * MUL1
-    z = (z ^ _shifted(z, 27)) * MUL2
-    return z ^ _shifted(z, 31)
+    z = (z ^ _shift_right(z, 30)) * MUL1
+    z = (z ^ _shift_right(z, 27)) * MUL2
+    return z ^ _shift_right(z, 31)
 
 
 def key(*parts: int | str | Tensor, device: torch.device | str | None = None) -> Tensor:
@@ -57,24 +57,26 @@ def key(*parts: int | str | Tensor, device: torch.device | str | None = None) ->
         with contextlib.suppress(RuntimeError):  # vmap and grad do not allow .numpy()
             values = [part.numpy() if isinstance(part, Tensor) else part for part in numbers]
             if {v.shape for v in values if isinstance(v, np.ndarray) and v.ndim} == {(1,)}:  # of one client
-                hashed = [_hashed([v.item() if isinstance(v, np.ndarray) else v for v in values])]
+                hashed = [_hash_parts([v.item() if isinstance(v, np.ndarray) else v for v in values])]
             else:
-                hashed = _hashed(values)
+                hashed = _hash_parts(values)
             return torch.from_numpy(np.asarray(hashed, np.uint64).view(np.int64))
     z = torch.zeros((), dtype=torch.int64, device=device)
     for part in numbers:
-        value = part if isinstance(part, Tensor) else torch.tensor(_signed(part), device=device)
+        value = part if isinstance(part, Tensor) else torch.tensor(_as_int64(part), device=device)
         z = mix((z ^ value.to(torch.int64)) + GOLDEN)
     return z
 
 
 def integer_keys(parts: Sequence[int | str | Tensor], count: int) -> list[int]:
     """Return ``key(*parts, i)`` for each i below ``count``, as unsigned integers, without the cost of tensors."""
-    common = _hashed([zlib.crc32(part.encode()) if isinstance(part, str) else int(part) for part in parts])
-    return [_hashed([common ^ i]) for i in range(count)]
+    common = _hash_parts(
+        [zlib.crc32(part.encode()) if isinstance(part, str) else int(part) for part in parts]
+    )
+    return [_hash_parts([common ^ i]) for i in range(count)]
 
 
-def _hashed(parts: Sequence[Any]) -> Any:
+def _hash_parts(parts: Sequence[Any]) -> Any:
     """Compute a key from Python's integers and NumPy's arrays, which are far quicker than torch for few numbers."""
     z: Any = 0
     for value in parts:
@@ -92,7 +94,7 @@ def bits(key: Tensor, *shape: int) -> Tensor:
     for n in shape:
         count *= n
     position = torch.arange(1, count + 1, dtype=torch.int64, device=key.device).view(shape)
-    return _mixed(key.view(*key.shape, *[1] * len(shape)) + position * GOLDEN)
+    return _mix_in_place(key.view(*key.shape, *[1] * len(shape)) + position * GOLDEN)
 
 
 def order(key: Tensor, size: int) -> list[int]:
@@ -101,7 +103,7 @@ def order(key: Tensor, size: int) -> list[int]:
     return np.argsort(draw_M, kind="stable").tolist()
 
 
-def _mixed(z: Tensor) -> Tensor:
+def _mix_in_place(z: Tensor) -> Tensor:
     """Apply ``mix`` in place, which saves a third of the time."""
     z.bitwise_xor_((z >> 30).bitwise_and_((1 << 34) - 1)).mul_(MUL1)
     z.bitwise_xor_((z >> 27).bitwise_and_((1 << 37) - 1)).mul_(MUL2)
@@ -132,7 +134,7 @@ def mask(parts: Sequence[int | str | Tensor], p: float, values: tuple[float, flo
         numbers = _as_integers(parts)
         if numbers is not None:
             return torch.from_numpy(
-                _mask_on_cpu(_hashed(numbers), p, values, math.prod(shape)).reshape(shape)
+                _mask_on_cpu(_hash_parts(numbers), p, values, math.prod(shape)).reshape(shape)
             )
     return masks_of(key(*parts), p, values, math.prod(shape)).view(shape)
 
@@ -198,7 +200,7 @@ def normal(key: Tensor, *shape: int) -> Tensor:
 
 def integers(key: Tensor, high: int, *shape: int) -> Tensor:
     """Return integers in [0, high), with a bias below high / 2^63."""
-    return _shifted(bits(key, *shape), 1) % high
+    return _shift_right(bits(key, *shape), 1) % high
 
 
 def permutation(key: Tensor, length: int) -> Tensor:
@@ -226,7 +228,7 @@ def _largest(key: Tensor, number: int, size: int) -> tuple[Tensor, Tensor]:
     steps = torch.arange(1, PIECE + 1, dtype=torch.int64, device=key.device) * GOLDEN
     values, index = [], []
     for begin in range(0, number, PIECE):
-        z = _mixed(steps[: number - begin] + (key + _signed(begin * GOLDEN)))
+        z = _mix_in_place(steps[: number - begin] + (key + _as_int64(begin * GOLDEN)))
         above = torch.nonzero(z >= bound)[:, 0]
         values.append(z[above])
         index.append(above + begin)
@@ -269,4 +271,4 @@ def _gamma_tries(key_e: Tensor, alpha: float, tries: int, skip: int) -> tuple[Te
 
 def _open(z: Tensor) -> Tensor:
     """Return uniform float64 strictly between 0 and 1."""
-    return (_shifted(z, 11).to(torch.float64) + 0.5) * 2.0**-53
+    return (_shift_right(z, 11).to(torch.float64) + 0.5) * 2.0**-53

@@ -42,7 +42,7 @@ def plain(value: Any, level: int = 0) -> Any:
     if callable(getattr(value, "tolist", None)) and not isinstance(value, type):
         if math.prod(getattr(value, "shape", ())) > ENTRIES:
             raise NotPlain(f"must have {ENTRIES:,} entries at most", value)
-        value = _listed(value)
+        value = _try_tolist(value)
     elif isinstance(value, (range, types.GeneratorType)):
         value = list(itertools.islice(value, ENTRIES + 1))
     if isinstance(value, (list, tuple)):
@@ -65,7 +65,7 @@ def _entry(key: Any, value: Any, level: int) -> Any:
         raise
 
 
-def _listed(value: Any) -> Any:
+def _try_tolist(value: Any) -> Any:
     try:
         return (value.detach() if hasattr(value, "detach") else value).tolist()
     except (RuntimeError, NotImplementedError, TypeError, ValueError):  # meta or sparse tensors

@@ -16,9 +16,9 @@ from raysim.core.losses import HIDDEN, CrossEntropy, GivenLoss, MarkedCrossEntro
 from raysim.core.named import names_of
 from raysim.core.plugin import ConfigError, Count, Opaque
 from raysim.data.augmentations import Augmentation
-from raysim.data.augmentations.augmentation import augmented
+from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.convert import as_float32, as_numbers, owners_with_names, warn_of_large_targets
-from raysim.data.common.several_inputs import Inputs, as_inputs, each, packed, require_same_names
+from raysim.data.common.several_inputs import Inputs, as_inputs, each, pack_inputs, require_same_names
 from raysim.data.pixels.images import channels_first, from_bytes
 from raysim.engine.examples.file_array import AnyArray
 
@@ -118,14 +118,14 @@ class Arrays(Data):
         groups = None if self.groups is None else np.array(self.groups)
         more |= {"owners": names_of(self.groups)}
         made = Dataset(x_train, y_train, x_test, y_test, loss=loss, outputs=outputs, groups=groups, **more)
-        return augmented(made, self.augment)
+        return with_augmentation(made, self.augment)
 
     def _inputs(self) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
         """Return training and test inputs, and other fields of the ``Dataset`` about them."""
         if isinstance(self.x_train, Mapping):
             (x_train, inputs), (x_test, _) = (
-                packed("Arrays.x_train", self.x_train),
-                packed("Arrays.x_test", self.x_test),
+                pack_inputs("Arrays.x_train", self.x_train),
+                pack_inputs("Arrays.x_test", self.x_test),
             )
             return x_train, x_test, {"inputs": inputs}
         x_train, x_test = self.x_train, self.x_test

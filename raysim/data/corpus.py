@@ -16,7 +16,7 @@ import numpy as np
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Count
-from raysim.data.common.usage import LeftOut, counted, held_out
+from raysim.data.common.usage import LeftOut, held_out, record_usage
 from raysim.data.tokens import token_folder
 from raysim.data.tokens.token_files import TokenFile
 from raysim.data.tokens.token_indices import is_index, is_prefix
@@ -80,7 +80,7 @@ class Corpus(Data):
         """Check the files, and read the test windows."""
         for_training, for_tests = self._paths()
         blocks = max(2, SAMPLED // (len(for_training) + len(for_tests)))
-        vocabulary, recorded = self._recorded([*for_training, *for_tests])
+        vocabulary, recorded = self._read_vocabulary([*for_training, *for_tests])
         train = self._windows(for_training, vocabulary, blocks, least=1 if for_tests else 2)
         n, wanted = len(train), self.test_tokens // self.length
         if for_tests:
@@ -100,11 +100,11 @@ class Corpus(Data):
         )
         note = {"tokens": y.size, "test_tokens": y_test.size, "test_files": [path.name for path in for_tests]}
         made = Dataset(x, y, x_test, y_test, CrossEntropy(), vocabulary, notes={"corpus": note | recorded})  # type: ignore[arg-type]
-        used = train.spanned(len(train))
+        used = train.bytes_of_first(len(train))
         ends = train.size - used
-        evaluated = test.spanned(len(tested)) if for_tests else 0
+        evaluated = test.bytes_of_first(len(tested)) if for_tests else 0
         files = [*train.files, *(test.files if for_tests else ())]
-        return counted(
+        return record_usage(
             made,
             "Corpus",
             "bytes",
@@ -116,15 +116,15 @@ class Corpus(Data):
 
     def tokenizer_folder(self) -> Path | None:
         """Return the folder of the tokenizer that ``raysim tokenize`` left beside the files; None if there is none."""
-        records = token_folder.finished(file.parent for file in _files(self.path))
+        records = token_folder.finished_records(file.parent for file in _files(self.path))
         return next((folder / token_folder.TOKENIZER for folder in records), None)
 
-    def _recorded(self, files: list[Path]) -> tuple[int, dict[str, str]]:
-        """Return the vocabulary, and the note on the tokenizer if the files' folders record it."""
-        records = token_folder.finished(file.parent for file in files)
-        whole = {expanded(path).absolute() for path in _listed(self.path)}
+    def _read_vocabulary(self, files: list[Path]) -> tuple[int, dict[str, str]]:
+        """Return the vocabulary's size, and a note with the tokenizer's digest if the files' folders record it."""
+        records = token_folder.finished_records(file.parent for file in files)
+        whole = {expanded(path).absolute() for path in _as_sequence(self.path)}
         for folder in whole & records.keys():
-            if lacking := records[folder].lacking(folder):
+            if lacking := records[folder].missing_shards(folder):
                 warnings.warn(f"{lacking[0]} is missing or cut short. Copy {folder} again.", stacklevel=3)
         unrecorded = [file for file in files if file.parent not in records]
         if not unrecorded:
@@ -139,7 +139,7 @@ class Corpus(Data):
 
     def _unread(self, read: list[Path], untested: int, trained: int) -> list[LeftOut]:
         """Return the bytes of files that are not read, and the ``untested`` ones of test files."""
-        paths = [*_listed(self.path), *_listed(self.test or ())]
+        paths = [*_as_sequence(self.path), *_as_sequence(self.test or ())]
         unread = {file.resolve(): file for path in paths for place in _places(path) for file in _near(place)}
         for file in read:
             unread.pop(file.resolve(), None)
@@ -208,7 +208,7 @@ class _Windows:
         """Bytes of all tokens in the files."""
         return sum(file.count * file.dtype.itemsize for file in self.files)
 
-    def spanned(self, windows: int) -> int:
+    def bytes_of_first(self, windows: int) -> int:
         """Return the bytes of the tokens in the first windows, targets included."""
         each = zip(self.files, np.diff(self.first_F.clip(max=windows)).tolist(), strict=True)
         return sum((number * self.length + 1) * file.dtype.itemsize for file, number in each if number)
@@ -231,7 +231,7 @@ class _Windows:
 def _files(given: str | Sequence[str]) -> list[Path]:
     """Return the files at some paths, in their order; those of a folder or a pattern are sorted by name."""
     files: dict[Path, Path] = {}
-    for path in _listed(given):
+    for path in _as_sequence(given):
         if "://" in path:
             raise DataError(
                 f"Corpus reads local files, but {path} is a URL. Download or mount the files first."
@@ -263,7 +263,7 @@ def _shards(files: list[Path]) -> list[Path]:
     return usual or [file for file in files if file.suffix == DATATROVE]
 
 
-def _listed(given: str | Sequence[str]) -> Sequence[str]:
+def _as_sequence(given: str | Sequence[str]) -> Sequence[str]:
     return (given,) if isinstance(given, str) else given
 
 

@@ -14,13 +14,13 @@ import numpy as np
 from raysim.core.interfaces import Data, DataError, Dataset, Input
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
 from raysim.data.augmentations import Augmentation
-from raysim.data.augmentations.augmentation import augmented
+from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.arrow_columns import as_array
-from raysim.data.common.examples import NO_LABELS, Examples, TestPart, hold_out, make_dataset
+from raysim.data.common.examples import NO_LABELS, RawExamples, TestPart, hold_out, make_dataset
 from raysim.data.common.extras import import_optional, require_one
 from raysim.data.common.owners import value_of_owners
 from raysim.data.common.spelling import unify_spelling
-from raysim.data.common.usage import LeftOut, counted, is_held_out
+from raysim.data.common.usage import LeftOut, is_held_out, record_usage
 from raysim.data.image_folder import files_below, is_image
 from raysim.data.pixels import image_files
 from raysim.data.pytorch.own_items import OwnItems
@@ -114,7 +114,7 @@ class HuggingFace(Data):
             LeftOut(f"of the split {name}", int((~used_n).sum()), advice if name in missed else "")
             for name, used_n in used.items()
         ]
-        return counted(
+        return record_usage(
             made, self._source, "rows", sum(int(used_n.sum()) for used_n in used.values()), *left_out
         )
 
@@ -149,7 +149,7 @@ class HuggingFace(Data):
             normalize=self.normalize,
             inputs=inputs,
         )
-        return augmented(made, self.augment)
+        return with_augmentation(made, self.augment)
 
     @property
     def _columns(self) -> tuple[str, ...]:
@@ -212,7 +212,7 @@ class HuggingFace(Data):
         elif made.x_train.ndim != 4 or made.x_train.dtype.kind != "f":
             self._warn_of_unused("after a transform that does not return one image", "augment")
         else:
-            made = augmented(made, self.augment)
+            made = with_augmentation(made, self.augment)
         return made
 
     def _text_dataset(self, rows: _Rows) -> Dataset:
@@ -229,14 +229,14 @@ class HuggingFace(Data):
     def _pixels(self, rows: _Rows) -> np.ndarray:
         column = self._columns[0]
 
-        def opened(i: int) -> Any:
+        def open_image(i: int) -> Any:
             image = rows.table[i][column]
             if image is None:
                 raise DataError(f"{rows.place(i)} has no {column}. Leave such rows out.")
             return image
 
-        return image_files.stacked(
-            len(rows.table), opened, rows.place, size=self.size, channels=self.channels
+        return image_files.stack_images(
+            len(rows.table), open_image, rows.place, size=self.size, channels=self.channels
         )
 
     def _numbers(self, rows: _Rows) -> tuple[np.ndarray, tuple[Input, ...]]:
@@ -246,7 +246,7 @@ class HuggingFace(Data):
             return np.column_stack([array.astype(np.float64) for array in arrays.values()]), ()
         return (next(iter(arrays.values())), ()) if len(arrays) == 1 else pack(arrays)
 
-    def _examples(self, rows: _Rows, x: np.ndarray) -> tuple[Examples, Examples, list[str]]:
+    def _examples(self, rows: _Rows, x: np.ndarray) -> tuple[RawExamples, RawExamples, list[str]]:
         """Return training and test examples and the names of the classes."""
         y: np.ndarray = NO_LABELS
         names: list[str] = []
@@ -268,8 +268,8 @@ class HuggingFace(Data):
         cut = lambda array, part: None if array is None else array[part]
         train, test = slice(0, rows.train), slice(rows.train, None)
         return (
-            Examples(x[train], y[train], rows.place, cut(clients, train)),
-            Examples(x[test], y[test], lambda i: rows.place(rows.train + i), cut(clients, test)),
+            RawExamples(x[train], y[train], rows.place, cut(clients, train)),
+            RawExamples(x[test], y[test], lambda i: rows.place(rows.train + i), cut(clients, test)),
             names,
         )
 
@@ -354,7 +354,7 @@ def _with_files_counted(made: Dataset, folder: Path, subset: str | None) -> Data
         advice = (
             f"To train on files such as {missed[0].name}, name and format them as the training files are."
         )
-    return counted(
+    return record_usage(
         made,
         str(folder),
         "files",

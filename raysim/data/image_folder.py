@@ -13,9 +13,9 @@ import numpy as np
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.augmentations import Augmentation
-from raysim.data.augmentations.augmentation import augmented
-from raysim.data.common.examples import Examples, TestPart, hold_out, make_dataset
-from raysim.data.common.usage import LeftOut, counted
+from raysim.data.augmentations.augmentation import with_augmentation
+from raysim.data.common.examples import RawExamples, TestPart, hold_out, make_dataset
+from raysim.data.common.usage import LeftOut, record_usage
 from raysim.data.pixels import image_files
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
@@ -84,7 +84,7 @@ class ImageFolder(Data):
         images = train + test
         notes: dict[str, Any] = {"skipped_files": len(left_out)}
         _warn_of_unread(left_out)
-        x = image_files.stacked(
+        x = image_files.stack_images(
             len(images),
             lambda i: Image.open(images[i].file),
             lambda i: str(images[i].file),
@@ -100,11 +100,11 @@ class ImageFolder(Data):
             normalize=self.normalize,
             notes={"pixels": list(x.shape[1:]), **notes},
         )
-        visible = [file.suffix.lower() for file in left_out if not hidden(file.name)]
+        visible = [file.suffix.lower() for file in left_out if not is_hidden(file.name)]
         unread = sum(suffix in _UNREAD for suffix in visible)
         described = sum(suffix in _NOTES for suffix in visible)
         advice = "If they are images, save them as .png or .jpg."
-        made = counted(
+        made = record_usage(
             made,
             str(folder),
             "files",
@@ -113,11 +113,11 @@ class ImageFolder(Data):
             LeftOut("with notes or annotations", described),
             LeftOut("with unknown endings", len(visible) - unread - described, advice),
         )
-        return augmented(made, self.augment)
+        return with_augmentation(made, self.augment)
 
-    def _examples(self, images: list[_Image], x: np.ndarray) -> Examples:
+    def _examples(self, images: list[_Image], x: np.ndarray) -> RawExamples:
         """Return the images with the classes and clients of their folders."""
-        return Examples(
+        return RawExamples(
             x,
             np.array([image.label for image in images]),
             lambda i: str(images[i].file),
@@ -138,7 +138,7 @@ class ImageFolder(Data):
         levels = self.layout.split("/")
         images, others = [], []
         for place, folders, names in os.walk(base, onerror=_refuse, followlinks=True):
-            folders[:] = sorted(name for name in folders if not hidden(name))
+            folders[:] = sorted(name for name in folders if not is_hidden(name))
             image_names = sorted(name for name in names if is_image(name))
             others += [Path(place) / name for name in sorted(names) if not is_image(name)]
             above = Path(place).relative_to(base).parts
@@ -159,7 +159,7 @@ class ImageFolder(Data):
         return images, others
 
 
-def hidden(name: str) -> bool:
+def is_hidden(name: str) -> bool:
     """Return whether a system or program made a file or folder for itself."""
     return name.startswith(".") or name in ("__MACOSX", "__pycache__", "@eaDir")
 
@@ -168,18 +168,18 @@ def files_below(folder: Path) -> list[Path]:
     """Return the files in a folder and its subfolders, without hidden ones."""
     files: list[Path] = []
     for place, folders, names in os.walk(folder):
-        folders[:] = sorted(name for name in folders if not hidden(name))
-        files += [Path(place, name) for name in sorted(names) if not hidden(name)]
+        folders[:] = sorted(name for name in folders if not is_hidden(name))
+        files += [Path(place, name) for name in sorted(names) if not is_hidden(name)]
     return files
 
 
 def is_image(name: str) -> bool:
     """Return whether a file is read as an image."""
-    return name.lower().endswith(SUFFIXES) and not hidden(name)
+    return name.lower().endswith(SUFFIXES) and not is_hidden(name)
 
 
 def _warn_of_unread(skipped: list[Path]) -> None:
-    unread = [file for file in skipped if file.suffix.lower() in _UNREAD and not hidden(file.name)]
+    unread = [file for file in skipped if file.suffix.lower() in _UNREAD and not is_hidden(file.name)]
     if unread:
         more = f" and {len(unread) - 1:,} more are" if len(unread) > 1 else " is"
         warnings.warn(

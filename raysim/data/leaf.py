@@ -15,8 +15,8 @@ import pydantic_core
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
-from raysim.data.common.examples import NO_LABELS, Client, Examples, join_clients, make_dataset
-from raysim.data.common.usage import LeftOut, counted
+from raysim.data.common.examples import NO_LABELS, ClientExamples, RawExamples, join_clients, make_dataset
+from raysim.data.common.usage import LeftOut, record_usage
 from raysim.data.image_folder import files_below
 from raysim.data.pixels import image_files
 from raysim.data.pixels.images import levels
@@ -24,7 +24,7 @@ from raysim.data.tokenizers import AnyTokenizer, Tokenizer, Words
 from raysim.data.tokens.token_rows import text_dataset
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
-from raysim.files.text_files import decoded, encoding_of
+from raysim.files.text_files import decode_text, encoding_of
 
 _KEYS = {"users": list, "user_data": dict}  # types of the entries in a file
 _TEXT = 4  # position of the text in a tweet: id, date, query, user, text
@@ -99,16 +99,16 @@ class Leaf(Data):
         clients = self._clients(folder / "train", set(), opened)
         train = join_clients(clients)
         test = join_clients(self._clients(folder / "test", {client.name for client in clients}, opened))
-        used = len(train.named()) + len(test.named())
+        used = len(train.present_clients()) + len(test.present_clients())
         made = self._dataset(folder, train, test)
         beyond = "beyond Leaf.clients"
-        made = counted(made, str(folder), "clients", used, LeftOut(beyond, sum(opened.values()) - used))
+        made = record_usage(made, str(folder), "clients", used, LeftOut(beyond, sum(opened.values()) - used))
         parts = (folder / "train", folder / "test")
         readable = {file for part in parts for file in _json_files(part)}
         others = [file for part in parts for file in files_below(part) if file not in readable]
         missed = sum(".json" in file.name.lower() and file.with_suffix("") not in readable for file in others)
         advice = "Unpack them into train and test themselves, with the ending .json."
-        return counted(
+        return record_usage(
             made,
             str(folder),
             "files",
@@ -118,7 +118,7 @@ class Leaf(Data):
             LeftOut("of other kinds, or packed copies", len(others) - missed),
         )
 
-    def _dataset(self, folder: Path, train: Examples, test: Examples) -> Dataset:
+    def _dataset(self, folder: Path, train: RawExamples, test: RawExamples) -> Dataset:
         names = _NAMES.get(self.dataset, ())
         if self.dataset == "shakespeare":
             return _next_characters(str(folder), train, test)
@@ -139,7 +139,7 @@ class Leaf(Data):
             str(folder), train, test, classes=self.classes, names=names, normalize=self.normalize
         )
 
-    def _clients(self, folder: Path, known: set[str], opened: dict[Path, int]) -> list[Client]:
+    def _clients(self, folder: Path, known: set[str], opened: dict[Path, int]) -> list[ClientExamples]:
         """Read the users, up to ``self.clients``; from the test set those in ``known``, if it has any."""
         read = _READERS[self.dataset]
         if self.clients is None or not known:
@@ -152,7 +152,9 @@ class Leaf(Data):
                 others.append(read(user))
         return mine or others
 
-    def _photographs(self, folder: Path, train: Examples, test: Examples) -> tuple[Examples, Examples]:
+    def _photographs(
+        self, folder: Path, train: RawExamples, test: RawExamples
+    ) -> tuple[RawExamples, RawExamples]:
         """Replace the names of the photographs by their pixels."""
         from PIL import Image
 
@@ -160,14 +162,14 @@ class Leaf(Data):
             folder / "raw" / "img_align_celeba" if self.images is None else expanded(self.images).absolute()
         )
         files = [place / name for name in (*train.x, *test.x)]
-        x = image_files.stacked(
+        x = image_files.stack_images(
             len(files), lambda i: Image.open(files[i]), lambda i: str(files[i]), size=self.size, channels=3
         )
         n = len(train.x)
         return dataclasses.replace(train, x=x[:n]), dataclasses.replace(test, x=x[n:])
 
 
-def _next_characters(source: str, train: Examples, test: Examples) -> Dataset:
+def _next_characters(source: str, train: RawExamples, test: RawExamples) -> Dataset:
     """Turn code points [n, length + 1] into tokens, numbered in the order of code points, and next tokens."""
     points = np.union1d(np.unique(train.x), np.unique(test.x))
     token = np.zeros(int(points[-1]) + 1, np.int64)
@@ -248,7 +250,7 @@ def _json(file: Path) -> dict[str, Any]:
 
 def _text(file: Path, raw: bytes) -> str:
     try:
-        return decoded(raw)
+        return decode_text(raw)
     except ValueError as error:
         raise DataError(f"{file} cannot be read: {error}") from None
 
@@ -266,7 +268,7 @@ def _checked_user(name: str, file: Path, data: Any) -> _User:
     return _User(name, file, x, y)
 
 
-def _femnist(user: _User) -> Client:
+def _femnist(user: _User) -> ClientExamples:
     """Read flat images of 28x28 pixels, where 1 is white paper."""
     x = _numbers(user)
     if x.shape[1:] != (784,):
@@ -277,22 +279,22 @@ def _femnist(user: _User) -> Client:
     return _client(user, pixels.reshape(-1, 1, 28, 28), _labels(user))
 
 
-def _synthetic(user: _User) -> Client:
+def _synthetic(user: _User) -> ClientExamples:
     """Read numbers in lists of any depth."""
     return _client(user, _numbers(user), _labels(user))
 
 
-def _celeba(user: _User) -> Client:
+def _celeba(user: _User) -> ClientExamples:
     """Read names of image files."""
     return _client(user, _texts(user, user.x), _labels(user))
 
 
-def _sent140(user: _User) -> Client:
+def _sent140(user: _User) -> ClientExamples:
     rows = [row[_TEXT] if isinstance(row, list) and len(row) > _TEXT else None for row in user.x]
     return _client(user, _texts(user, rows), _labels(user))
 
 
-def _reddit(user: _User) -> Client:
+def _reddit(user: _User) -> ClientExamples:
     """Read comments, lists of rows of words, without LEAF's special words."""
     try:
         if any(isinstance(row, str) for comment in user.x for row in comment):
@@ -305,7 +307,7 @@ def _reddit(user: _User) -> Client:
     return _client(user, rows, NO_LABELS)
 
 
-def _shakespeare(user: _User) -> Client:
+def _shakespeare(user: _User) -> ClientExamples:
     """Read characters and the one that follows them as code points, [n, length + 1]."""
     rows = [x + y for x, y in zip(_texts(user, user.x), _texts(user, user.y), strict=True)]
     sizes = {len(row) for row in rows}
@@ -318,7 +320,7 @@ def _shakespeare(user: _User) -> Client:
     return _client(user, points.astype(np.min_scalar_type(points.max())), NO_LABELS)
 
 
-_READERS: dict[str, Callable[[_User], Client]] = {
+_READERS: dict[str, Callable[[_User], ClientExamples]] = {
     "femnist": _femnist,
     "shakespeare": _shakespeare,
     "sent140": _sent140,
@@ -358,8 +360,8 @@ def _texts(user: _User, values: list[Any]) -> list[str]:
     return values
 
 
-def _client(user: _User, x: np.ndarray | list[str], y: np.ndarray) -> Client:
-    return Client(user.name, str(user.file), x, y)
+def _client(user: _User, x: np.ndarray | list[str], y: np.ndarray) -> ClientExamples:
+    return ClientExamples(user.name, str(user.file), x, y)
 
 
 def _error(user: _User, what: str, other: str = "") -> DataError:

@@ -15,8 +15,8 @@ from raysim.core.interfaces import Data, Dataset
 from raysim.core.named import with_labels
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
 from raysim.data.common.convert import as_owners
-from raysim.data.pytorch.client_sets import called, is_function, needs_argument
-from raysim.data.pytorch.given_loaders import GivenLoaders, Source, require_reusable
+from raysim.data.pytorch.client_sets import call_seeded, is_function, needs_argument
+from raysim.data.pytorch.given_loaders import GivenLoaders, LoaderSource, require_reusable
 from raysim.data.pytorch.loader_sizes import stated_length
 from raysim.engine.examples.measured_sets import CLIENTS_TEST, VALIDATION
 from raysim.engine.roster import Roster
@@ -81,7 +81,7 @@ class Loaders(Data):
 
     def load(self) -> Dataset:
         """Return a row of zeros for each example, with the loaders as ``items``."""
-        train, names = self._training()
+        train, names = self._training_source()
         held = {}
         for part, field in ((VALIDATION, "validation"), (CLIENTS_TEST, "client_tests")):
             if getattr(self, field) is not None:
@@ -90,7 +90,7 @@ class Loaders(Data):
         if names is not None and self.labels is not None:
             raise ConfigError("Loaders.labels is for one data set with a partition. Leave it out.")
         y_n = self._labels(train[0], n) if names is None else np.zeros((n, 1), np.float32)
-        tests = stated_length(_made(self.test)) or 1
+        tests = stated_length(_call_if_factory(self.test)) or 1
         tested = self.test is not None or self.train is None
         return Dataset(
             np.zeros((n, 1), np.float32),
@@ -102,7 +102,7 @@ class Loaders(Data):
             groups=None if names is None else np.repeat(np.arange(len(names)), train.sizes_N),
             owners=() if names is None or isinstance(names, range) else [str(name) for name in names],
             items=GivenLoaders(train, held),
-            test_items=functools.partial(_made, self.test) if tested else None,
+            test_items=functools.partial(_call_if_factory, self.test) if tested else None,
         )
 
     def was_miscounted(self) -> bool:
@@ -126,9 +126,9 @@ class Loaders(Data):
             )
         return list(ids)
 
-    def _training(self) -> tuple[Source, Sequence[Any] | None]:
+    def _training_source(self) -> tuple[LoaderSource, Sequence[Any] | None]:
         """Return the training loaders and the clients' names; None for one data set."""
-        given = self.train if _takes_client(self.train) else _made(self.train)
+        given = self.train if _takes_client(self.train) else _call_if_factory(self.train)
         sizes = self.sizes
         if self.train is None:
             names = self._ids()
@@ -150,7 +150,7 @@ class Loaders(Data):
                 "Loaders.sizes needs a loader for each client. With one data set the partition decides."
             )
         else:
-            return Source("train", [given], range(1)), None
+            return LoaderSource("train", [given], range(1)), None
         if not names or "train" in map(str, names):
             raise ConfigError(
                 f"Loaders.train must have a loader for each client, but its keys are {list(names)}."
@@ -160,14 +160,14 @@ class Loaders(Data):
             sizes = tuple(roster.in_order(sizes, "Loaders.sizes"))
         if isinstance(sizes, tuple) and len(sizes) != len(names):
             raise ConfigError(f"Loaders.sizes has {len(sizes)} numbers for {len(names)} clients.")
-        return Source("train", given, names, sizes), names
+        return LoaderSource("train", given, names, sizes), names
 
-    def _beside(self, field: str, names: Sequence[Any] | None) -> Source:
+    def _beside(self, field: str, names: Sequence[Any] | None) -> LoaderSource:
         """Return the loaders of a field in the order of the training loaders."""
         given = getattr(self, field)
         if _takes_client(given):
-            return Source(field, given, names or self._ids())
-        given = _made(given)
+            return LoaderSource(field, given, names or self._ids())
+        given = _call_if_factory(given)
         if not isinstance(given, (list, tuple, Mapping)):
             raise ConfigError(
                 f"Loaders.{field} must be a list, a mapping or a function of the client, got {shown(given)}."
@@ -181,7 +181,7 @@ class Loaders(Data):
             given = [given.get(name) for name in names]
         if len(given) != len(names):
             raise ConfigError(f"Loaders.{field} has {len(given)} loaders for {len(names)} clients.")
-        return Source(field, given, names)
+        return LoaderSource(field, given, names)
 
     def _labels(self, data: Any, n: int) -> np.ndarray:
         """Return classes from 0, [n]; or zeros [n, 1], which partitions by label refuse."""
@@ -202,8 +202,8 @@ def _takes_client(value: Any) -> bool:
     return _makes(value) and needs_argument(value)
 
 
-def _made(value: Any) -> Any:
-    return called(value) if _makes(value) else value
+def _call_if_factory(value: Any) -> Any:
+    return call_seeded(value) if _makes(value) else value
 
 
 def _names(loaders: Any) -> Sequence[Any]:

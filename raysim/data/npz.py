@@ -13,8 +13,8 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.augmentations import Augmentation
-from raysim.data.augmentations.augmentation import augmented
-from raysim.data.common.usage import LeftOut, counted, is_held_out
+from raysim.data.augmentations.augmentation import with_augmentation
+from raysim.data.common.usage import LeftOut, is_held_out, record_usage
 from raysim.files.file_paths import PathText, existing
 
 _NEEDED = ("x_train", "y_train", "x_test", "y_test")
@@ -66,8 +66,8 @@ class Npz(Data):
             for name, size in sizes.items()
             if name not in content
         ]
-        made = counted(arrays.load(), str(file), "bytes", sum(sizes[name] for name in content), *others)
-        return augmented(made, self.augment)
+        made = record_usage(arrays.load(), str(file), "bytes", sum(sizes[name] for name in content), *others)
+        return with_augmentation(made, self.augment)
 
 
 def arrays_in(file: Path, needed: tuple[str, ...], optional: tuple[str, ...]) -> dict[str, np.ndarray]:

@@ -12,7 +12,7 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.arrays import Arrays
 from raysim.data.common.plain_copies import Name, PlainCopy
-from raysim.data.common.usage import counted
+from raysim.data.common.usage import record_usage
 from raysim.engine.examples.file_array import FileArray, in_file
 from raysim.engine.examples.row_file import SamePath
 from raysim.files.file_paths import PathText, existing
@@ -66,7 +66,7 @@ class OnDisk(Data):
             )
         except ConfigError as error:
             raise DataError(str(error).replace("Arrays.", "OnDisk.")) from None
-        return counted(arrays.load(), self.x_train, "rows", len(x_train) + len(x_test))
+        return record_usage(arrays.load(), self.x_train, "rows", len(x_train) + len(x_test))
 
 
 def _local_file(path: str, name: Name) -> SamePath | PlainCopy:

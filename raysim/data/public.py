@@ -93,7 +93,7 @@ def as_public(value: Any) -> Any:
 def with_public(
     dataset: Dataset, public: Public | None, data: Data, read: Dataset, loss: Loss | None, seed: int
 ) -> Dataset:
-    """Return a data set with its public examples; arguments as for ``test_sets.added``.
+    """Return a data set with its public examples; arguments as for ``test_sets.with_test_sets``.
 
     Raises:
         ConfigError: they do not fit the data.
@@ -116,7 +116,7 @@ def with_public(
             x = read.x_train
             y = read.y_train if public.labels else None
             dataset = replace(dataset, optimum=None)  # it is that of all examples
-        chosen_m = _chosen(public, len(x), seed)
+        chosen_m = _draw_positions(public, len(x), seed)
         memory.require("its examples", len(chosen_m) * float(x[:1].nbytes), "Set Public.examples.")
         if y is None:
             return replace(dataset, x_public=x[chosen_m])
@@ -136,7 +136,7 @@ def split_rest(
     if public is None or public.share is None:
         return split(dataset, seed)
     number = len(dataset.y_train)
-    rest_n = np.delete(np.arange(number), _chosen(public, number, seed))
+    rest_n = np.delete(np.arange(number), _draw_positions(public, number, seed))
     arrays = {name: _rows(getattr(dataset, name), rest_n) for name in ("x_train", "y_train", "groups")}
     shards, order = Shards.of(split(replace(dataset, **arrays), seed))
     order_n = np.asarray(order)
@@ -154,8 +154,8 @@ def _rows(array: Any, at_n: np.ndarray) -> Any:
     return array.reordered(at_n) if isinstance(array, LazyArray) else array[at_n]
 
 
-def _chosen(public: Public, number: int, seed: int) -> np.ndarray:
-    """Return the increasing positions of the public examples among so many."""
+def _draw_positions(public: Public, number: int, seed: int) -> np.ndarray:
+    """Draw the public examples out of ``number`` examples. Return their positions in increasing order."""
     size = number if public.share is None else round(public.share * number)
     if public.share is not None and not 0 < size < number:
         raise ConfigError(

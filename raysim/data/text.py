@@ -13,13 +13,13 @@ from pydantic import Field
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import Count
-from raysim.data.common.usage import LeftOut, counted
+from raysim.data.common.usage import LeftOut, record_usage
 from raysim.data.tokenizers import AnyTokenizer
 from raysim.data.tokens.speeches import speeches_in
 from raysim.data.tokens.structured import warn_unless_prose
 from raysim.data.tokens.token_rows import windows
 from raysim.files.file_paths import PathText, existing
-from raysim.files.text_files import decoded
+from raysim.files.text_files import decode_text
 
 _WHOLE = "Set Text.speakers=false to read the whole text as one stream, and split that with IID."
 
@@ -64,7 +64,7 @@ class Text(Data):
         file = existing(self.path, "Use any plain text, such as Tiny Shakespeare, which has speakers.")
         try:
             content = file.read_bytes()
-            text = decoded(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
+            text = decode_text(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
         except (ValueError, EOFError, gzip.BadGzipFile, zlib.error) as error:
             raise DataError(f"{file.absolute()} cannot be read: {error}") from None
         # Files that were joined have their byte order marks at the beginning of lines.
@@ -112,9 +112,9 @@ class Text(Data):
             LeftOut("after the last whole window", enough - used, "Lower Text.length."),
         )
         if self.tokenizer is None:
-            return counted(made, str(file), "characters", used, *unspoken, *uncut)
-        made = counted(made, str(file), "characters", spoken, *unspoken)
-        return counted(made, str(file), "tokens", used, *uncut)
+            return record_usage(made, str(file), "characters", used, *unspoken, *uncut)
+        made = record_usage(made, str(file), "characters", spoken, *unspoken)
+        return record_usage(made, str(file), "tokens", used, *uncut)
 
     def _tokens(self, text: str, speeches: list[str]) -> tuple[list[np.ndarray], int, dict[str, Any]]:
         """Return each speaker's text in tokens, the size of the vocabulary, and its entry for the notes."""

@@ -12,9 +12,9 @@ import numpy as np
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
-from raysim.data.common.examples import NO_LABELS, Client, join_clients, make_dataset
+from raysim.data.common.examples import NO_LABELS, ClientExamples, join_clients, make_dataset
 from raysim.data.common.extras import import_optional
-from raysim.data.common.usage import LeftOut, counted
+from raysim.data.common.usage import LeftOut, record_usage
 from raysim.data.pixels.images import levels
 from raysim.data.tokenizers import AnyTokenizer, Characters, Tokenizer, Words
 from raysim.data.tokens.token_rows import text_dataset
@@ -85,9 +85,9 @@ class TFF(Data):
         else:
             made = make_dataset(source, parts[0], parts[1], classes=self.classes, normalize=self.normalize)
         used = len(names) + len(tested)
-        return counted(made, source, "clients", used, LeftOut("beyond TFF.clients", present - used))
+        return record_usage(made, source, "clients", used, LeftOut("beyond TFF.clients", present - used))
 
-    def _client(self, file: Path, groups: Any, name: str, column: str) -> Client:
+    def _client(self, file: Path, groups: Any, name: str, column: str) -> ClientExamples:
         x = _array(file, groups, name, column)
         y = NO_LABELS if column in _TEXTS else _array(file, groups, name, self.y)
         if not len(x):
@@ -101,7 +101,7 @@ class TFF(Data):
                     f"{file}: pixels of the client {name} are not multiples of 1/255 from 0 to 1."
                 )
             x = pixels
-        return Client(name, str(file), x, y)
+        return ClientExamples(name, str(file), x, y)
 
 
 def _files(place: Path) -> tuple[Path, Path]:

@@ -13,10 +13,10 @@ from raysim.core import streams
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count, Opaque, shown
 from raysim.data.common.convert import as_owners
-from raysim.data.common.examples import Examples, hold_out, make_dataset
+from raysim.data.common.examples import RawExamples, hold_out, make_dataset
 from raysim.data.pytorch import when_needed
-from raysim.data.pytorch.client_sets import ClientSets, as_set, called, is_function, needs_argument
-from raysim.data.pytorch.items import Reader
+from raysim.data.pytorch.client_sets import ClientSets, as_set, call_seeded, is_function, needs_argument
+from raysim.data.pytorch.items import ItemReader
 from raysim.data.pytorch.own_items import OwnItems, OwnTests
 
 
@@ -82,7 +82,7 @@ class TorchDataset(Data):
                 raise ConfigError(
                     f"TorchDataset.test must be a Dataset, or a share between 0 and 1, got {self.test}."
                 )
-            ClientSets.given("test", self.test)
+            ClientSets.sets_and_names("test", self.test)
         if self._is_lazy:
             number = len(self._ids())
             if isinstance(self.sizes, tuple) and len(self.sizes) != number:
@@ -91,18 +91,18 @@ class TorchDataset(Data):
             what = "sizes" if self.sizes is not None else "test as a function of the client"
             raise ConfigError(f"TorchDataset.{what} needs a function of the client as TorchDataset.train.")
         elif not is_function(self.train):
-            self._check_clients(*ClientSets.given("train", self.train))
+            self._check_clients(*ClientSets.sets_and_names("train", self.train))
 
     def load(self) -> Dataset:
         """Read every item once; or, of a function of the client, the test set and a few others."""
-        reader = Reader(self._training_sets(), self.x, self.y)
+        reader = ItemReader(self._training_sets(), self.x, self.y)
         sets, names = reader.sets, reader.sets.names
         client_n = sets.owners() if self.clients is None or names is not None else np.asarray(self.clients)
         if isinstance(self.test, float):
             tester, (trains_n, tests_n) = reader, self._held_out(sets, client_n)
         else:
             tester, trains_n = (
-                Reader(self._test_sets(), reader.keys.x, reader.keys.y),
+                ItemReader(self._test_sets(), reader.keys.x, reader.keys.y),
                 np.arange(len(client_n)),
             )
             tests_n = np.arange(tester.sets.start_N[-1])
@@ -112,8 +112,8 @@ class TorchDataset(Data):
         if others != inputs:
             raise DataError(f"TorchDataset: train has the inputs {inputs}, but test has {others}.")
         own = client_n if names is None and self.clients is not None else None
-        train = Examples(x, y, lambda i: sets.place(read_n[i]), own)
-        test = Examples(x_test, y_test, lambda i: tester.sets.place(tests_n[i]))
+        train = RawExamples(x, y, lambda i: sets.place(read_n[i]), own)
+        test = RawExamples(x_test, y_test, lambda i: tester.sets.place(tests_n[i]))
         classes = self.classes or (when_needed.classes_in(train, test) if self._is_lazy else None)
         made = make_dataset(
             "TorchDataset", train, test, classes=classes, normalize=self.normalize, inputs=inputs
@@ -159,18 +159,20 @@ class TorchDataset(Data):
             ids = self._ids()
             sizes = None if self.sizes is None else np.broadcast_to(self.sizes, len(ids)).astype(np.int64)
             return ClientSets("train", self.train, ids, sizes)
-        sets, names = ClientSets.given("train", called(self.train) if is_function(self.train) else self.train)
+        sets, names = ClientSets.sets_and_names(
+            "train", call_seeded(self.train) if is_function(self.train) else self.train
+        )
         self._check_clients(sets, names)
         return ClientSets("train", sets, names)
 
     def _test_sets(self) -> ClientSets:
         if not is_function(self.test):
-            return ClientSets("test", *ClientSets.given("test", self.test))
+            return ClientSets("test", *ClientSets.sets_and_names("test", self.test))
         if not needs_argument(self.test):
-            return ClientSets("test", *ClientSets.given("test", called(self.test, key=1)))
+            return ClientSets("test", *ClientSets.sets_and_names("test", call_seeded(self.test, key=1)))
         ids, sets, size = self._ids(), {}, 0
         for client in when_needed.in_random_order(len(ids)).tolist():
-            data = called(self.test, ids[client], key=int(streams.key("test", client)))
+            data = call_seeded(self.test, ids[client], key=int(streams.key("test", client)))
             if len(data := as_set(f"TorchDataset.test({ids[client]!r})", data)):
                 sets[client], size = data, size + len(data)
             if size >= when_needed.TESTS:
@@ -183,6 +185,6 @@ class TorchDataset(Data):
         """Return the positions to train on and to test on."""
         if not self._is_lazy:
             return hold_out(client_n, len(client_n), self.test)
-        some_n = np.flatnonzero(when_needed.tested(sets.sizes_N, self.test)[client_n])
+        some_n = np.flatnonzero(when_needed.draw_test_clients(sets.sizes_N, self.test)[client_n])
         tests_n = some_n[hold_out(client_n[some_n], len(some_n), self.test)[1]]
         return np.delete(np.arange(len(client_n)), tests_n), tests_n

@@ -17,8 +17,8 @@ from raysim import vision
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
 from raysim.data.augmentations import Augmentation
-from raysim.data.augmentations.augmentation import augmented
-from raysim.data.common.usage import counted
+from raysim.data.augmentations.augmentation import with_augmentation
+from raysim.data.common.usage import record_usage
 from raysim.data.pixels import idx_files, vision_files
 from raysim.data.pixels.augment import crop_and_flip
 from raysim.data.pixels.images import channels_first, from_bytes
@@ -177,8 +177,8 @@ def _images(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> Dataset:
         augment=crop_and_flip if changes is True else None,
         notes=notes | {"labels": list(train.classes)},
     )
-    made = counted(made, data.root, "images", len(x_train) + len(x_test))
-    return augmented(made, changes if isinstance(changes, tuple) else ())
+    made = record_usage(made, data.root, "images", len(x_train) + len(x_test))
+    return with_augmentation(made, changes if isinstance(changes, tuple) else ())
 
 
 def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
@@ -187,14 +187,14 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
     kind = idx_files.READERS.get(name) or getattr(vision.datasets(), name)
     root = expanded(data.root)
     root = root.parent if root.is_file() else root  # the download itself was named
-    needed = vision_files.needed(kind, root)
-    found = vision_files.found(kind, root)
+    needed = vision_files.needed_files(kind, root)
+    found = vision_files.find_files(kind, root)
     try:
         if data.download or len(found) < len(needed) or list(found.values()) == needed:
             return _parts(kind, root, data.download)
         # The user's folder may be read-only, or in use by other runs.
         with tempfile.TemporaryDirectory() as scratch:
-            vision_files.unpack(found, vision_files.needed(kind, Path(scratch))[0].parent)
+            vision_files.unpack(found, vision_files.needed_files(kind, Path(scratch))[0].parent)
             return _parts(kind, Path(scratch), download=False)
     except _UNREADABLE as error:
         raise DataError(_message(kind, root, found, data.download, error)) from error
@@ -210,7 +210,7 @@ def _parts(kind: Any, root: Path, download: bool) -> list[Any]:
 
 def _message(kind: Any, root: Path, found: dict[str, Path], download: bool, error: Exception) -> str:
     """Return a message about the required files, what is wrong with them, and how to get them."""
-    files = vision_files.needed(kind, root)
+    files = vision_files.needed_files(kind, root)
     missing = [file.name for file in files if file.name not in found]
     folder = [*found.values(), *files][0].parent.absolute()
     packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"

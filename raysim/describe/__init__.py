@@ -10,26 +10,26 @@ from raysim.describe.known_parts import (
     PARTS,
     FieldCard,
     catalogue,
+    category_of,
     fields,
     find,
     in_words,
-    kind_of,
     known_as,
     snippet,
 )
-from raysim.describe.terminal import card, described, examples, listing, mixing_speed
+from raysim.describe.terminal import card, description_of, examples, listing, mixing_speed
 
 __all__ = [
     "PARTS",
     "FieldCard",
     "card",
     "catalogue",
-    "described",
+    "category_of",
+    "description_of",
     "examples",
     "fields",
     "find",
     "in_words",
-    "kind_of",
     "known_as",
     "listing",
     "mixing_speed",

@@ -30,7 +30,10 @@ def command(function: Callable[..., Any]) -> list[str]:
         hint, info = typing.get_args(parameter.annotation)
         if info.hidden:
             continue
-        required, several = parameter.default is parameter.empty, typing.get_origin(_given(hint)) is list
+        required, several = (
+            parameter.default is parameter.empty,
+            typing.get_origin(_without_none(hint)) is list,
+        )
         if isinstance(info, ArgumentInfo):
             word = name.upper() if required else f"[{name.upper()}]"
             usage.append(info.metavar or word + "..." * several)
@@ -39,11 +42,11 @@ def command(function: Callable[..., Any]) -> list[str]:
             facts = ["required" * required, *_facts(parameter, info), "may be repeated" * several]
             options.append(markdown.entry(_option(name, hint, info), facts, info.help or ""))
     listed = [markdown.items([*arguments, *options])] if arguments or options else []
-    call = markdown.fenced([" ".join(usage) + " [OPTIONS]" * bool(options)])
+    call = markdown.code_block([" ".join(usage) + " [OPTIONS]" * bool(options)])
     return [call, *markdown.blocks(docstrings.read(function.__doc__).body), *listed]
 
 
-def _given(hint: Any) -> Any:
+def _without_none(hint: Any) -> Any:
     """A type without its alternative None."""
     return typing.get_args(hint)[0] if type(None) in typing.get_args(hint) else hint
 
@@ -52,7 +55,7 @@ def _option(name: str, hint: Any, info: Any) -> str:
     """An option as it is typed: "--seeds INTEGER", "--quiet"."""
     # In an annotation, typer.Option takes its first name in the place of a default.
     names = [word for word in (info.default, *(info.param_decls or ())) if isinstance(word, str)]
-    hint, flag = _given(hint), name.replace("_", "-")
+    hint, flag = _without_none(hint), name.replace("_", "-")
     if hint is bool:
         return ", ".join(names) or f"--{flag}/--no-{flag}"
     return f"{', '.join(names) or f'--{flag}'} {info.metavar or _value(hint)}"

@@ -16,8 +16,8 @@ _WITH_TEXT = ("Returns", "Yields", "Paper")
 
 
 @dataclass(frozen=True)
-class Block:
-    """A piece of text.
+class TextBlock:
+    """A paragraph, list, formula or piece of code in a docstring.
 
     Args:
         kind: a "paragraph" or a "list", which may be wrapped, or a formula or code, which stays "verbatim".
@@ -38,7 +38,7 @@ class Docstring:
         texts: the sections "Returns", "Yields" and "Paper", each in one line.
     """
 
-    body: list[Block] = field(default_factory=list)
+    body: list[TextBlock] = field(default_factory=list)
     entries: dict[str, dict[str, str]] = field(default_factory=dict)
     texts: dict[str, str] = field(default_factory=dict)
 
@@ -58,15 +58,15 @@ def read(text: str | None) -> Docstring:
     return doc
 
 
-def _blocks(paragraph: str, summary: bool) -> list[Block]:
+def _blocks(paragraph: str, summary: bool) -> list[TextBlock]:
     lines = re.sub("::$", ":", paragraph).splitlines()
     if paragraph.startswith((" ", ">>>")):
-        return [Block("verbatim", tuple(textwrap.dedent(paragraph).splitlines()))]
+        return [TextBlock("verbatim", tuple(textwrap.dedent(paragraph).splitlines()))]
     before = list(itertools.takewhile(lambda line: not line.startswith("- "), lines))
     listed = lines[len(before) :]
     if listed and (not before or before[-1].endswith(":")):
         items = tuple(item.removeprefix("- ") for item in _items("\n".join(listed)))
-        return [*(_blocks("\n".join(before), summary) if before else []), Block("list", items)]
+        return [*(_blocks("\n".join(before), summary) if before else []), TextBlock("list", items)]
     if summary:
         return [_paragraph(lines)]
     if "\n " in paragraph:
@@ -78,12 +78,12 @@ def _blocks(paragraph: str, summary: bool) -> list[Block]:
     ]
 
 
-def _paragraph(lines: list[str]) -> Block:
-    return Block("paragraph", (" ".join(" ".join(lines).split()),))
+def _paragraph(lines: list[str]) -> TextBlock:
+    return TextBlock("paragraph", (" ".join(" ".join(lines).split()),))
 
 
-def _verbatim(lines: list[str]) -> Block:
-    return Block("verbatim", tuple(line.replace("``", "") for line in lines))
+def _verbatim(lines: list[str]) -> TextBlock:
+    return TextBlock("verbatim", tuple(line.replace("``", "") for line in lines))
 
 
 def _items(text: str) -> list[str]:

@@ -13,7 +13,7 @@ from torch import nn
 
 from raysim import spec
 from raysim.clock.devices import Devices
-from raysim.core.callable_parts import called
+from raysim.core.callable_parts import part_class_for
 from raysim.core.dpsgd import DPSGD
 from raysim.core.layers import Layers
 from raysim.core.local import Local
@@ -29,7 +29,7 @@ from raysim.report.columns import METRICS
 from raysim.rules.aliases import ALIASES
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
-from raysim.user_code.import_paths import imported, is_import_path
+from raysim.user_code.import_paths import import_by_path, is_import_path
 
 PARTS: tuple[type[Plugin], ...] = (
     Simulation,
@@ -77,7 +77,7 @@ class FieldCard:
 def catalogue() -> dict[str, dict[str, type[Plugin]]]:
     """Return all parts by kind and name. The kind "experiment" has those that need no name."""
     parts = {"experiment": {cls.__name__: cls for cls in PARTS}}
-    return parts | {kind.__name__.lower(): spec.classes(kind) for kind in spec.kinds()}
+    return parts | {kind.__name__.lower(): spec.classes(kind) for kind in spec.part_types()}
 
 
 def find(name: str) -> type[Plugin]:
@@ -90,7 +90,7 @@ def find(name: str) -> type[Plugin]:
         ConfigError: there is no such part; the message suggests similar names.
     """
     if is_import_path(name):
-        return _own(name)
+        return _import_own_part(name)
     known = {n: cls for group in reversed(catalogue().values()) for n, cls in group.items()}
     known = {alias: ALIASES[alias].rule for alias in ALIASES} | known
     lower = {n.lower(): n for n in known}
@@ -109,12 +109,12 @@ def namesakes(cls: type[Plugin]) -> list[type[Plugin]]:
     return same if cls in same else [cls]
 
 
-def _own(path: str) -> type[Plugin]:
-    thing = imported(path, "describe")
+def _import_own_part(path: str) -> type[Plugin]:
+    thing = import_by_path(path, "describe")
     if isinstance(thing, type) and issubclass(thing, Plugin):
         return thing
     if isinstance(thing, type) and issubclass(thing, nn.Module):
-        return called(thing, OwnNetwork)
+        return part_class_for(thing, OwnNetwork)
     raise ConfigError(
         f"{path} is neither a part of an experiment nor a network, so it has no fields to describe."
     )
@@ -132,9 +132,9 @@ def known_as(name: str) -> str:
     return f"{alias.name} is short for {_yaml({'name': alias.rule.__name__} | fixed)}.{also}{needs}"
 
 
-def kind_of(cls: type[Plugin]) -> str:
-    """Return the kind that a part is listed under."""
-    own = next((kind.__name__.lower() for kind in spec.kinds() if issubclass(cls, kind)), "")
+def category_of(cls: type[Plugin]) -> str:
+    """Return the category that a part is listed under, such as "rule"."""
+    own = next((kind.__name__.lower() for kind in spec.part_types() if issubclass(cls, kind)), "")
     return next((kind for kind, group in catalogue().items() if cls in group.values()), own)
 
 
@@ -190,7 +190,7 @@ def _yaml(value: Any) -> str:
         given = ((f.name, getattr(value, f.name), _default(f)) for f in dataclasses.fields(value))  # type: ignore[arg-type]
         changed = [f"{name}: {_yaml(part)}" for name, part, default in given if part != default]
         name = type(value).__name__
-        if not isinstance(value, tuple(spec.kinds())):
+        if not isinstance(value, tuple(spec.part_types())):
             return f"{{{', '.join(changed)}}}"
         return f"{{{', '.join([f'name: {name}', *changed])}}}" if changed else name
     if isinstance(value, tuple):
@@ -200,7 +200,7 @@ def _yaml(value: Any) -> str:
 
 def snippet(cls: type[Plugin]) -> str:
     """Return YAML with every field of a part, its default and its meaning. Required fields are empty."""
-    kind = kind_of(cls)
+    kind = category_of(cls)
     lines = [] if cls is Simulation else [f"{cls.__name__.lower() if cls in PARTS else kind}:"]
     indent = "  " if lines else ""
     lines += [] if cls in PARTS or "name" in field_types(cls) else [f"{indent}name: {spec.name_of(cls)}"]

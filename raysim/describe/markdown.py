@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from raysim.describe.docstrings import Block
+from raysim.describe.docstrings import TextBlock
 
 WIDTH = 120
 _KEPT = re.compile(r"``(.+?)``|`(.+?)`|(https?://\S+)")
@@ -33,12 +33,12 @@ def text(plain: str) -> str:
     """Return a docstring's text as Markdown: code stays code, and all else stays text."""
     pieces, end = [], 0
     for kept in _KEPT.finditer(plain):
-        pieces += [_escaped(plain[end : kept.start()]), kept[3] or f"`{kept[1] or kept[2]}`"]
+        pieces += [_escape_markup(plain[end : kept.start()]), kept[3] or f"`{kept[1] or kept[2]}`"]
         end = kept.end()
-    return "".join([*pieces, _escaped(plain[end:])])
+    return "".join([*pieces, _escape_markup(plain[end:])])
 
 
-def _escaped(plain: str) -> str:
+def _escape_markup(plain: str) -> str:
     return _MARKUP.sub(lambda found: "\\" + found[0], plain)
 
 
@@ -82,17 +82,17 @@ def entry(name: str, facts: Iterable[str], meaning: str) -> str:
     return f"`{name}`" + (f" ({known})" if known else "") + (f": {text(meaning)}" if meaning else "")
 
 
-def fenced(lines: Iterable[str], language: str = "text") -> str:
-    """Return lines that are shown as they are."""
+def code_block(lines: Iterable[str], language: str = "text") -> str:
+    """Return lines as a fenced code block, which shows them verbatim."""
     return "\n".join([f"```{language}", *lines, "```"])
 
 
-def blocks(body: Iterable[Block]) -> list[str]:
+def blocks(body: Iterable[TextBlock]) -> list[str]:
     """Return the body of a docstring."""
     written = {
         "paragraph": lambda lines: paragraph(text(lines[0])),
         "list": lambda lines: items(map(text, lines)),
-        "verbatim": lambda lines: fenced(lines, "pycon" if lines[0].startswith(">>>") else "text"),
+        "verbatim": lambda lines: code_block(lines, "pycon" if lines[0].startswith(">>>") else "text"),
     }
     return [written[block.kind](block.lines) for block in body]
 

@@ -52,7 +52,9 @@ def _call(name: str, words: list[str], end: str = "") -> str:
     """A signature in one line, or with a line for each argument."""
     line = f"{name}({', '.join(words)}){end}"
     fits = len(line) <= markdown.WIDTH - 10
-    return markdown.fenced([line] if fits else [f"{name}(", *(f"    {word}," for word in words), f"){end}"])
+    return markdown.code_block(
+        [line] if fits else [f"{name}(", *(f"    {word}," for word in words), f"){end}"]
+    )
 
 
 def _signature(name: str, node: ast.FunctionDef) -> str:
@@ -92,15 +94,15 @@ def constructor(cls: type) -> list[str]:
             has_fields and isinstance(node, ast.AnnAssign) and "ClassVar" not in ast.unparse(node.annotation)
         ):
             words.append(re.sub(r"= (dataclasses\.)?field\(.*", "= ...", ast.unparse(node)))
-    return [*([_call(cls.__name__, words)] if words else []), *sections(docstrings.read(_own_doc(cls)))]
+    return [*([_call(cls.__name__, words)] if words else []), *sections(docstrings.read(_class_doc(cls)))]
 
 
-def given(cls: type) -> list[str]:
-    """Return the docstring of a class whose objects only raysim makes, without the arguments for that."""
-    return sections(docstrings.read(_own_doc(cls)), without=("Args",))
+def doc_without_args(cls: type) -> list[str]:
+    """Return a class's docstring without its Args section, for classes that only raysim instantiates."""
+    return sections(docstrings.read(_class_doc(cls)), without=("Args",))
 
 
-def _own_doc(cls: type) -> str | None:
+def _class_doc(cls: type) -> str | None:
     return ast.get_docstring(_definition(cls))
 
 
@@ -112,10 +114,10 @@ def members(cls: type, bases: Collection[type], hidden: Collection[str]) -> list
         bases: its bases whose members count as its own.
         hidden: names to leave out, besides those with a leading underscore.
     """
-    attributes = _entries(docstrings.read(_own_doc(cls)), "Attributes")
+    attributes = _entries(docstrings.read(_class_doc(cls)), "Attributes")
     methods: dict[str, ast.FunctionDef] = {}
     for owner in (cls, *bases):
-        for name, node, doc in _documented(_definition(owner).body):
+        for name, node, doc in _find_docstrings(_definition(owner).body):
             if name.startswith("_") or name in hidden or name in attributes or name in methods:
                 continue
             if isinstance(node, ast.FunctionDef) and not _is_property(node):
@@ -129,19 +131,19 @@ def members(cls: type, bases: Collection[type], hidden: Collection[str]) -> list
     return pieces
 
 
-def _documented(body: list[ast.stmt]) -> Iterator[tuple[str, ast.stmt, str]]:
+def _find_docstrings(body: list[ast.stmt]) -> Iterator[tuple[str, ast.stmt, str]]:
     """Yield name, node and docstring of functions, and of assignments with a text below them, also in ``__init__``."""
     for node, after in itertools.zip_longest(body, body[1:]):
         if isinstance(node, ast.FunctionDef):
             if node.name == "__init__":
-                yield from _documented(node.body)
+                yield from _find_docstrings(node.body)
             elif doc := ast.get_docstring(node):
                 yield node.name, node, doc
         elif isinstance(after, ast.Expr) and isinstance(after.value, ast.Constant):
-            yield from ((name, node, str(after.value.value)) for name in _assigned(node))
+            yield from ((name, node, str(after.value.value)) for name in _assigned_names(node))
 
 
-def _assigned(node: ast.stmt) -> list[str]:
+def _assigned_names(node: ast.stmt) -> list[str]:
     """The names, or attributes of ``self``, that a statement assigns."""
     targets = (
         node.targets
@@ -180,8 +182,8 @@ def constant(module: ModuleType, name: str) -> str:
         if isinstance(node, ast.ImportFrom) and name in (alias.name for alias in node.names):
             return constant(importlib.import_module(node.module or ""), name)
     value, body = getattr(module, name), _source(module)
-    doc = next((doc for known, _, doc in _documented(body) if known == name), "")
-    written = next(node.value for node in body if name in _assigned(node))  # type: ignore[attr-defined]
+    doc = next((doc for known, _, doc in _find_docstrings(body) if known == name), "")
+    written = next(node.value for node in body if name in _assigned_names(node))  # type: ignore[attr-defined]
     is_checked = typing.get_origin(value) in (typing.Annotated, typing.Union)
     fact = markdown.text(in_words(value)) if is_checked else f"`{ast.unparse(written)}`"
     return markdown.entry(name, [fact], _in_one_line(doc))
@@ -190,7 +192,7 @@ def constant(module: ModuleType, name: str) -> str:
 def module_functions(name: str, module: ModuleType, hidden: Collection[str]) -> list[str]:
     """Return a module's docstring, and a section for each of its public functions."""
     pieces = sections(docstrings.read(module.__doc__))
-    for known, node, _ in _documented(_source(module)):
+    for known, node, _ in _find_docstrings(_source(module)):
         if isinstance(node, ast.FunctionDef) and not known.startswith("_") and known not in hidden:
             pieces += [f"#### {name}.{known}", *function(known, getattr(module, known))]
     return pieces

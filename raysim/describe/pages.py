@@ -111,7 +111,7 @@ def pages(functions: Sequence[Callable[..., Any]]) -> dict[str, str]:
     """
     bodies: dict[str, list[str]] = {name: [] for name in TITLES}
     for kind, (page, heading, place) in _KINDS.items():
-        bodies[page] += _kind(kind, heading, place, titled=heading != TITLES[page][0])
+        bodies[page] += _category_section(kind, heading, place, titled=heading != TITLES[page][0])
     bodies |= {
         "simulation.md": list(_experiments()),
         "result.md": list(_result()),
@@ -185,8 +185,8 @@ def _index() -> Iterator[str]:
 # ---- parts -----------------------------------------------------------------------------------------------------------
 
 
-def _kind(kind: str, heading: str, place: str, titled: bool) -> Iterator[str]:
-    """All parts of a kind, after a list of them; then what else their package exports."""
+def _category_section(kind: str, heading: str, place: str, titled: bool) -> Iterator[str]:
+    """Yield a list of a category's parts, a section on each, and then what else their package exports."""
     base = next(base for base in KINDS if base.__name__.lower() == kind)
     package, known = KINDS[base], dict(sorted(catalogue()[kind].items(), key=lambda pair: pair[0].lower()))
     short = package.__name__.replace("raysim.", "rs.").replace("data.partitions", "partitions")
@@ -243,12 +243,12 @@ def _type(words: str) -> str:
     places = {kind.__name__: _KINDS[kind.__name__.lower()][:2] for kind in KINDS}
     places |= {cls.__name__: ("simulation.md", cls.__name__) for cls in PARTS}
 
-    def linked(word: re.Match[str]) -> str:
+    def as_link(word: re.Match[str]) -> str:
         page, heading = places[word[0]]
         return f"[{word[0]}]({page}#{markdown.anchor(heading)})"
 
     words = re.sub(r"list of \[(\w+(?:, or \w+)*|[^],]*)\]", r"list of \1", words)
-    return re.sub(rf"\b({'|'.join(places)})\b", linked, markdown.text(words))
+    return re.sub(rf"\b({'|'.join(places)})\b", as_link, markdown.text(words))
 
 
 # ---- classes and functions -------------------------------------------------------------------------------------------
@@ -266,7 +266,7 @@ def _thing(name: str, thing: Any) -> list[str]:
         return [f"### {name}", *members.function(name, thing)]
     ours = [base for base in thing.__mro__[1:] if base.__module__.startswith("raysim.")]
     public = [base for base in ours if base.__name__ in parts.__all__]
-    head = members.given(thing) if name in _MADE_BY_RAYSIM else members.constructor(thing)
+    head = members.doc_without_args(thing) if name in _MADE_BY_RAYSIM else members.constructor(thing)
     head += [f"Base class: {markdown.link(public[0].__name__, 'parts.md')}."] if public else []
     inherited = [base for base in ours if base not in public]
     return [f"### {name}", *head, *members.members(thing, inherited, _plumbing(name))]

@@ -9,13 +9,13 @@ from typing import Any
 
 from raysim.core.interfaces import Topology
 from raysim.core.plugin import ConfigError, Plugin, paper, summary
-from raysim.describe.docstrings import Block, read
-from raysim.describe.known_parts import catalogue, fields, find, kind_of, known_as, namesakes
-from raysim.report.columns import METRICS, PLACEHOLDERS, explaining, placeholders
+from raysim.describe.docstrings import TextBlock, read
+from raysim.describe.known_parts import catalogue, category_of, fields, find, known_as, namesakes
+from raysim.report.columns import METRICS, PLACEHOLDERS, descriptions_of, placeholders
 from raysim.topologies.spectrum import beta, period
 
 
-def described(name: str) -> Any:
+def description_of(name: str) -> Any:
     """Return all that has this name, for rich to print: a part or a published method, a column, or both.
 
     Raises:
@@ -67,7 +67,7 @@ def card(cls: type[Plugin]) -> Any:
         table.add_column(column, overflow="fold", no_wrap=column == "field")
     for f in fields(cls):
         table.add_row(Text(f.name, style="cyan"), Text(f.type), Text(f.default), Text(_plain(f.meaning)))
-    head = Text.assemble((cls.__name__, "bold cyan"), f"  ({kind_of(cls)})")
+    head = Text.assemble((cls.__name__, "bold cyan"), f"  ({category_of(cls)})")
     parts = [head, *(Text("\n" + p) for p in prose), "", table if fields(cls) else Text("No fields.")]
     if issubclass(cls, Topology) and all(f.default != "required" for f in fields(cls)):
         with contextlib.suppress(ConfigError):  # a random graph has no period
@@ -81,7 +81,7 @@ def column_card(name: str) -> Any:
     from rich.text import Text
 
     found = [
-        pair for pair in explaining(name) if pair[1].name not in ("COLUMN", "FIELD")
+        pair for pair in descriptions_of(name) if pair[1].name not in ("COLUMN", "FIELD")
     ]  # too general to help
     cards = []
     for group, column in found:
@@ -120,7 +120,7 @@ def mixing_speed(topology: Topology) -> str:
     return "\n".join(lines)
 
 
-def _text(block: Block) -> str:
+def _text(block: TextBlock) -> str:
     """A block with line breaks only where they matter, for the terminal to wrap."""
     mark = {"paragraph": "", "list": "- ", "verbatim": "    "}[block.kind]
     return "\n".join(mark + line for line in block.lines)

@@ -27,7 +27,7 @@ ADVICE = (
 )
 
 
-class Table(NamedTuple):
+class DeviceTable(NamedTuple):
     """A table of devices.
 
     Args:
@@ -58,7 +58,7 @@ class Table(NamedTuple):
         require_clients(path, self.written_n, clients, () if self.numbers else self.names)
 
 
-def table_of(path: str, clients: str = "client") -> Table:
+def table_of(path: str, clients: str = "client") -> DeviceTable:
     """Read a table, whose column ``clients`` holds numbers or names of devices.
 
     Raises:
@@ -75,7 +75,7 @@ def stamp(path: str) -> tuple[int, int]:
 
 
 @functools.lru_cache(maxsize=8)
-def _read(file: Path, clients: str, _: tuple[int, int]) -> Table:
+def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
     import pandas as pd  # imported late, like the reader: they take half a second
 
     from raysim.files.tables.columns import as_words
@@ -118,14 +118,14 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> Table:
     first_N = np.unique(client_n, return_index=True)[1]
     text = not pd.api.types.is_numeric_dtype(column)
     names = column.iloc[first_N].astype(str) if text else [words.words[code] for code in codes]
-    return Table(source, client_n.astype(np.int64), tuple(names))
+    return DeviceTable(source, client_n.astype(np.int64), tuple(names))
 
 
-def _table_by_number(source: Source, number_n: np.ndarray) -> Table:
+def _table_by_number(source: Source, number_n: np.ndarray) -> DeviceTable:
     number_N, client_n = np.unique(number_n, return_inverse=True)
     if np.array_equal(number_N, np.arange(len(number_N))):
-        return Table(source, number_n, ())
-    return Table(source, client_n.astype(np.int64), tuple(map(str, number_N)), tuple(number_N.tolist()))
+        return DeviceTable(source, number_n, ())
+    return DeviceTable(source, client_n.astype(np.int64), tuple(map(str, number_N)), tuple(number_N.tolist()))
 
 
 def _rows(source: Source, header: str, as_text: bool) -> Rows:

@@ -17,7 +17,7 @@ from raysim.devices.table_files import stamp, table_of
 from raysim.files.file_paths import PathText
 
 
-class Sessions(NamedTuple):
+class SessionTimes(NamedTuple):
     """All sessions, client after client and in their order, in nanoseconds."""
 
     first_N: np.ndarray  # each client's first session; then one for a client without any; then the total
@@ -83,8 +83,8 @@ class Trace(Availability):
         if not (end_n > start_n).any():
             raise ConfigError(f"{self.path} has no session, so that no client is ever available. Add some.")
 
-    def _sessions(self) -> Sessions:
-        return _sorted(self.path, self.clients, stamp(self.path))
+    def _sessions(self) -> SessionTimes:
+        return _read_sessions(self.path, self.clients, stamp(self.path))
 
     def next(self, at_C: np.ndarray, key_C: Tensor, ids_C: np.ndarray) -> np.ndarray:
         """``at_C``, or the start of the next session."""
@@ -110,14 +110,14 @@ class Trace(Availability):
         always_C = goes_on_C & (sessions.end_n[first_C] == length)
         return np.where(always_C, NEVER, before_C + end_C)
 
-    def _round(self, sessions: Sessions, at_C: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    def _round(self, sessions: SessionTimes, at_C: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Duration of earlier repetitions of the trace, and the time within this one."""
         if not self.repeat:
             return np.zeros_like(at_C), at_C
         length = sessions.end_n.max()
         return at_C // length * length, at_C % length
 
-    def _place(self, sessions: Sessions, time_C: np.ndarray, ids_C: np.ndarray) -> np.ndarray:
+    def _place(self, sessions: SessionTimes, time_C: np.ndarray, ids_C: np.ndarray) -> np.ndarray:
         """Index of each client's first session that ends after this time; one past its last if none does."""
         low_C, high_C = sessions.first_N[ids_C], sessions.first_N[ids_C + 1]
         while (low_C < high_C).any():
@@ -131,7 +131,7 @@ class Trace(Availability):
 
 
 @functools.lru_cache(maxsize=4)
-def _sorted(path: str, clients: str, _: tuple[int, int]) -> Sessions:
+def _read_sessions(path: str, clients: str, _: tuple[int, int]) -> SessionTimes:
     """All sessions. Those that overlap, or follow each other without a pause, become one."""
     import pandas as pd
 
@@ -146,4 +146,4 @@ def _sorted(path: str, clients: str, _: tuple[int, int]) -> Sessions:
     first_n, last_n = np.concatenate([[True], ~goes_on_n]), np.concatenate([~goes_on_n, [True]])
     # One extra client, without sessions.
     number_N = np.bincount(client_n[first_n], minlength=table.devices + 1)
-    return Sessions(np.concatenate([[0], np.cumsum(number_N)]), start_n[first_n], end_n[last_n])
+    return SessionTimes(np.concatenate([[0], np.cumsum(number_N)]), start_n[first_n], end_n[last_n])

@@ -6,18 +6,18 @@ from typing import TYPE_CHECKING
 
 from raysim import old_names
 from raysim.doctor import cluster, form, machine
-from raysim.doctor.finding import Finding, report, run_check
+from raysim.doctor.finding import Diagnosis, report, run_check
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
-__all__ = ["Finding", "examine", "report", "run_check"]
+__all__ = ["Diagnosis", "examine", "report", "run_check"]
 __getattr__ = old_names.names(__name__)
 
 
 def examine(
     address: str | None = None, simulation: Simulation | None = None, storage: str | None = None
-) -> list[Finding]:
+) -> list[Diagnosis]:
     """Return all findings, quick checks first.
 
     Args:

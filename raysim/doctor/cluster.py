@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.doctor import experiment
-from raysim.doctor.finding import GB, Finding, NoAnswer, answer, run_check
+from raysim.doctor.finding import GB, Diagnosis, NoAnswer, answer, run_check
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -27,7 +27,9 @@ _SPLITS = (1, 2, 4, 8)  # client actors per GPU
 _EXPORT = "Set RAY_AUTH_MODE=token, and the cluster's token in RAY_AUTH_TOKEN or ~/.ray/auth_token."
 
 
-def examine(address: str, simulation: Simulation | None = None, storage: str | None = None) -> list[Finding]:
+def examine(
+    address: str, simulation: Simulation | None = None, storage: str | None = None
+) -> list[Diagnosis]:
     """Return all findings about a cluster, or the reason why it cannot be joined.
 
     Args:
@@ -39,7 +41,7 @@ def examine(address: str, simulation: Simulation | None = None, storage: str | N
         survey = answer([*SURVEY, address, *([storage] if storage else [])], _SECONDS)
     except NoAnswer as error:
         first, _, _ = str(error).partition(". ")  # Ray's message is a page long
-        return [Finding("problem", f"ray at {address}", first, _advice(str(error)))]
+        return [Diagnosis("problem", f"ray at {address}", first, _advice(str(error)))]
     findings = [
         run_check(lambda: token(survey["address"]), "token"),
         run_check(lambda: resources(survey, address), "cluster"),
@@ -49,7 +51,7 @@ def examine(address: str, simulation: Simulation | None = None, storage: str | N
         run_check(lambda: fractions(survey), "client actors"),
     ]
     if survey["storage"]:
-        findings.append(run_check(lambda: shared(survey), "storage"))
+        findings.append(run_check(lambda: check_storage(survey), "storage"))
     return findings + (experiment.examine(simulation, survey) if simulation else [])
 
 
@@ -59,20 +61,20 @@ def _advice(error: str) -> str:
     return "Check the address, that the cluster is up (ray status), and that it has the same Python and Ray versions."
 
 
-def token(address: str) -> Finding:
+def token(address: str) -> Diagnosis:
     """Check whether the cluster requires a token."""
     bare = {name: value for name, value in os.environ.items() if name not in _TOKEN}
     try:
         answer([*SURVEY, "open", address], _KNOCK, bare | {"RAY_AUTH_MODE": "disabled"})
     except NoAnswer as error:
         if "uthenticat" not in str(error):
-            return Finding("warning", "token", f"the check failed: {error}", "Try again.")
-        return Finding("ok", "token", f"required, and found in {_source()}")
+            return Diagnosis("warning", "token", f"the check failed: {error}", "Try again.")
+        return Diagnosis("ok", "token", f"required, and found in {_source()}")
     advice = (
         "Anyone who can reach its ports can run code as its user. Start it with RAY_AUTH_MODE=token, or restrict "
         "access to its ports."
     )
-    return Finding("warning", "token", "not required: the cluster accepts everyone", advice)
+    return Diagnosis("warning", "token", "not required: the cluster accepts everyone", advice)
 
 
 def _source() -> str:
@@ -81,7 +83,7 @@ def _source() -> str:
     return os.environ.get("RAY_AUTH_TOKEN_PATH") or str(Path("~/.ray/auth_token"))
 
 
-def resources(found: dict[str, Any], address: str) -> Finding:
+def resources(found: dict[str, Any], address: str) -> Diagnosis:
     """Report the total and free resources of all nodes."""
     total, free = (_sum(node[kind] for node in found["nodes"]) for kind in ("has", "free"))
     heads = [node["address"] for node in found["nodes"] if node["head"]]
@@ -92,7 +94,7 @@ def resources(found: dict[str, Any], address: str) -> Finding:
         f"{_number(total['GPU'], 'GPU')} ({free['GPU']:g} free), object store {store:.1f} GB, "
         f"head {', '.join(heads) or 'none'}"
     )
-    return Finding("ok", f"ray at {address}", what)
+    return Diagnosis("ok", f"ray at {address}", what)
 
 
 def _sum(parts: Any) -> Counter[str]:
@@ -103,17 +105,17 @@ def _sum(parts: Any) -> Counter[str]:
     return total
 
 
-def nodes(found: dict[str, Any]) -> list[Finding]:
+def nodes(found: dict[str, Any]) -> list[Diagnosis]:
     """Report one finding for each group of identical nodes, regardless of their load."""
     kinds: dict[tuple[Any, ...], list[dict[str, Any]]] = {}
     for node in found["nodes"]:
         gpus = [(gpu["name"], gpu["total"]) for gpu in node.get("gpus", [])]
         logical = [node["has"].get(kind, 0) for kind in ("CPU", "GPU")]
         kinds.setdefault((node["head"], node["error"], *logical, *gpus), []).append(node)
-    return [run_check(lambda alike=alike: _kind(alike), "node") for alike in kinds.values()]
+    return [run_check(lambda alike=alike: _report_nodes(alike), "node") for alike in kinds.values()]
 
 
-def _kind(alike: list[dict[str, Any]]) -> Finding:
+def _report_nodes(alike: list[dict[str, Any]]) -> Diagnosis:
     """Report a group of identical nodes, with the smallest memory among them."""
     first = alike[0]
     sees = alike[0].get("gpus", [])
@@ -127,13 +129,15 @@ def _kind(alike: list[dict[str, Any]]) -> Finding:
     what += f", memory {least['memory'] / GB:.0f} GB, object store {least['object_store_memory'] / GB:.1f} GB"
     if first["error"]:
         advice = "The node may be busy or full. See its logs in /tmp/ray/session_latest/logs."
-        return Finding("problem", name, f"{what}; {first['error']}", advice)
+        return Diagnosis("problem", name, f"{what}; {first['error']}", advice)
     if gpus and first.get("apple"):
-        return Finding("ok", name, f"{what}; raysim does not use Apple's GPU")
+        return Diagnosis("ok", name, f"{what}; raysim does not use Apple's GPU")
     if len(sees) < gpus:
         advice = "Install a CUDA build of torch on that node, and check nvidia-smi."
-        return Finding("problem", name, f"{what}; torch finds {len(sees)} of {_number(gpus, 'GPU')}", advice)
-    return Finding("ok", name, what)
+        return Diagnosis(
+            "problem", name, f"{what}; torch finds {len(sees)} of {_number(gpus, 'GPU')}", advice
+        )
+    return Diagnosis("ok", name, what)
 
 
 def _gpu(gpu: dict[str, Any], free: list[float | None]) -> str:
@@ -149,7 +153,7 @@ def _number(amount: float, unit: str) -> str:
     return f"{amount:g} {unit}{'s' * (amount != 1)}"
 
 
-def versions(found: dict[str, Any]) -> Finding:
+def versions(found: dict[str, Any]) -> Diagnosis:
     """Compare the versions of Python, Ray, torch and raysim on every node with those here."""
     here = found["here"].get("versions", {})
     differ: dict[str, dict[str, list[str]]] = {}
@@ -161,7 +165,7 @@ def versions(found: dict[str, Any]) -> Finding:
         differ.pop("raysim code", None)
     if not differ:
         same = ", ".join(f"{name} {here.get(name)}" for name in sorted(here))
-        return Finding("ok", "versions", f"the same on every node as here: {same}")
+        return Diagnosis("ok", "versions", f"the same on every node as here: {same}")
     what = "; ".join(
         f"{name} is {here.get(name) or 'missing'} here but {_there(node_versions)}"
         for name, node_versions in differ.items()
@@ -173,7 +177,7 @@ def versions(found: dict[str, Any]) -> Finding:
         else "Client actors use their node's packages: install the same versions on every node. `raysim submit` "
         "uploads raysim itself. Another version of torch may change results within rounding."
     )
-    return Finding("problem" if grave else "warning", "versions", what, advice)
+    return Diagnosis("problem" if grave else "warning", "versions", what, advice)
 
 
 def _release(version: str | None) -> str | None:
@@ -193,17 +197,17 @@ def _few(addresses: list[str]) -> str:
     return ", ".join(addresses[:3]) + more
 
 
-def autoscaler(found: dict[str, Any]) -> Finding:
+def autoscaler(found: dict[str, Any]) -> Diagnosis:
     """Report which nodes the autoscaler may add."""
     limits = found["autoscaler"]
     if limits is None:
         what = "none with known limits (KubeRay does not publish them)"
-        return Finding("ok", "autoscaler", f"{what}; without an autoscaler the cluster does not grow")
+        return Diagnosis("ok", "autoscaler", f"{what}; without an autoscaler the cluster does not grow")
     kinds = [
         f"{kind['min']} to {kind['max']} {name} ({_words(kind)})" for name, kind in limits["types"].items()
     ]
     most = "" if limits["max"] is None else f", at most {limits['max']} in total"
-    return Finding("ok", "autoscaler", f"workers: {'; '.join(kinds) or 'none'}{most}")
+    return Diagnosis("ok", "autoscaler", f"workers: {'; '.join(kinds) or 'none'}{most}")
 
 
 def _words(kind: dict[str, Any]) -> str:
@@ -211,12 +215,12 @@ def _words(kind: dict[str, Any]) -> str:
     return ", ".join(shown) or "resources detected at start"
 
 
-def fractions(found: dict[str, Any]) -> Finding:
+def fractions(found: dict[str, Any]) -> Diagnosis:
     """Report how many client actors fit on whole and shared GPUs, with one CPU each."""
     sees = [gpu["total"] for node in found["nodes"] for gpu in node.get("gpus", [])]
     if not _actors(found, {"GPU": 1.0}).strip("0"):
         cpus = _actors(found, {"CPU": 1.0})
-        return Finding(
+        return Diagnosis(
             "ok", "client actors", f"{cpus} of 1 CPU; no GPUs, so leave placement.gpus_per_actor at 0"
         )
     fits = []
@@ -225,7 +229,7 @@ def fractions(found: dict[str, Any]) -> Finding:
         memory = f", {min(sees) / split / GB:.0f} GB each" if sees else ""
         fits.append(f"{actors} with gpus_per_actor {1 / split:g}{memory}")
     turns = "Actors on one GPU take turns, unless NVIDIA's Multi-Process Service (MPS) is running"
-    return Finding("ok", "client actors", f"with a CPU each: {'; '.join(fits)}. {turns}")
+    return Diagnosis("ok", "client actors", f"with a CPU each: {'; '.join(fits)}. {turns}")
 
 
 def _actors(found: dict[str, Any], bundle: dict[str, float], each: int = 1) -> str:
@@ -235,7 +239,7 @@ def _actors(found: dict[str, Any], bundle: dict[str, float], each: int = 1) -> s
     return f"{here} (up to {most} when nodes are added)" if most > here else str(here)
 
 
-def shared(found: dict[str, Any]) -> Finding:
+def check_storage(found: dict[str, Any]) -> Diagnosis:
     """Check that every node can write to the storage and sees the files of the others."""
     at = found["storage"]
     number = len(found["nodes"])
@@ -246,12 +250,12 @@ def shared(found: dict[str, Any]) -> Finding:
             "Every node needs access to the storage, credentials and the matching fsspec package (s3fs, gcsfs, "
             "adlfs)."
         )
-        return Finding("problem", "storage", what, advice)
+        return Diagnosis("problem", "storage", what, advice)
     if at["unseen"]:
         (node, others), *more = at["unseen"].items()
         what = f"{at['where']} is not shared by all nodes: {node} does not see the files of {_few(others)}"
         what += f", and {len(more)} more nodes" if more else ""
-        return Finding(
+        return Diagnosis(
             "problem",
             "storage",
             what,
@@ -259,7 +263,7 @@ def shared(found: dict[str, Any]) -> Finding:
         )
     if at["left behind"]:
         what = f"shared by all {number} nodes, but {_few(at['left behind'])} cannot delete files in it"
-        return Finding(
+        return Diagnosis(
             "warning", "storage", what, "Allow deletion: old checkpoints are deleted when new ones are saved."
         )
-    return Finding("ok", "storage", f"{at['where']}: shared by all {number} nodes")
+    return Diagnosis("ok", "storage", f"{at['where']}: shared by all {number} nodes")

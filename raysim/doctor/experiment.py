@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 from raysim.core.interfaces import DataError
 from raysim.core.placement import MOST_ACTORS, Placement
 from raysim.core.plugin import ConfigError
-from raysim.doctor.finding import GB, Finding, run_check
-from raysim.report.units import counted
+from raysim.doctor.finding import GB, Diagnosis, run_check
+from raysim.report.units import count_text
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -25,7 +25,7 @@ _MODELS = 4  # models outside the block: the received model, the sum, and tempor
 _WAITS = "The run will wait for other work to end (placement.wait)."
 
 
-def examine(simulation: Simulation, found: dict[str, Any]) -> list[Finding]:
+def examine(simulation: Simulation, found: dict[str, Any]) -> list[Diagnosis]:
     """Check an experiment against a cluster.
 
     Args:
@@ -40,14 +40,14 @@ def examine(simulation: Simulation, found: dict[str, Any]) -> list[Finding]:
     return findings if findings[1].level == "problem" else [*findings, *_work(simulation, needed)]
 
 
-def _work(simulation: Simulation, needed: Callable[[], Need]) -> Iterator[Finding]:
+def _work(simulation: Simulation, needed: Callable[[], Need]) -> Iterator[Diagnosis]:
     """Find actors that will have no work, or take turns on a GPU."""
     from raysim.runtime.preparation.device import shared_gpus
 
     with contextlib.suppress(ConfigError, DataError):  # the data may exist only on the cluster
         for text in filter(None, (needed().idle, shared_gpus(simulation.placement))):
             what, _, advice = text.partition(". ")
-            yield Finding("warning", "work of actors", what, advice)
+            yield Diagnosis("warning", "work of actors", what, advice)
 
 
 def bundles_on(has: dict[str, float], bundle: dict[str, float]) -> int:
@@ -55,7 +55,7 @@ def bundles_on(has: dict[str, float], bundle: dict[str, float]) -> int:
     return int(min(has.get(kind, 0) / amount + 1e-9 for kind, amount in bundle.items() if amount))
 
 
-def placement(simulation: Simulation, found: dict[str, Any]) -> Finding:
+def placement(simulation: Simulation, found: dict[str, Any]) -> Diagnosis:
     """Check whether all actors fit: now, after other work has ended, or after nodes have been added."""
     from raysim.runtime.cluster import placement_groups
 
@@ -68,20 +68,20 @@ def placement(simulation: Simulation, found: dict[str, Any]) -> Finding:
         f" and {place.gpus_per_actor:g} GPU" if place.gpus_per_actor else ""
     )
     room, free = (_actors_on([node[kind] for node in found["nodes"]], place) for kind in ("has", "free"))
-    what = f"{counted(place.actors, 'actor')} of {each}: the cluster has room for {room} ({free} free now)"
+    what = f"{count_text(place.actors, 'actor')} of {each}: the cluster has room for {room} ({free} free now)"
     if free >= place.actors:
-        return Finding("ok", "placement", what)
+        return Diagnosis("ok", "placement", what)
     if room >= place.actors:
-        return Finding("warning", "placement", what, _WAITS)
+        return Diagnosis("warning", "placement", what, _WAITS)
     most = room + share * to_come(found, wanted[0])
     if most >= place.actors:
-        return Finding("ok", "placement", f"{what}, and for {most} after the autoscaler has added nodes")
-    advice = f"Use at most {counted(most, 'actor')}" + (
+        return Diagnosis("ok", "placement", f"{what}, and for {most} after the autoscaler has added nodes")
+    advice = f"Use at most {count_text(most, 'actor')}" + (
         ", or smaller fractions." if most else ", or smaller ones."
     )
     if place.gpus_per_actor and not any(node["has"].get("GPU") for node in found["nodes"]) and not most:
         advice = "Leave gpus_per_actor at 0 to run on CPUs, or join a cluster with GPUs."
-    return Finding("problem", "placement", what, advice)
+    return Diagnosis("problem", "placement", what, advice)
 
 
 def _actors_on(nodes: list[dict[str, float]], place: Placement) -> int:
@@ -95,20 +95,20 @@ def _actors_on(nodes: list[dict[str, float]], place: Placement) -> int:
     return bisect.bisect_left(range(1, most + 1), True, key=too_many)
 
 
-def _one_process(place: Placement, found: dict[str, Any]) -> Finding:
+def _one_process(place: Placement, found: dict[str, Any]) -> Diagnosis:
     """Check whether a node has room for a run without actors, as ``placement_groups.reserve_process`` needs it."""
     bundle = {"CPU": float(place.process_cpus)} | ({"GPU": 1.0} if place.device == "cuda" else {})
     needs = ", ".join(f"{amount:g} {kind}" for kind, amount in bundle.items())
     what = f"no actors: the run needs {needs} on one node"
     has, free = (any(bundles_on(node[kind], bundle) for node in found["nodes"]) for kind in ("has", "free"))
     if free:
-        return Finding("ok", "placement", what)
+        return Diagnosis("ok", "placement", what)
     if has:
-        return Finding("warning", "placement", f"{what}, which is in use now", _WAITS)
+        return Diagnosis("warning", "placement", f"{what}, which is in use now", _WAITS)
     if to_come(found, bundle):
-        return Finding("ok", "placement", f"{what}, which the autoscaler can add")
+        return Diagnosis("ok", "placement", f"{what}, which the autoscaler can add")
     advice = "Set placement.actors to 1 or more, use fewer placement.threads, or add a node."
-    return Finding("problem", "placement", f"{what}, and no node has that", advice)
+    return Diagnosis("problem", "placement", f"{what}, and no node has that", advice)
 
 
 def to_come(found: dict[str, Any], bundle: dict[str, float]) -> int:
@@ -209,7 +209,7 @@ def need(simulation: Simulation) -> Need:
 
 def memory(
     simulation: Simulation, found: dict[str, Any], estimate: Callable[[], Need] | None = None
-) -> Finding:
+) -> Diagnosis:
     """Compare an actor's memory with its fraction of a GPU, or its share of a node.
 
     Args:
@@ -223,7 +223,7 @@ def memory(
         advice = (
             "The estimate needs the data on this machine. The run needs it on the cluster, at the same path."
         )
-        return Finding("warning", "memory per actor", f"cannot be estimated: {error}", advice)
+        return Diagnosis("warning", "memory per actor", f"cannot be estimated: {error}", advice)
     each = needed.process + needed.work
     if _on_gpu(place):
         each += needed.data
@@ -232,23 +232,25 @@ def memory(
     text += f", and up to {_size(needed.guessed)} for updates, frozen layers and the state of rule and uplink"
     have, whose = _room(simulation, found, needed)
     if have is None:
-        return Finding("ok", "memory per actor", f"{text}; {whose}")
+        return Diagnosis("ok", "memory per actor", f"{text}; {whose}")
     if each + needed.guessed <= have:
-        return _stored(found, needed, f"{text}; available: {_size(have)} {whose}")
+        return _check_object_store(found, needed, f"{text}; available: {_size(have)} {whose}")
     text += f"; available: only {_size(have)} {whose}"
     if each <= have:
         advice = "It may not fit. raysim plan measures the state that clients keep."
-        return Finding("warning", "memory per actor", text, advice)
+        return Diagnosis("warning", "memory per actor", text, advice)
     if not _on_gpu(place):
         advice = "Use a smaller execution.block or fewer actors per node."
-        return Finding("problem", "memory per actor", text, advice)
+        return Diagnosis("problem", "memory per actor", text, advice)
     if needed.process + needed.least > have:
-        return Finding("problem", "memory per actor", text, "Use a smaller network or fewer actors per GPU.")
+        return Diagnosis(
+            "problem", "memory per actor", text, "Use a smaller network or fewer actors per GPU."
+        )
     advice = (
         "The run will be slower: it trains fewer clients at once, or sends batches from the host's memory. Each actor "
         "on a GPU has its own copy of the data, so fewer actors per GPU have more room."
     )
-    return Finding("warning", "memory per actor", text, advice)
+    return Diagnosis("warning", "memory per actor", text, advice)
 
 
 def _room(simulation: Simulation, found: dict[str, Any], needed: Need) -> tuple[float | None, str]:
@@ -276,14 +278,14 @@ def _room(simulation: Simulation, found: dict[str, Any], needed: Need) -> tuple[
     return min(rooms), "of a node's memory, if it holds as many actors as fit"
 
 
-def _stored(found: dict[str, Any], needed: Need, what: str) -> Finding:
+def _check_object_store(found: dict[str, Any], needed: Need, what: str) -> Diagnosis:
     """Report that memory suffices, or warn if the data set does not fit into the object store."""
     stores = [node["has"].get("object_store_memory", 0.0) for node in found["nodes"]]
     if needed.data <= min(stores, default=0.0):
-        return Finding("ok", "memory per actor", what)
+        return Diagnosis("ok", "memory per actor", what)
     what += f"; but the data set is larger than an object store of {_size(min(stores, default=0.0))}"
     advice = "Ray would keep it on the disk, which is slow. Start Ray on that node with a larger --object-store-memory."
-    return Finding("warning", "memory per actor", what, advice)
+    return Diagnosis("warning", "memory per actor", what, advice)
 
 
 def _on_gpu(place: Placement) -> bool:

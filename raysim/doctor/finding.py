@@ -20,7 +20,7 @@ GB = 1e9
 
 
 @dataclass(frozen=True)
-class Finding:
+class Diagnosis:
     """The result of a check.
 
     Args:
@@ -36,18 +36,18 @@ class Finding:
     advice: str = ""
 
 
-def run_check(check: Callable[[], Finding], name: str = "") -> Finding:
+def run_check(check: Callable[[], Diagnosis], name: str = "") -> Diagnosis:
     """Run a check. If the check itself fails, that is reported as a problem."""
     try:
         return check()
     except Exception as error:  # the other checks still run
         name = name or check.__name__.replace("_", " ")
-        return Finding(
+        return Diagnosis(
             "problem", name, f"the check failed: {type(error).__name__}: {error}", "Reinstall raysim."
         )
 
 
-def report(findings: list[Finding]) -> Any:
+def report(findings: list[Diagnosis]) -> Any:
     """Return findings as a table for rich to print."""
     from rich.table import Table
     from rich.text import Text

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.doctor.finding import Finding
-from raysim.report.units import counted
+from raysim.doctor.finding import Diagnosis
+from raysim.report.units import count_text
 
 if TYPE_CHECKING:
     from raysim.engine.kinds import Kinds
     from raysim.simulation import Simulation
 
 
-def examine(simulation: Simulation, here: bool) -> list[Finding]:
+def examine(simulation: Simulation, here: bool) -> list[Diagnosis]:
     """Check an experiment as a run does before round 1.
 
     Args:
@@ -33,7 +33,7 @@ def examine(simulation: Simulation, here: bool) -> list[Finding]:
             if here:
                 ready.require_step()
     except (ConfigError, DataError) as error:
-        return [Finding("problem", "experiment", str(error))] if here else []
+        return [Diagnosis("problem", "experiment", str(error))] if here else []
     texts = dict.fromkeys(str(w.message) for w in caught if issubclass(w.category, UserWarning))
     what, execution, advice = f"clients train in the form {ready.form!r}", simulation.execution, ""
     if ready.form == "fastest":
@@ -50,13 +50,13 @@ def examine(simulation: Simulation, here: bool) -> list[Finding]:
             advice = "The form 'fused' can train this network too; execution.form=auto takes the faster one."
         elif not failed:
             what += ", not 'fused': a round is too short for loading compiled loops to pay"
-    found = _of_kinds(ready.kinds) if ready.kinds else Finding("ok", "form", what, advice)
-    return [found, *(Finding("warning", "experiment", text) for text in texts)]
+    found = _of_kinds(ready.kinds) if ready.kinds else Diagnosis("ok", "form", what, advice)
+    return [found, *(Diagnosis("warning", "experiment", text) for text in texts)]
 
 
-def _of_kinds(kinds: Kinds) -> Finding:
+def _of_kinds(kinds: Kinds) -> Diagnosis:
     each = [
-        f"{counted(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, form {checked.form!r})"
+        f"{count_text(int(number), 'client')} with {kind.name} ({len(kind.columns_K):,} numbers, form {checked.form!r})"
         for kind, checked, number in zip(kinds, kinds.checked, kinds.clients_G, strict=True)
     ]
-    return Finding("ok", "form", "; ".join(each))
+    return Diagnosis("ok", "form", "; ".join(each))

@@ -12,7 +12,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 from raysim.core.machine.cores import cores
-from raysim.doctor.finding import GB, Finding, NoAnswer, answer
+from raysim.doctor.finding import GB, Diagnosis, NoAnswer, answer
 
 OLDEST = (3, 10)  # of Python
 SHM = Path("/dev/shm")
@@ -33,23 +33,23 @@ ray.shutdown()
 """
 
 
-def python() -> Finding:
+def python() -> Diagnosis:
     """Check the version of Python."""
     what = f"{platform.python_version()} at {sys.executable}"
     if sys.version_info[:2] >= OLDEST:
-        return Finding("ok", "python", what)
-    return Finding("problem", "python", what, f"Use Python {OLDEST[0]}.{OLDEST[1]} or later.")
+        return Diagnosis("ok", "python", what)
+    return Diagnosis("problem", "python", what, f"Use Python {OLDEST[0]}.{OLDEST[1]} or later.")
 
 
-def torch() -> Finding:
+def torch() -> Diagnosis:
     """Report the build of torch: its CUDA version, or CPU only."""
     import torch
 
     built = f"CUDA {torch.version.cuda}" if torch.version.cuda else "CPU only"
-    return Finding("ok", "torch", f"{torch.__version__}, built for {built}")
+    return Diagnosis("ok", "torch", f"{torch.__version__}, built for {built}")
 
 
-def threads() -> Finding:
+def threads() -> Diagnosis:
     """Compare torch's threads with the available cores."""
     import torch
 
@@ -58,32 +58,32 @@ def threads() -> Finding:
     what = f"torch uses {torch.get_num_threads()} on {here} cores, OMP_NUM_THREADS is {wanted or 'not set'}"
     if torch.get_num_threads() > here:
         advice = f"Set OMP_NUM_THREADS to at most {here}: more threads than cores slow each other down."
-        return Finding("warning", "threads", what, advice)
-    return Finding("ok", "threads", f"{what}; a run uses placement.threads per process")
+        return Diagnosis("warning", "threads", what, advice)
+    return Diagnosis("ok", "threads", f"{what}; a run uses placement.threads per process")
 
 
-def gpus() -> Finding:
+def gpus() -> Diagnosis:
     """Report the GPUs that torch can use, with their memory."""
     import torch
 
     if torch.cuda.is_available():
         devices = [torch.cuda.get_device_properties(i) for i in range(torch.cuda.device_count())]
-        return Finding(
+        return Diagnosis(
             "ok", "gpus", ", ".join(f"{g.name} with {g.total_memory / GB:.0f} GB" for g in devices)
         )
     if shutil.which("nvidia-smi") is None:
         apple = " (Apple's GPU is not used)" if platform.system() == "Darwin" else ""
-        return Finding("ok", "gpus", f"none{apple}; runs use the CPU")
+        return Diagnosis("ok", "gpus", f"none{apple}; runs use the CPU")
     if torch.version.cuda is None:
         advice = "Install a CUDA build of torch (see pytorch.org/get-started) to use the GPU."
-        return Finding(
+        return Diagnosis(
             "warning", "gpus", "an NVIDIA driver is installed, but torch is built for CPUs only", advice
         )
     advice = "Run nvidia-smi: the driver may be too old for torch, or CUDA_VISIBLE_DEVICES may hide the GPU."
-    return Finding("warning", "gpus", "an NVIDIA driver is installed, but torch finds no GPU", advice)
+    return Diagnosis("warning", "gpus", "an NVIDIA driver is installed, but torch finds no GPU", advice)
 
 
-def torchvision() -> Finding:
+def torchvision() -> Diagnosis:
     """Check torchvision, which reads MNIST and CIFAR."""
     from raysim import vision
 
@@ -91,67 +91,69 @@ def torchvision() -> Finding:
         vision.datasets()
     except Exception as error:  # a version that does not match torch fails in many ways
         advice = "Install the torchvision version that matches torch. Only image data sets need it."
-        return Finding("warning", "torchvision", f"does not import: {error}", advice)
+        return Diagnosis("warning", "torchvision", f"does not import: {error}", advice)
     try:
         answer(["-c", "import torchvision; print('FOUND{}')"], START)
     except NoAnswer as error:
         what = f"{version('torchvision')} works after `import raysim`, but other programs cannot import it: {error}"
-        return Finding("warning", "torchvision", what, "Install the torchvision version that matches torch.")
-    return Finding("ok", "torchvision", version("torchvision"))
+        return Diagnosis(
+            "warning", "torchvision", what, "Install the torchvision version that matches torch."
+        )
+    return Diagnosis("ok", "torchvision", version("torchvision"))
 
 
-def compiler() -> Finding:
+def compiler() -> Diagnosis:
     """Look for a C++ compiler, which execution.form: compiled needs on a CPU."""
     from raysim.engine.forms.compiled import has_compiler
 
     if has_compiler():
-        return Finding("ok", "c++ compiler", "found; execution.form: compiled works on the CPU")
+        return Diagnosis("ok", "c++ compiler", "found; execution.form: compiled works on the CPU")
     advice = "Install g++ or clang to use execution.form: compiled on a CPU. All other forms work without it."
-    return Finding("warning", "c++ compiler", "not found", advice)
+    return Diagnosis("warning", "c++ compiler", "not found", advice)
 
 
-def shared_memory() -> Finding:
+def shared_memory() -> Diagnosis:
     """Check the shared memory for Ray's object store."""
     if not SHM.exists():
-        return Finding("ok", "shared memory", f"no {SHM} on {platform.system()}; Ray uses files")
+        return Diagnosis("ok", "shared memory", f"no {SHM} on {platform.system()}; Ray uses files")
     usage = shutil.disk_usage(SHM)
     what = f"{usage.free / GB:.2f} GB free of {usage.total / GB:.2f} GB in {SHM}"
     if usage.free < SHM_WANTED * GB:
         advice = (
             "Ray's object store will use the disk, which is slow. In Docker, use: docker run --shm-size=4g"
         )
-        return Finding("warning", "shared memory", what, advice)
-    return Finding("ok", "shared memory", what)
+        return Diagnosis("warning", "shared memory", what, advice)
+    return Diagnosis("ok", "shared memory", what)
 
 
-def disk() -> Finding:
+def disk() -> Diagnosis:
     """Check the disk space for runs here and for Ray's temporary files."""
     places = {"here": Path.cwd(), "for temporary files": Path(tempfile.gettempdir())}
     free = {name: shutil.disk_usage(path).free / GB for name, path in places.items()}
     what = ", ".join(f"{gb:.1f} GB free {name}" for name, gb in free.items())
     if not os.access(places["here"], os.W_OK):
-        return Finding(
+        return Diagnosis(
             "warning",
             "disk",
             f"{what}; {places['here']} is not writable",
             "Choose a folder for runs with --folder.",
         )
     if min(free.values()) < _DISK_WANTED:
-        return Finding(
+        return Diagnosis(
             "warning", "disk", what, "Free some space: on a full disk a run cannot save checkpoints."
         )
-    return Finding("ok", "disk", what)
+    return Diagnosis("ok", "disk", what)
 
 
-def ray() -> Finding:
+def ray() -> Diagnosis:
     """Report Ray's version; a run without actors does not need Ray."""
     try:
-        return Finding("ok", "ray", version("ray"))
+        return Diagnosis("ok", "ray", version("ray"))
     except PackageNotFoundError:
-        return Finding("problem", "ray", "not installed", 'Install it: pip install "ray[default,tune]".')
+        return Diagnosis("problem", "ray", "not installed", 'Install it: pip install "ray[default,tune]".')
 
 
-CHECKS: list[Callable[[], Finding]] = [
+CHECKS: list[Callable[[], Diagnosis]] = [
     python,
     torch,
     threads,
@@ -164,7 +166,7 @@ CHECKS: list[Callable[[], Finding]] = [
 ]
 
 
-def ray_runs() -> Finding:
+def ray_runs() -> Diagnosis:
     """Check that Ray starts here and runs a task."""
     try:
         resources = answer(["-c", PROBE], START)
@@ -172,9 +174,9 @@ def ray_runs() -> Finding:
         advice = (
             "See its logs in /tmp/ray/session_latest/logs. Runs with placement.actors: 0 work without Ray."
         )
-        return Finding("problem", "ray starts", str(error), advice)
+        return Diagnosis("problem", "ray starts", str(error), advice)
     nodes = resources["nodes"]
     cpus = resources.get("CPU", 0)
     gpus = f", {resources['GPU']:g} GPUs" if resources.get("GPU") else ""
     what = f"yes: {nodes} node{'s' * (nodes != 1)}, {cpus:g} CPU{'s' * (cpus != 1)}{gpus}"
-    return Finding("ok", "ray starts", what)
+    return Diagnosis("ok", "ray starts", what)

@@ -29,7 +29,7 @@ MASKS_AHEAD = 1 << 24
 
 
 @dataclass
-class Examples:
+class ShardedSet:
     """The training set on a device, stored client after client.
 
     Args:
@@ -103,7 +103,7 @@ class Batches:
     def __init__(
         self,
         local: Local,
-        examples: Examples,
+        examples: ShardedSet,
         ids_C: np.ndarray,
         key_C: Tensor,
         width: int | None = None,
@@ -131,12 +131,12 @@ class Batches:
         self.width = width or batch
         self._fixed: Batch | None = None
         self.weight_CKB: Tensor | None = None
-        self.index_KCB = self._index(local, start, padded=self._padded() or self.width != batch)
+        self.index_KCB = self._index(local, start, padded=self._has_padding() or self.width != batch)
         if not examples.in_memory:
             self.index_KCB = self.index_KCB.cpu()
         self.next: Callable[[], Batches | None] = lambda: None  # the next block's batches
 
-    def _padded(self) -> bool:
+    def _has_padding(self) -> bool:
         """Return whether some batch is smaller than the width."""
         if self.filled:
             return bool((self.size_C < self.width).any())
@@ -159,7 +159,7 @@ class Batches:
         steps = slice(None) if self.full else slice(part.steps)
         part.index_KCB = self.index_KCB[steps, a:b, : part.width]
         if self.weight_CKB is not None:
-            part.weight_CKB = self.weight_CKB[a:b, steps, : part.width] if part._padded() else None
+            part.weight_CKB = self.weight_CKB[a:b, steps, : part.width] if part._has_padding() else None
         return part
 
     def during(self, steps: range) -> Batches:
@@ -331,7 +331,7 @@ class Batches:
             self._step_keys = StepKeys(self.key_C, self.steps_C.tolist(), device, room)
         return self._step_keys
 
-    def _following(self, step: int) -> Iterator[Tensor]:
+    def _next_examples(self, step: int) -> Iterator[Tensor]:
         """Positions of the examples of each batch from ``step`` on, then of those of the next blocks."""
         batches: Batches | None = self
         while batches is not None:
@@ -343,14 +343,14 @@ class Batches:
     def _gather(self, index_CB: Tensor, rows: int, step: int, keep: bool) -> Batch:
         flat = index_CB.reshape(-1)
         shape = index_CB.shape
-        x, y = self.examples.take(flat, keep, lambda: self._following(step + 1))
+        x, y = self.examples.take(flat, keep, lambda: self._next_examples(step + 1))
         x = x.view(*shape, *x.shape[1:])
         y = y.view(*shape, *y.shape[1:])
         weight = None if self.weight_CKB is None else self.weight_CKB[:rows, step]
         return Batch(x, y, weight, at_once=self.at_once)
 
 
-def whole(examples: Examples, ids_C: np.ndarray, shards: Shards | None = None) -> Batch:
+def whole(examples: ShardedSet, ids_C: np.ndarray, shards: Shards | None = None) -> Batch:
     """All examples of each client as one batch, padded to the largest client.
 
     Args:

@@ -39,7 +39,7 @@ from raysim.engine.machine.global_generators import has_own_code
 from raysim.engine.private.lots import GRADIENTS, Lots, Sampler
 from raysim.engine.public_examples import PublicExamples
 from raysim.engine.round_plan import RoundPlan, Shards
-from raysim.engine.rule_loss import RuleLoss, Values, for_block
+from raysim.engine.rule_loss import RuleLoss, RuleValues, for_block
 from raysim.engine.statistics import BlockStatistics
 from raysim.engine.table import Table
 from raysim.engine.terms import Pull, Term
@@ -221,7 +221,7 @@ class Cohort:
         self._by_hand()
         module = move(copy_network(self.host.module, share_frozen=True), self.device)
         whole_P = self.layout.whole(x_P, self.state).expand(len(self), -1)[client]
-        shared_state.load(module, self.host.network.named(whole_P))
+        shared_state.load(module, self.host.network.split_row(whole_P))
         return module.eval()
 
     def trained(self, rows: Tensor) -> Tensor:
@@ -454,7 +454,7 @@ class Cohort:
             weight_C=weight_C,
             clients=self,
         )
-        form = host.form if optimizer is self.step.optimizer and not phase else host.form.uncompiled()
+        form = host.form if optimizer is self.step.optimizer and not phase else host.form.eager_form()
         if step.loss:
             step.loss.values.keep_apart_from(x_CP)
             form = form_for_loss(form, len(self))
@@ -556,7 +556,7 @@ class Cohort:
         """This round's batches of the block's clients a..b-1."""
         host = self.host
         if host.local.privacy is None:
-            return self._continued(host.batches(self.plan, self.begin + a, self.begin + b), a, b)
+            return self._resume_batches(host.batches(self.plan, self.begin + a, self.begin + b), a, b)
         key_C = host.keys_on_cpu(self.round, self.ids_C, self.tasks)
         if self._sampler is None:
             noise_key_C = streams.key(key_C, "private", self._exchange)
@@ -565,8 +565,8 @@ class Cohort:
             self.report(f"{GRADIENTS} {self._exchange}", torch.from_numpy(self._sampler.drawn_C))
         return Lots(self._sampler, np.arange(a, b), self.steps_C[a:b], key_C[a:b])
 
-    def _continued(self, batches: Batches, a: int, b: int) -> Batches:
-        """Return the batches of clients a..b-1 from where they have stopped, if they keep their place."""
+    def _resume_batches(self, batches: Batches, a: int, b: int) -> Batches:
+        """Return the batches of clients a..b-1, resumed where each one stopped if ``Local.keeps_place`` holds."""
         host = self.host
         if not host.local.keeps_place:
             return batches
@@ -696,7 +696,7 @@ class Cohort:
         self._require_unprotected("a sum over a client's examples")
         host = self.host
         host.network.require_calls("Cohort.sum")
-        given = Values(values, host.network, host.module, (len(self), self.P), self._whole)
+        given = RuleValues(values, host.network, host.module, (len(self), self.P), self._whole)
         key_C = self._key_on_cpu("sum")
         sums, passes = sums_over_examples(host, self.ids_C, key_C, self._whole(at), function, given)
         self.work.passes += FORWARD * passes

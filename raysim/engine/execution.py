@@ -18,7 +18,7 @@ from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, Count, Plugin
-from raysim.engine.batches import Examples
+from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.forms import FORMS
 from raysim.engine.forms.agreement import can_stack
@@ -200,7 +200,7 @@ def forms_to_time(network: NetworkFunction, device: str, precision: str) -> list
     return [name for name in forms if not FORMS[name].refusal(network, device)]
 
 
-def stacking(
+def feasible_forms(
     forms: list[str], network: NetworkFunction, dataset: Dataset, shards: Shards, device: str
 ) -> list[str]:
     """Return forms to time; only "loop", with a warning, if the network cannot train as a stack."""
@@ -214,7 +214,7 @@ def stacking(
 def choose_form(
     execution: Execution,
     network: NetworkFunction,
-    examples: Examples,
+    examples: ShardedSet,
     device: str,
     local: Local,
     passes: float,

@@ -64,13 +64,13 @@ def as_sgd(optimizer: Optimizer) -> Velocity | None:
     if needs_loss(optimizer):
         return None
     if type(optimizer).formula is Optimizer.formula or not declares(optimizer, "formula"):
-        return _tried(optimizer)
+        return _infer_sgd(optimizer)
     formula = optimizer.formula(optimizer.init(torch.zeros(1, 1)), 1.0)
     forms = ((0.0, 1.0), (1.0, getattr(formula, "momentum", None)))
     return formula if isinstance(formula, Velocity) and formula[1:3] in forms else None
 
 
-def _tried(optimizer: Optimizer) -> Velocity | None:
+def _infer_sgd(optimizer: Optimizer) -> Velocity | None:
     """``as_sgd`` for an optimiser without a formula: plain SGD, or SGD with its fields, if the steps agree."""
     fields = (getattr(optimizer, name, 0.0) for name in ("momentum", "nesterov", "weight_decay"))
     momentum, nesterov, decay = (value if isinstance(value, (float, int)) else 0.0 for value in fields)

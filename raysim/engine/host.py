@@ -28,12 +28,12 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.batches import Batches
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.examples.file_array import CorpusArray, FileArray
-from raysim.engine.examples.measured_sets import TEST, MeasuredSets, Scores
+from raysim.engine.examples.measured_sets import TEST, EvalResults, MeasuredSets
 from raysim.engine.forms import FORMS, Form, Own, Plain
 from raysim.engine.forms.agreement import can_stack
 from raysim.engine.kinds import SERVER, Kinds
 from raysim.engine.machine import global_generators, gpu_memory, memory
-from raysim.engine.machine.alignment import aligned
+from raysim.engine.machine.alignment import align_tensor
 from raysim.engine.machine.server_on_device import ServerOnDevice
 from raysim.engine.machine.stacks import Stacks, out_of_memory
 from raysim.engine.own.client_loaders import ClientLoaders
@@ -115,7 +115,7 @@ class Setup:
             )
 
 
-class Drawn(NamedTuple):
+class DrawnBatches(NamedTuple):
     """Batches of clients first..end-1 of a plan with the clients ``ids_C``."""
 
     ids_C: np.ndarray
@@ -175,7 +175,7 @@ class Host:
             self.rows = KindRows([host.rows for host in self._of_kinds], setup.kinds.kind_N)
         if self.device.type != "cpu":
             gc.collect()  # sizes of stacks must not depend on when garbage is collected
-        self.on_device = gpu_memory.allocated(self.device)
+        self.on_device = gpu_memory.allocated_bytes(self.device)
         """Bytes of data and network on a GPU, before anything is computed."""
         self.own_code = global_generators.has_own_code((setup.local, data.loss, data.augment))
         """True if local training runs code of the user's, which may draw from the global generators."""
@@ -256,7 +256,7 @@ class Host:
     @with_gpu_arithmetic
     def scores(
         self, x: Tensor | np.ndarray, chunks: list[int], part: str, outputs: bool, kind: int | None = None
-    ) -> list[Scores]:
+    ) -> list[EvalResults]:
         """Score the model on each example of some chunks.
 
         Args:
@@ -270,9 +270,9 @@ class Host:
             return self.of_kind(kind).scores(self._row_of(x, kind), chunks, part, outputs)
         x_P, network = self.model_here(x), self.network
 
-        def score(x_n: Tensor, y_n: Tensor) -> Scores:
-            out_n = network.predicted(x_P, x_n)
-            return Scores.of(*network.judged(out_n, y_n), out_n if outputs else None)
+        def score(x_n: Tensor, y_n: Tensor) -> EvalResults:
+            out_n = network.eval_outputs(x_P, x_n)
+            return EvalResults.of(*network.loss_and_hits(out_n, y_n), out_n if outputs else None)
 
         return self.by_examples(chunks, part, score)
 
@@ -284,7 +284,7 @@ class Host:
     def model_here(self, x: Tensor | np.ndarray) -> Tensor:
         """Return a model from the coordinator on this device."""
         x_P = self.server.instead_of(x) if isinstance(x, Tensor) else as_tensor(x)
-        return self.stacks.alone(lambda: aligned(x_P.to(self.device)))
+        return self.stacks.alone(lambda: align_tensor(x_P.to(self.device)))
 
     def by_examples(self, chunks: list[int], part: str, measure: Callable[[Tensor, Tensor], T]) -> list[T]:
         """``measure(x_n, y_n)`` for each chunk of a set, or for parts of it where memory does not suffice."""
@@ -316,7 +316,7 @@ class Host:
         else:
             self.form = FORMS[form](self.network, self.local.objective)
         self.width = self.largest_batch() if self.form.fixed_width else None
-        self._drawn: Drawn | None = None
+        self._drawn: DrawnBatches | None = None
 
     @with_gpu_arithmetic
     def time_form(self, form: str, plan: RoundPlan) -> float:
@@ -373,7 +373,7 @@ class Host:
                 key_C = torch.zeros(len(ids), dtype=torch.int64)
             keys = self.network.keyed or draws
             drawn = Batches(self.local, self.examples, ids, key_C, self.width, keys, draws, steps[begin:last])
-            self._drawn = Drawn(plan.ids_C, begin, last, drawn)
+            self._drawn = DrawnBatches(plan.ids_C, begin, last, drawn)
         return self._part(self._drawn, plan, begin, end)
 
     def _drawn_at_once(self, plan: RoundPlan, begin: int, steps_C: np.ndarray) -> int:
@@ -382,7 +382,7 @@ class Host:
         numbers = steps_C[begin:] * np.minimum(sizes, self.local.examples_per_step or sizes)
         return int(np.searchsorted(np.cumsum(numbers), DRAW))
 
-    def _part(self, drawn: Drawn, plan: RoundPlan, begin: int, end: int) -> Batches:
+    def _part(self, drawn: DrawnBatches, plan: RoundPlan, begin: int, end: int) -> Batches:
         """Some clients' batches, linked to those of the next block if these have been drawn."""
         part = drawn.batches.part(begin - drawn.first, end - drawn.first, self.width)
         bound = int(plan.bounds.searchsorted(end, side="right"))
@@ -446,9 +446,9 @@ class Host:
         return self._buffer[:rows]
 
     @contextlib.contextmanager
-    def uncompiled(self) -> Iterator[None]:
+    def suspend_compiling(self) -> Iterator[None]:
         """Train without ``torch.compile`` in this context, for work of other shapes than the run's."""
-        form, self.form = self.form, self.form.uncompiled()
+        form, self.form = self.form, self.form.eager_form()
         try:
             yield
         finally:

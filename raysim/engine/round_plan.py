@@ -200,9 +200,9 @@ class RoundPlan:
             steps_C: local steps of all clients of this plan; None if they do not matter, as for a single client.
         """
         largest = int(np.diff(self.bounds).max())
-        by_work = np.argsort(_divided(len(chosen_C), largest, self.shares, self.neighbours)[0])
+        by_work = np.argsort(_split_cohort(len(chosen_C), largest, self.shares, self.neighbours)[0])
         order = by_work[chosen_C[by_work]]
-        place, bounds = _divided(len(order), largest, self.shares, self.neighbours)
+        place, bounds = _split_cohort(len(order), largest, self.shares, self.neighbours)
         order, blocks = order[place], len(bounds) - 1
         if steps_C is not None:  # neighbours from two blocks may now share one
             order = order[np.lexsort((-steps_C[order], np.repeat(np.arange(blocks), np.diff(bounds))))]
@@ -233,8 +233,8 @@ def number_of_blocks(clients: int, block: int, shares: int = 1) -> int:
     return shares * min(-(-clients // (block * shares)), clients // shares)
 
 
-def _divided(number: int, block: int, shares: int, neighbours: bool) -> tuple[np.ndarray, np.ndarray]:
-    """Divide clients that are ordered by work, or neighbours, which stay in their order.
+def _split_cohort(number: int, block: int, shares: int, neighbours: bool) -> tuple[np.ndarray, np.ndarray]:
+    """Divide clients into blocks. They come sorted by work, or are neighbours, which stay in their order.
 
     They are dealt to the shares in snake order, so that the shares are equal in size and in work.
 
@@ -278,7 +278,7 @@ def plan_round(
     exchange messages with the clients next to them.
     """
     sizes = shards.start_N[ids + 1] - shards.start_N[ids]
-    place, bounds = _divided(len(ids), block, shares, neighbours)
+    place, bounds = _split_cohort(len(ids), block, shares, neighbours)
     keys = [ids, -sizes]  # the last decides first
     if tasks.steps_C is not None:  # other numbers of steps never fall with the size
         keys.append(-tasks.steps_C)
@@ -317,7 +317,7 @@ def plan_tasks(
     assert tasks.start_C is not None
     sizes = shards.start_N[ids + 1] - shards.start_N[ids]
     steps = local.steps_of(sizes) if tasks.steps_C is None else tasks.steps_C
-    place, bounds = _divided(len(ids), block, shares, neighbours=False)
+    place, bounds = _split_cohort(len(ids), block, shares, neighbours=False)
     order = np.lexsort((ids, -sizes, tasks.start_C, -steps))[place]
     weight, lr = sizes[order].astype(float), lr_of_round(local, shards, round, pace)
     blocks, tasks = len(bounds) - 1, tasks.of(order)

@@ -84,7 +84,7 @@ def _copy_of(network: NetworkFunction, module: nn.Module, number: int) -> Networ
     return copies[number]
 
 
-class Values:
+class RuleValues:
     """A rule's values for the clients of a block, checked and on their device.
 
     Args:
@@ -109,7 +109,7 @@ class Values:
         """The network of each frozen model, by its place among the values."""
         self.each: list[int] = []
         """The places of the values that have an entry for each client."""
-        self._values = [_unwrapped(value, shape, network.device) for value in values]
+        self._values = [_unwrap_value(value, shape, network.device) for value in values]
         for place, value in enumerate(values):
             if isinstance(value, Frozen):
                 self._values[place] = whole(self._values[place])
@@ -129,7 +129,9 @@ class Values:
         """Return the entries of one client, or of several, in the values that differ between clients."""
         return [self._values[place][index] for place in self.each]
 
-    def filled(self, entries: Sequence[Tensor], net: Callable[[NetworkFunction, Tensor], Net]) -> list[Any]:
+    def for_client(
+        self, entries: Sequence[Tensor], net: Callable[[NetworkFunction, Tensor], Net]
+    ) -> list[Any]:
         """Return the values for a client with these entries; ``net`` makes a frozen model of its row."""
         values = list(self._values)
         for place, entry in zip(self.each, entries, strict=True):
@@ -141,7 +143,7 @@ class Values:
     def in_stack(self, entries: Sequence[Tensor]) -> list[Any]:
         """Return a client's values under ``vmap``."""
         self.set_alone(False)
-        return self.filled(entries, lambda network, x_P: Net(network, network.named(x_P), self.head))
+        return self.for_client(entries, lambda network, x_P: Net(network, network.split_row(x_P), self.head))
 
     @contextlib.contextmanager
     def of_client(self, c: int) -> Iterator[list[Any]]:
@@ -150,9 +152,11 @@ class Values:
         with contextlib.ExitStack() as stack:
 
             def net(network: NetworkFunction, x_P: Tensor) -> Net:
-                return Net(network, stack.enter_context(network.parameters.at(network.named(x_P))), self.head)
+                return Net(
+                    network, stack.enter_context(network.parameters.at(network.split_row(x_P))), self.head
+                )
 
-            yield self.filled(self.entries(c), net)
+            yield self.for_client(self.entries(c), net)
 
     def set_alone(self, alone: bool) -> None:
         """Tell the frozen networks whether they compute outside ``vmap``."""
@@ -160,19 +164,21 @@ class Values:
             network.on_cpu.active = alone
 
 
-def _unwrapped(value: Any, shape: tuple[int, int], device: torch.device) -> Any:
+def _unwrap_value(value: Any, shape: tuple[int, int], device: torch.device) -> Any:
     """Return a value, or the rows of ``Each`` and ``Frozen``; tensors on the device and without a gradient."""
     C, P = shape
     if isinstance(value, Frozen):
         value = value.rows
         if not isinstance(value, Tensor) or value.shape not in ((P,), (C, P)):
-            raise ConfigError(f"parts.Frozen needs a row [{P}] or rows [{C}, {P}], got {_described(value)}.")
+            raise ConfigError(
+                f"parts.Frozen needs a row [{P}] or rows [{C}, {P}], got {_describe_value(value)}."
+            )
     elif isinstance(value, Each):
         value = value.rows
         if not isinstance(value, (Tensor, np.ndarray)) or value.shape[:1] != (C,):
             raise ConfigError(
                 f"parts.Each needs a tensor with an entry for each of the cohort's {C} clients, got "
-                f"{_described(value)}. Pass a value that all clients share as it is."
+                f"{_describe_value(value)}. Pass a value that all clients share as it is."
             )
         if isinstance(value, np.ndarray):
             value = torch.from_numpy(value.astype(np.float32 if value.dtype.kind == "f" else value.dtype))
@@ -186,7 +192,7 @@ def _unwrapped(value: Any, shape: tuple[int, int], device: torch.device) -> Any:
     return value.detach().to(device) if isinstance(value, Tensor) else value
 
 
-def _described(value: Any) -> str:
+def _describe_value(value: Any) -> str:
     return f"the shape {list(value.shape)}" if isinstance(value, (Tensor, np.ndarray)) else shown(value)
 
 
@@ -220,7 +226,7 @@ class BlockLoss:
     """
 
     function: Callable[..., Tensor]
-    values: Values
+    values: RuleValues
     place_C: np.ndarray
     observed: Observed = field(default_factory=Observed)
     per_example: bool = False
@@ -278,7 +284,7 @@ class BlockLoss:
         if not isinstance(loss_B, Tensor) or loss_B.shape not in ((), (len(x_B),)):
             raise ConfigError(
                 f"The rule's loss {getattr(self.function, '__name__', 'function')} must return a tensor with a number "
-                f"for each example, [{len(x_B)}], or their mean, got {_described(loss_B)}."
+                f"for each example, [{len(x_B)}], or their mean, got {_describe_value(loss_B)}."
             )
         if self.per_example and not loss_B.dim():
             raise ConfigError(
@@ -300,10 +306,10 @@ def for_block(
     shape: tuple[int, int],
     whole: Callable[[Tensor], Tensor],
 ) -> BlockLoss:
-    """Return a rule's loss for all clients of a block; the other arguments are those of ``Values``."""
+    """Return a rule's loss for all clients of a block; the other arguments are those of ``RuleValues``."""
     if not isinstance(loss, RuleLoss):
         raise ConfigError(f"A cohort's loss must be parts.loss(function, *values), got {shown(loss)}.")
-    values = Values(loss.values, network, module, shape, whole)
+    values = RuleValues(loss.values, network, module, shape, whole)
     return BlockLoss(loss.function, values, np.arange(shape[0]), per_example=isinstance(loss, PerExampleLoss))
 
 

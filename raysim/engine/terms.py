@@ -62,7 +62,7 @@ class Term:
 
     def value(self, y_CP: Tensor) -> Tensor:
         """The term's value, [C], without the constants of its centres, which do not matter in comparisons."""
-        value_C = 0.5 * _scaled(self.scale, y_CP.square())
+        value_C = 0.5 * _weighted_sum(self.scale, y_CP.square())
         return value_C if self.linear is None else value_C + (self.linear * y_CP).sum(1)
 
     def whole_value(self, y_CP: Tensor) -> Tensor:
@@ -73,7 +73,7 @@ class Term:
         scale = self.scale
         linear = self.linear
         for s, z in self.centres:
-            value_C = value_C + 0.5 * _scaled(s, (y_CP - z).square())
+            value_C = value_C + 0.5 * _weighted_sum(s, (y_CP - z).square())
             scale = scale - s
             linear = z * s if linear is None else linear + z * s
         return value_C + Term(scale, linear).value(y_CP)
@@ -103,7 +103,7 @@ def correction(linear: Tensor) -> Term:
     return Term(0.0, linear)
 
 
-def _scaled(scale: float | Tensor, square_CP: Tensor) -> Tensor:
+def _weighted_sum(scale: float | Tensor, square_CP: Tensor) -> Tensor:
     """Sum over the parameters of scale times the squares, [C]."""
     if not isinstance(scale, Tensor):
         return scale * square_CP.sum(1)

@@ -26,7 +26,7 @@ def layers_in_order(network: NetworkFunction, x_P: Tensor, x_n: Tensor) -> list[
         x_P: the whole model.
         x_n: some inputs.
     """
-    network.predicted(x_P, x_n[:FEW])
+    network.eval_outputs(x_P, x_n[:FEW])
     return list(dict.fromkeys(network.running.called))
 
 
@@ -48,15 +48,17 @@ def moments(cohort: Cohort, x_P: Tensor, layer: str) -> Tensor:
     seen, stacks = [], cohort.host.stacks
     for x_n in batch.x_CB[there_CB].split(CHUNK):
 
-        def watched(a: int, b: int, x_n: Tensor = x_n) -> Tensor:
+        def batch_moments(a: int, b: int, x_n: Tensor = x_n) -> Tensor:
             with network.running.watch(layer) as collected:
-                network.predicted(x_P, x_n[a:b])
+                network.eval_outputs(x_P, x_n[a:b])
             return torch.stack([part.view(b - a, -1, part.shape[-1]).mean(1) for part in collected]).mean(0)
 
         # With several clients, reduce the number of clients before that of examples:
         n = len(x_n)
         alone = len(cohort) == 1 and n > 0
-        seen += stacks.over("moments", 0, n, watched, unit="example") if alone else [watched(0, n)]
+        seen += (
+            stacks.over("moments", 0, n, batch_moments, unit="example") if alone else [batch_moments(0, n)]
+        )
     seen_n2F, sizes = torch.cat(seen), there_CB.sum(1).tolist()
     return torch.stack([part.mean(0) for part in seen_n2F.split(sizes)]).float()
 
@@ -70,7 +72,7 @@ def set_statistics(network: NetworkFunction, x_P: Tensor, layer: str, moment_2F:
         layer: the layer whose statistics are set.
         moment_2F: means of the moments over all examples.
     """
-    named = network.named(x_P)
+    named = network.split_row(x_P)
     mean_F, var_F = (named[f"{layer}.{part}".lstrip(".")] for part in PARTS)
     off_F, square_F = moment_2F.double().chunk(2)
     within = network.running.normalises_examples(layer)

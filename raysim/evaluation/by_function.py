@@ -21,7 +21,7 @@ from raysim.engine.machine import global_generators
 from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.own import client as states, generators
 from raysim.engine.own.client import Client
-from raysim.engine.own.function_device import Devices
+from raysim.engine.own.function_device import DevicePair
 from raysim.engine.own.separate import separate_module
 from raysim.evaluation.personal_models import key, whole_models
 from raysim.evaluation.prediction import Prediction, predictions
@@ -84,7 +84,7 @@ def _call(
     has_state = function.takes_client and cohort.local.is_own and cohort.local.remembers
     why = ""
 
-    def attempt(devices: Devices) -> Any:
+    def attempt(devices: DevicePair) -> Any:
         nonlocal why
         model = separate_module(host.modules, x_P, devices.model)
         if prediction is not None:
@@ -95,8 +95,8 @@ def _call(
         given = replace(client, device=devices.model, state=(kept or {}).get("client", {}))
         with (
             global_generators.seeded(draws),
-            generators.seeded(generators.found_in(function.code()), draws, "function"),
-            host.loaders.opened(part, owner, draws, devices.items) as loader,
+            generators.seed_all(generators.found_in(function.code()), draws, "function"),
+            host.loaders.open_loader(part, owner, draws, devices.items) as loader,
             torch.enable_grad(),
         ):
             why = " (its loader is None, since there are no test data)" if loader is None else ""

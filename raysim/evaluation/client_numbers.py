@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import numpy as np
 import torch
 
-from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION, Scores
+from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION, EvalResults
 from raysim.engine.round_plan import Shards
 from raysim.evaluation.metric import Metric
 
@@ -77,7 +77,7 @@ class ClientNumbers:
 
 
 def by_client(
-    scores: Scores, shards: Shards, y_n: np.ndarray, metrics: Iterable[Metric]
+    scores: EvalResults, shards: Shards, y_n: np.ndarray, metrics: Iterable[Metric]
 ) -> dict[str, np.ndarray]:
     """Return loss, accuracy and metrics of each client, float64 [C], from a model's scores on every example.
 
@@ -141,8 +141,8 @@ def of_model(
     ]
 
 
-def diverged(numbers: Iterable[ClientNumbers]) -> dict[str, int]:
-    """Return the number of clients with a diverged model, by kind of model, if there are any."""
+def count_diverged(numbers: Iterable[ClientNumbers]) -> dict[str, int]:
+    """Count the clients with infinite loss, for each evaluated model that has any."""
     counts = {
         n.model: int(np.isinf(n.value_C).sum())
         for n in numbers

@@ -28,7 +28,7 @@ NO_STATISTICS = (
 )
 
 
-def measured(
+def report_metrics(
     cohort: Cohort,
     models: tuple[str, ...],
     parts: tuple[str, ...],
@@ -113,14 +113,14 @@ def scores(
     while a < len(cohort):
         b = a + max(1, AT_ONCE // max(1, int(size_C[a:].max())))
         batch = whole(cohort.host.examples, cohort.ids_C[a:b], shards)
-        found = _judged(cohort, x_CP[a:b].contiguous(), batch, size_C[a:b], metrics, ways[a:b])
+        found = _batch_metrics(cohort, x_CP[a:b].contiguous(), batch, size_C[a:b], metrics, ways[a:b])
         for name, value_C in found.items():
             pieces.setdefault(name, []).append(value_C)
         a = b
     return {name: torch.cat(values) for name, values in pieces.items()}
 
 
-def _judged(
+def _batch_metrics(
     cohort: Cohort,
     x_CP: Tensor,
     batch: Batch,
@@ -133,7 +133,7 @@ def _judged(
     def judge(a: int, b: int) -> tuple[Tensor, Tensor | None, Tensor | None]:
         """Losses, hits and, for metrics, outputs on each client's examples a..b-1."""
         out_CB = _outputs(cohort, x_CP, batch.x_CB[:, a:b], ways)
-        loss_n, hits_n = network.judged(out_CB.flatten(0, 1), batch.y_CB[:, a:b].flatten(0, 1))
+        loss_n, hits_n = network.loss_and_hits(out_CB.flatten(0, 1), batch.y_CB[:, a:b].flatten(0, 1))
         of_clients = lambda value_n: value_n.view(C, b - a).cpu()
         hits_CB = None if hits_n is None else of_clients(hits_n)
         return of_clients(loss_n), hits_CB, out_CB.cpu() if metrics else None
@@ -141,7 +141,7 @@ def _judged(
     # With several clients, reduce the number of clients before that of examples:
     alone = len(cohort) == 1 and B > 0
     parts = cohort.host.stacks.over("own models", 0, B, judge, unit="example") if alone else [judge(0, B)]
-    loss_CB, hits_CB, out_CB = (_joined(column) for column in zip(*parts, strict=True))
+    loss_CB, hits_CB, out_CB = (_concat_batches(column) for column in zip(*parts, strict=True))
     assert loss_CB is not None
     there_CB = torch.arange(B) < size_C[:, None]
     mean = lambda value_CB: (value_CB.double() * there_CB).sum(1) / size_C
@@ -161,10 +161,10 @@ def _outputs(cohort: Cohort, x_CP: Tensor, x_CB: Tensor, ways: Sequence[Predicti
     outputs = []
     for x_P, x_B, prediction in zip(x_CP, x_CB, ways, strict=True):
         with prediction.attach(network.module):
-            outputs.append(network.predicted(x_P, x_B))
+            outputs.append(network.eval_outputs(x_P, x_B))
     return torch.stack(outputs)
 
 
-def _joined(parts: tuple[Tensor | None, ...]) -> Tensor | None:
+def _concat_batches(parts: tuple[Tensor | None, ...]) -> Tensor | None:
     """Concatenate the values of batches of examples, [C, B, ...]."""
     return None if parts[0] is None else torch.cat([part for part in parts if part is not None], 1)

@@ -23,7 +23,7 @@ def numbers_of(returned: Any) -> dict[str, float]:
         ConfigError: the meaning of the numbers is not clear, or there are too many.
     """
     numbers = {}
-    for name, given in _named(returned).items():
+    for name, given in _as_mapping(returned).items():
         word = re.sub(r"\W+", "_", str(name)).strip("_")
         value = number(given)
         if value is None:
@@ -41,7 +41,7 @@ def numbers_of(returned: Any) -> dict[str, float]:
     }
 
 
-def _named(returned: Any) -> Mapping[Any, Any]:
+def _as_mapping(returned: Any) -> Mapping[Any, Any]:
     if fields := getattr(returned, "_fields", None):  # a named tuple
         return dict(zip(fields, returned, strict=True))
     entries = list(returned) if isinstance(returned, (tuple, list)) else [returned]

@@ -1,7 +1,7 @@
 """Paths of files as fields of an experiment.
 
 A field ``PathText`` is a path. Relative paths are resolved once, when the experiment is read: against its file's
-folder by ``anchored``, and against the current folder by ``absolute``.
+folder by ``anchor_paths``, and against the current folder by ``absolute``.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Located:
     @classmethod
     def __get_pydantic_core_schema__(cls, source: Any, handler: Any) -> Any:
         """Apply the rule of ``paths_ruled`` when pydantic checks such a field."""
-        return core_schema.no_info_after_validator_function(_ruled, handler(source))
+        return core_schema.no_info_after_validator_function(_apply_path_rule, handler(source))
 
 
 def as_text(value: Any) -> Any:
@@ -65,14 +65,14 @@ def paths_ruled(rule: Callable[[str], str]) -> Iterator[None]:
         _RULE.reset(token)
 
 
-def _ruled(value: Any) -> Any:
+def _apply_path_rule(value: Any) -> Any:
     rule = _RULE.get()
     return rule(value) if rule and isinstance(value, str) else value
 
 
-def located(hint: Any) -> bool:
+def is_path_hint(hint: Any) -> bool:
     """Return whether a field's annotation marks it as a path."""
-    return Located in getattr(hint, "__metadata__", ()) or any(map(located, typing.get_args(hint)))
+    return Located in getattr(hint, "__metadata__", ()) or any(map(is_path_hint, typing.get_args(hint)))
 
 
 def paths(plugin: Plugin) -> list[str]:
@@ -81,7 +81,7 @@ def paths(plugin: Plugin) -> list[str]:
     for name, hint in field_types(type(plugin)).items():
         value = getattr(plugin, name)
         for part in value if isinstance(value, tuple) else (value,):
-            listed += [part] if isinstance(part, str) and located(hint) else []
+            listed += [part] if isinstance(part, str) and is_path_hint(hint) else []
             listed += paths(part) if isinstance(part, Plugin) else []
     return listed
 
@@ -89,7 +89,7 @@ def paths(plugin: Plugin) -> list[str]:
 # ---- files -----------------------------------------------------------------------------------------------------------
 
 
-def matching(path: Path | str) -> list[Path]:
+def matching_paths(path: Path | str) -> list[Path]:
     """Return the file or folder at a path, or the sorted matches if it is a pattern (``sales/*.parquet``).
 
     Megatron names a file of tokens and its index by their common prefix, which gives both.
@@ -114,8 +114,8 @@ def existing(path: str, advice: str) -> Path:
 
 
 def existing_files(path: str, advice: str) -> list[Path]:
-    """Return what ``matching`` finds at a path; errors as for ``existing``."""
-    files = matching(expanded(path))
+    """Return what ``matching_paths`` finds at a path; errors as for ``existing``."""
+    files = matching_paths(expanded(path))
     if not files:
         raise DataError(f"No file at {expanded(path).absolute()} (from the path {path!r}). {advice}")
     return files
@@ -124,7 +124,7 @@ def existing_files(path: str, advice: str) -> list[Path]:
 # ---- relative paths --------------------------------------------------------------------------------------------------
 
 
-def anchored(plugin: P, folder: Path) -> P:
+def anchor_paths(plugin: P, folder: Path) -> P:
     """Return a copy whose relative paths lead to files beside the experiment's file, if there are such files.
 
     Other relative paths stay relative to the current folder.
@@ -136,21 +136,21 @@ def anchored(plugin: P, folder: Path) -> P:
     Raises:
         ConfigError: a different file of the same name is in the current folder.
     """
-    return _mapped(plugin, functools.partial(_beside, folder))
+    return _map_paths(plugin, functools.partial(_beside, folder))
 
 
 def absolute(plugin: P) -> P:
     """Return a copy whose relative paths are absolute, from the current folder."""
-    return _mapped(plugin, lambda path, *_: _absolute(path) if _relative(path) else path)
+    return _map_paths(plugin, lambda path, *_: _absolute(path) if _relative(path) else path)
 
 
 def with_paths(plugin: P, change: Callable[[str], str]) -> P:
     """Return a copy in which a function has changed every path."""
-    return _mapped(plugin, lambda path, *_: change(path))
+    return _map_paths(plugin, lambda path, *_: change(path))
 
 
 def whole(path: str, where: str, folder: Path | None = None) -> str:
-    """Return a single path as ``anchored`` and ``absolute`` would make it.
+    """Return a single path as ``anchor_paths`` and ``absolute`` would make it.
 
     Args:
         path: the path.
@@ -174,9 +174,9 @@ def _relative(path: str) -> bool:
 def _beside(folder: Path, path: str, where: str, default: bool) -> str:
     """Return the path of a file beside the experiment's, if it exists. For a default, the current folder wins."""
     beside, current = folder.absolute() / path, Path(path)
-    if not _relative(path) or not matching(beside) or (default and matching(current)):
+    if not _relative(path) or not matching_paths(beside) or (default and matching_paths(current)):
         return path
-    if matching(current) and not _same_files(matching(beside), matching(current)):
+    if matching_paths(current) and not _same_files(matching_paths(beside), matching_paths(current)):
         raise ConfigError(
             f"{where} is {path!r}, and there are two files of that name: {beside} beside the experiment's file, and "
             f"{current.absolute()} in the current folder. Write the absolute path of the one you mean."
@@ -190,7 +190,7 @@ def _same_files(files: list[Path], others: list[Path]) -> bool:
     return len(files) == len(others) and all(map(same, files, others))
 
 
-def _mapped(plugin: P, change: Callable[[str, str, bool], str]) -> P:
+def _map_paths(plugin: P, change: Callable[[str, str, bool], str]) -> P:
     """Return a copy with all paths changed; the experiment itself if none changes.
 
     Args:
@@ -200,9 +200,9 @@ def _mapped(plugin: P, change: Callable[[str, str, bool], str]) -> P:
     changes: dict[str, Any] = {}
     for field in dataclasses.fields(plugin):  # type: ignore[arg-type]  # every plug-in is a dataclass
         value = getattr(plugin, field.name)
-        if isinstance(value, (str, tuple)) and located(field_types(type(plugin))[field.name]):
+        if isinstance(value, (str, tuple)) and is_path_hint(field_types(type(plugin))[field.name]):
             where, default = f"{type(plugin).__name__}.{field.name}", value == field.default
-            each = tuple(change(path, where, default) for path in _listed(value))
+            each = tuple(change(path, where, default) for path in _as_tuple(value))
             new = each[0] if isinstance(value, str) else each
             changes |= {field.name: new} if new != value else {}
             continue
@@ -211,21 +211,21 @@ def _mapped(plugin: P, change: Callable[[str, str, bool], str]) -> P:
     return dataclasses.replace(plugin, **changes) if changes else plugin  # type: ignore[type-var]
 
 
-def _listed(value: str | tuple[str, ...]) -> tuple[str, ...]:
+def _as_tuple(value: str | tuple[str, ...]) -> tuple[str, ...]:
     """Return the paths in a field, which has one or a list of them."""
     return (value,) if isinstance(value, str) else value
 
 
 def _below(value: Any, change: Callable[[str, str, bool], str]) -> Any:
     if isinstance(value, Plugin):
-        return _mapped(value, change)
+        return _map_paths(value, change)
     if isinstance(value, tuple) and any(isinstance(part, Plugin) for part in value):
         new = tuple(_below(part, change) for part in value)
         return value if all(a is b for a, b in zip(new, value, strict=True)) else new
     return value
 
 
-def moved(recorded: P, current: P) -> P:
+def with_moved_paths(recorded: P, current: P) -> P:
     """Return a recorded experiment with the paths of the current one, where they may be the same file in a new place.
 
     Args:
@@ -238,15 +238,15 @@ def moved(recorded: P, current: P) -> P:
     for name, hint in field_types(type(recorded)).items():
         old, new = getattr(recorded, name), getattr(current, name)
         if isinstance(old, Plugin) and isinstance(new, Plugin):
-            changes[name] = moved(old, new)
-        elif isinstance(old, (str, tuple)) and isinstance(new, type(old)) and located(hint):
-            olds, news = _listed(old), _listed(new)
+            changes[name] = with_moved_paths(old, new)
+        elif isinstance(old, (str, tuple)) and isinstance(new, type(old)) and is_path_hint(hint):
+            olds, news = _as_tuple(old), _as_tuple(new)
             if len(olds) == len(news) and all(
                 a == b or _may_have_moved(a, b) for a, b in zip(olds, news, strict=True)
             ):
                 changes[name] = old if old == new else new
         elif _are_parts(old) and _are_parts(new) and len(old) == len(new):
-            each = tuple(map(moved, old, new))
+            each = tuple(map(with_moved_paths, old, new))
             changes[name] = old if all(a is b for a, b in zip(each, old, strict=True)) else each
     changes = {name: new for name, new in changes.items() if new is not getattr(recorded, name)}
     return dataclasses.replace(recorded, **changes) if changes else recorded  # type: ignore[type-var]
@@ -259,6 +259,6 @@ def _are_parts(value: Any) -> TypeGuard[tuple[Plugin, ...]]:
 def _may_have_moved(old: str, new: str) -> bool:
     """Return whether the names agree and the old path was relative, or has no file any more."""
     if Path(old).is_absolute():
-        return Path(old).name == Path(new).name and not matching(old)
+        return Path(old).name == Path(new).name and not matching_paths(old)
     parts = Path(old).parts
     return bool(parts) and Path(new).absolute().parts[-len(parts) :] == parts

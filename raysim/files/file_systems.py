@@ -30,7 +30,7 @@ class StorageError(OSError):
     """Raised if a storage request keeps failing."""
 
 
-def opened(url: str) -> tuple[Any, str]:
+def open_file_system(url: str) -> tuple[Any, str]:
     """Return the file system of a URL, and the path in it.
 
     Raises:
@@ -72,7 +72,7 @@ def options_for(url: str) -> dict[str, Any]:
     return {} if decided else {"anon": False}
 
 
-def tried(act: Callable[[], T], pauses: tuple[float, ...] | None = None) -> T:
+def with_retries(act: Callable[[], T], pauses: tuple[float, ...] | None = None) -> T:
     """Return what ``act`` returns, and retry it after errors that may be temporary.
 
     Args:

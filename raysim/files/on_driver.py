@@ -25,14 +25,14 @@ def on_driver(function: Callable[P, T]) -> Callable[P, T]:
     """Decorator of a function whose result depends on its arguments and on files alone; see ``called_by``."""
 
     @functools.wraps(function)
-    def marked(*arguments: P.args, **named: P.kwargs) -> T:
+    def wrapper(*arguments: P.args, **named: P.kwargs) -> T:
         caller = _caller.get()
         if caller is None:
             return function(*arguments, **named)
         with called_by(None):
-            return caller(functools.partial(marked, *arguments, **named))
+            return caller(functools.partial(wrapper, *arguments, **named))
 
-    return marked
+    return wrapper
 
 
 @contextmanager
@@ -50,11 +50,11 @@ def drivers_file(path: str, advice: str) -> Path:
     caller = _caller.get()
     if caller is None:
         return existing(path, advice)
-    return Path(_copied(caller, path, advice).name, Path(path).name)
+    return Path(_copy_to_temp(caller, path, advice).name, Path(path).name)
 
 
 @functools.cache
-def _copied(caller: Caller, path: str, advice: str) -> tempfile.TemporaryDirectory[str]:
+def _copy_to_temp(caller: Caller, path: str, advice: str) -> tempfile.TemporaryDirectory[str]:
     folder = tempfile.TemporaryDirectory(prefix="raysim-")
     Path(folder.name, Path(path).name).write_bytes(caller(functools.partial(_content, path, advice)))
     return folder

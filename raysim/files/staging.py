@@ -22,7 +22,7 @@ def staged_file(file: Path) -> Iterator[Path]:
         ConfigError: the file cannot be written.
     """
     real = Path(os.path.realpath(file))  # a link keeps pointing to the file
-    with _explained(file):
+    with _explain_os_errors(file):
         if real.is_dir():
             raise ConfigError(f"{file} is a folder. Choose another name for the file.")
         if not real.parent.is_dir():
@@ -45,7 +45,7 @@ def staged_folder(folder: Path) -> Iterator[Path]:
         ConfigError: the folder has files, or cannot be written.
     """
     real = Path(os.path.realpath(folder))
-    with _explained(folder):
+    with _explain_os_errors(folder):
         if real.exists() and (not real.is_dir() or any(real.iterdir())):
             raise ConfigError(f"{folder} exists. Choose a new folder.")
         with _scratch(next(above for above in (real, *real.parents) if above.exists())) as place:
@@ -68,7 +68,7 @@ def _scratch(within: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def _explained(path: Path) -> Iterator[None]:
+def _explain_os_errors(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:

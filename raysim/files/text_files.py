@@ -10,7 +10,7 @@ def encoding_of(content: bytes) -> str:
     return json.detect_encoding(content)
 
 
-def decoded(content: bytes) -> str:
+def decode_text(content: bytes) -> str:
     """Return the text without its byte order mark. Legacy code pages are ambiguous, so none is guessed.
 
     Raises:

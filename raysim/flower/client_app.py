@@ -11,7 +11,7 @@ from typing import Any
 
 from torch import nn
 
-from raysim.core.callable_parts import called
+from raysim.core.callable_parts import part_class_for
 from raysim.core.local import Local
 from raysim.core.own_code import OwnEvaluation, OwnTraining
 from raysim.core.plugin import ConfigError, shown
@@ -118,7 +118,7 @@ def _flatten_table(table: Mapping[str, Any]) -> dict[str, Any]:
 
 def _as_part(function: Callable[..., Any], kind: Any, settings: Settings, code: Any) -> Any:
     fields = settings.as_fields() | {"app": fingerprint(code)}
-    return called(function, kind, fields)(**fields)
+    return part_class_for(function, kind, fields)(**fields)
 
 
 def _for_each(name: str, sizes: Any, clients: int) -> list[int] | None:

@@ -205,12 +205,12 @@ def _with_lists(config: Mapping[str, Any]) -> dict[str, Any]:
 def _as_values(records: Any) -> dict[str, Any]:
     """Return a ``RecordDict`` as values that ``client.state`` can hold: each record is (its class's name, entries)."""
     return {
-        key: (_kind_of(records, key), {name: _as_value(entry) for name, entry in record.items()})
+        key: (_record_type(records, key), {name: _as_value(entry) for name, entry in record.items()})
         for key, record in records.items()
     }
 
 
-def _kind_of(records: Any, key: str) -> str:
+def _record_type(records: Any, key: str) -> str:
     if key in records.array_records:
         return "ArrayRecord"
     return "MetricRecord" if key in records.metric_records else "ConfigRecord"

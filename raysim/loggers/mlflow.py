@@ -125,7 +125,7 @@ class MLflow(Logger):
         return made
 
 
-def _allowed(name: str) -> str:
+def _sanitise_name(name: str) -> str:
     """Return a name with only characters that MLflow accepts; it rejects a whole batch for one wrong name."""
     name = re.sub(r"[^\w/.\- :]", "_", name)[:250] or "_"
     # MLflow rejects paths such as a/../b.
@@ -142,7 +142,7 @@ class _Run(LoggerRun):
     def _name(self, name: str) -> str:
         """Return an allowed name that no other has: "loss<1" and "loss>1" become "loss_1" and "loss_1-2"."""
         if name not in self._names:
-            first = _allowed(name)
+            first = _sanitise_name(name)
             numbered = (f"{first[:240]}-{number}" for number in itertools.count(2))
             self._names[name] = next(n for n in itertools.chain([first], numbered) if n not in self._taken)
             self._taken.add(self._names[name])

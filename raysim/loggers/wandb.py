@@ -134,7 +134,7 @@ class _Run(LoggerRun):
 
     def log(self, rows: Sequence[Row]) -> None:
         for row in rows:
-            self._run.log({n: _held(v) for n, v in row.items() if n != "round"}, step=row["round"])
+            self._run.log({n: _as_loggable(v) for n, v in row.items() if n != "round"}, step=row["round"])
 
     def close(self, status: str, round: int, figures: Mapping[str, bytes]) -> None:
         from PIL import Image
@@ -163,6 +163,6 @@ def _silent() -> AbstractContextManager[Any]:
     return redirect_stdout(_Others(sys.stdout))
 
 
-def _held(value: Any) -> Any:
-    """Return a value that both accept: integers of more than 64 bits, such as bits of long runs, become floats."""
+def _as_loggable(value: Any) -> Any:
+    """Return a value that W&B and Trackio accept: integers beyond 64 bits (traffic of long runs) become floats."""
     return float(value) if isinstance(value, int) and abs(value) > _LARGEST else value

@@ -87,7 +87,7 @@ class ClassWeights(Loss):
                 f"{list(y.shape)}. Use the loss {name_of(self.loss)} itself."
             )
         inner = self.loss.applied_to(data)
-        weights = balanced(y, classes) if isinstance(self.weights, str) else self.weights
+        weights = balanced_weights(y, classes) if isinstance(self.weights, str) else self.weights
         if len(weights) != classes:
             raise ConfigError(
                 f"ClassWeights.weights has {len(weights)} numbers, but there are {classes} classes. Give one for "
@@ -101,7 +101,7 @@ class ClassWeights(Loss):
         """Return the same loss, with balanced weights recomputed from the labels that are trained on, [n]."""
         if not getattr(self, "_balances", False) or isinstance(self.weights, str):
             return self
-        fitted = dataclasses.replace(self, weights=balanced(y, len(self.weights)))
+        fitted = dataclasses.replace(self, weights=balanced_weights(y, len(self.weights)))
         object.__setattr__(fitted, "_balances", True)
         return fitted
 
@@ -111,7 +111,7 @@ class ClassWeights(Loss):
         return torch.tensor(self.weights, dtype=torch.float32, device=y.device)[y]
 
 
-def balanced(y: np.ndarray, classes: int) -> tuple[float, ...]:
+def balanced_weights(y: np.ndarray, classes: int) -> tuple[float, ...]:
     """Return weights n / (K n_k) for each of the K classes k with examples, and 1 for others.
 
     Args:

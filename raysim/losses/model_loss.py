@@ -81,7 +81,7 @@ class ModelLoss(Loss):
             x_train = with_labels(x, y)
         x_test, joined = with_labels(data.x_test, data.y_test), join(x[:1], inputs, self.labels, y[:1])[1]
         shape = data.x_train.shape[1:]
-        augment = data.augment and functools.partial(_augmented, data.augment, shape)
+        augment = data.augment and functools.partial(_augment_inputs, data.augment, shape)
         return dataclasses.replace(
             data, x_train=x_train, x_test=x_test, inputs=joined, augment=augment, loss=self, optimum=None
         )
@@ -91,7 +91,7 @@ def _with_labels(inputs: tuple[Input, ...], name: str, x: np.ndarray, y: np.ndar
     return join(x, inputs, name, y)[0]
 
 
-def _augmented(change: Callable, shape: tuple[int, ...], x_CBI: Tensor, key_C: Tensor) -> Tensor:
+def _augment_inputs(change: Callable, shape: tuple[int, ...], x_CBI: Tensor, key_C: Tensor) -> Tensor:
     """Augment the inputs, the first numbers of each row, and keep the labels."""
     width = math.prod(shape)
     changed = change(x_CBI[..., :width].unflatten(-1, shape), key_C)

@@ -68,7 +68,7 @@ def save_adapter(
         )
     with staged_folder(folder) as place, torch_generator.seeded(streams.key("adapters")):
         base = _base(module)
-        own = {*row_of(base), *_lacking(base, rebuild)}
+        own = {*row_of(base), *_not_reloadable(base, rebuild)}
         in_base = {name.removeprefix("base_model.model.").replace(".base_layer.", ".") for name in trained}
         own |= in_base & base.state_dict().keys()
         module.eval()
@@ -78,7 +78,9 @@ def save_adapter(
                 with explained(f"{folder} was not written, because peft fails on this network", _ADVICE):
                     whole = converted()
                     written = _write(whole, place, own | changed)
-                    _require_same(module, whole, _loaded(base, written, own | changed), inputs, folder)
+                    _require_same(
+                        module, whole, _load_with_peft(base, written, own | changed), inputs, folder
+                    )
                 return
             except ConfigError as error:
                 failure = failure or error
@@ -112,7 +114,7 @@ def _base(module: nn.Module) -> nn.Module:
     return base
 
 
-def _lacking(base: nn.Module, rebuild: Callable[[], nn.Module | None]) -> list[str]:
+def _not_reloadable(base: nn.Module, rebuild: Callable[[], nn.Module | None]) -> list[str]:
     """Return the names of the tensors that the user will not get by loading the base again."""
     names = pretrained.not_in_checkpoints(base)
     if names is not None:
@@ -149,10 +151,10 @@ def _conversions(
     ]
     # Peft trains its ``modules_to_save`` further and saves them again. But they get a wrapper, which may not fit.
     if heads:
-        yield functools.partial(_converted, module, heads), set()
-    yield functools.partial(_converted, module, []), set()
+        yield functools.partial(_as_peft_model, module, heads), set()
+    yield functools.partial(_as_peft_model, module, []), set()
     # Some layers skip peft's adapters, such as torch's encoder layers. Then the weights must hold them.
-    yield functools.partial(_converted, module, [], merged=True), {f"{name}.weight" for name in layers}
+    yield functools.partial(_as_peft_model, module, [], merged=True), {f"{name}.weight" for name in layers}
 
 
 def _of_peft(module: Any, base: nn.Module) -> Any:
@@ -168,7 +170,7 @@ def _of_peft(module: Any, base: nn.Module) -> Any:
 
 
 @torch.no_grad()
-def _converted(module: nn.Module, heads: list[str], merged: bool = False) -> Any:
+def _as_peft_model(module: nn.Module, heads: list[str], merged: bool = False) -> Any:
     """Return a network with adapters of ``LoRA`` as a ``PeftModel``.
 
     Args:
@@ -222,8 +224,8 @@ def _write(whole: Any, folder: Path, own: Collection[str]) -> Path:
 
 
 @torch.no_grad()
-def _loaded(base: nn.Module, folder: Path, own: Collection[str]) -> Any:
-    """Load a folder with peft, onto a base in which the tensors ``own`` have other values."""
+def _load_with_peft(base: nn.Module, folder: Path, own: Collection[str]) -> Any:
+    """Load a folder with peft, onto a copy of the base model in which the tensors ``own`` are scrambled."""
     from peft import PeftModel
 
     base = deep_copy(base, share_frozen=True)

@@ -77,11 +77,11 @@ class LoRA(Model):
             if isinstance(layer, Norm):
                 layer.eval()
         layers = {name: layer for name, layer in module.named_modules() if _can_adapt(module, name)}
-        for name in _matching("targets", self.targets, layers, "linear layer or convolution"):
+        for name in _match_names("targets", self.targets, layers, "linear layer or convolution"):
             _adapt(layers[name], self.rank, self.alpha / self.rank, self.dropout)
         # Tied parameters under all their names.
         parameters = dict(module.named_parameters(remove_duplicate=False))
-        for name in _matching("trained", self.trained, parameters, "parameter"):
+        for name in _match_names("trained", self.trained, parameters, "parameter"):
             parameters[name].requires_grad_(True)
         _warn_of_frozen(module, new or [])
         return module
@@ -148,7 +148,7 @@ def _can_adapt(module: nn.Module, name: str) -> bool:
     return type(layer).forward is nn.Linear.forward or is_transposed(layer)
 
 
-def _matching(field: str, patterns: tuple[str, ...], named: dict[str, Any], what: str) -> list[str]:
+def _match_names(field: str, patterns: tuple[str, ...], named: dict[str, Any], what: str) -> list[str]:
     """Return the names that match a pattern; refuse patterns without a match."""
     for pattern in patterns:
         if not any(fnmatchcase(name, pattern) for name in named):

@@ -71,7 +71,7 @@ def narrowed(wide: nn.Module, rate: float, patterns: Sequence[str], call: Call) 
         return Narrow(module, _columns(wide, {}))
     hidden = _hidden_layers(wide, patterns, call)
     try:
-        kept, expected = _traced(wide, rate, hidden, call)
+        kept, expected = _trace_units(wide, rate, hidden, call)
         regrouped = tuple(name for name in kept if _regroups(wide.get_submodule(name), kept[name]))
         for name, units in kept.items():
             _shrink(module.get_submodule(name), units)
@@ -103,12 +103,14 @@ def _hidden_layers(wide: nn.Module, patterns: Sequence[str], call: Call) -> set[
     return {name for name in hidden if any(fnmatchcase(name, pattern) for pattern in patterns)}
 
 
-def _traced(wide: nn.Module, rate: float, hidden: set[str], call: Call) -> tuple[dict[str, _Kept], Tensor]:
-    """Return what each layer keeps if it loses anything, and the scores without the other units."""
+def _trace_units(
+    wide: nn.Module, rate: float, hidden: set[str], call: Call
+) -> tuple[dict[str, _Kept], Tensor]:
+    """Return the units that each narrowed layer keeps, and the network's logits without the other units."""
     module = copy_network(wide).eval()
     kept: dict[str, _Kept] = {}
 
-    def marked(name: str, layer: nn.Module, args: tuple[Any, ...], out: Tensor) -> Tensor:
+    def mark_dropped(name: str, layer: nn.Module, args: tuple[Any, ...], out: Tensor) -> Tensor:
         axis = _axis(layer)
         lost_IN = args[0].isnan().movedim(axis, 0).flatten(1)
         inputs_I = (~lost_IN.any(1)).nonzero().flatten()
@@ -123,7 +125,7 @@ def _traced(wide: nn.Module, rate: float, hidden: set[str], call: Call) -> tuple
 
     for name, layer in module.named_modules():
         if isinstance(layer, (*WITH_UNITS, *_BY_CHANNEL)) and getattr(layer, "num_parameters", 0) != 1:
-            layer.register_forward_hook(functools.partial(marked, name))
+            layer.register_forward_hook(functools.partial(mark_dropped, name))
     return kept, call(module)
 
 

@@ -29,7 +29,7 @@ def not_in_checkpoints(module: nn.Module) -> list[str] | None:
     """
     loaded, inside = set[int](), list[str]()
     for name, part in named_checkpoints(module).items():
-        again = None if any(name.startswith(prefix) for prefix in inside) else _reloaded(part)
+        again = None if any(name.startswith(prefix) for prefix in inside) else _reload_model(part)
         if again is not None:
             inside.append(f"{name}." if name else "")
             theirs = again.state_dict()
@@ -89,8 +89,8 @@ def _state(module: nn.Module) -> dict[str, Tensor]:
     return {name: t for name, t in module.state_dict(keep_vars=True).items() if isinstance(t, Tensor)}
 
 
-def _reloaded(part: Any) -> nn.Module | None:
-    """Return a model of transformers as its checkpoint gives it, with other random numbers for what that lacks."""
+def _reload_model(part: Any) -> nn.Module | None:
+    """Reload a transformers model from its checkpoint, with another seed for missing weights; None on failure."""
     try:
         with quiet(), torch_generator.seeded(streams.key("another start")):
             return type(part).from_pretrained(

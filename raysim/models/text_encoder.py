@@ -48,13 +48,13 @@ class TextEncoder(Model):
             not data.inputs and (data.x_train[:, -1] == texts["padding"]).any()
         ):  # texts of one length need none
             raise ConfigError("TextEncoder must know which tokens are padding. Leave Pretrained.mask out.")
-        network = self._loaded(texts["pretrained"], _names(data), texts["padding"])
+        network = self._load_network(texts["pretrained"], _names(data), texts["padding"])
         _require_fit(network, texts, data.notes["tokens"])
         if not self.dropout:
             skip_padding(network)
         return network.train()
 
-    def _loaded(self, source: str, names: list[str], padding: int) -> Any:
+    def _load_network(self, source: str, names: list[str], padding: int) -> Any:
         try:
             from transformers import AutoConfig, AutoModelForSequenceClassification
         except ImportError:

@@ -124,8 +124,8 @@ class _Attention(nn.Module):
         B, L, W = x_BLW.shape
         query, key, value = self.qkv(x_BLW).view(B, L, 3, self.heads, W // self.heads).permute(2, 0, 3, 1, 4)
         if self.rotary:
-            query = rotated(query)
-            key = rotated(key)
+            query = apply_rotary(query)
+            key = apply_rotary(key)
         later_LL = torch.ones(L, L, dtype=torch.bool, device=x_BLW.device).triu(1)
         score_BHLL = (query / math.sqrt(query.shape[-1])) @ key.mT
         # Written out, as torch has no fused attention for a stack of clients on a CPU.
@@ -133,7 +133,7 @@ class _Attention(nn.Module):
         return self.output(mixed_BHLD.transpose(1, 2).reshape(B, L, W))
 
 
-def rotated(x_BHLD: Tensor) -> Tensor:
+def apply_rotary(x_BHLD: Tensor) -> Tensor:
     """Rotate pairs (x_i, x_{i + D/2}) by position * 10000^(-2i/D), so that products depend only on distances."""
     L, D = x_BHLD.shape[-2:]
     wavelength = BASE ** (-torch.arange(0, D, 2, device=x_BHLD.device) / D)

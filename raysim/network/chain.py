@@ -19,7 +19,7 @@ from torch.nn import functional as F
 from raysim.core.interfaces import Coefficient, Loss
 from raysim.core.losses import unwritten
 from raysim.network.batch import Batch
-from raysim.network.tracing.stages import NONE, Activation, Linear, Stage
+from raysim.network.tracing.stages import NONE, Activation, LinearStage, Stage
 
 ACTIVATIONS = {
     nn.ReLU: (torch.relu_, lambda grad, output: torch.ops.aten.threshold_backward(grad, output, 0)),
@@ -296,7 +296,7 @@ def chain_of(stages: Sequence[Stage], loss: Loss) -> Chain | None:
     """Return the stages of a network with a forward of its own as a chain; None if they are not one."""
     kinds, layers = {Activation(kind.__name__.lower()): kind for kind in ACTIVATIONS}, list[Layer]()
     for stage in stages:
-        if isinstance(stage, Linear) and stage.bias in (NONE, stage.weight + stage.products):
+        if isinstance(stage, LinearStage) and stage.bias in (NONE, stage.weight + stage.products):
             layers.append(Layer(stage.inputs, stage.outputs, stage.bias != NONE, None, stage.weight))
         elif isinstance(stage, Activation) and stage in kinds and layers and layers[-1].activation is None:
             layers[-1] = replace(layers[-1], activation=kinds[stage])

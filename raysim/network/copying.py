@@ -25,7 +25,7 @@ from torch.nn.parameter import is_lazy
 from raysim.core.plugin import ConfigError
 from raysim.network.checks.errors import first_line
 from raysim.network.gradient_hooks import Hooks, hooks_of, register
-from raysim.network.modes import has_own_switch, start_training, switch_uses_tensors
+from raysim.network.modes import has_custom_switch, start_training, switch_uses_tensors
 
 CONTAINERS = (list, tuple, set, Mapping)
 
@@ -60,7 +60,7 @@ def copy_network(module: nn.Module, share_frozen: bool = False) -> nn.Module:
 
 def computes_in_switch(module: nn.Module) -> bool:
     """Return whether ``train()`` or ``eval()`` computes with a network's tensors, as adapters that merge do."""
-    if not any(map(has_own_switch, module.modules())):
+    if not any(map(has_custom_switch, module.modules())):
         return False
     return switch_uses_tensors(copy_sharing(module, module.parameters()))
 
@@ -117,16 +117,16 @@ def copy_sharing(module: nn.Module, shared: Iterable[nn.Parameter]) -> nn.Module
     for p in module.parameters():
         new = memo.get(id(p), p)  # a network with its own way of copying may share it
         if new is not p and type(p) is nn.Parameter:
-            vars(new).update({name: _copied(value, memo) for name, value in vars(p).items()})
+            vars(new).update({name: _copy_value(value, memo) for name, value in vars(p).items()})
         if new is not p and p in hooks:
-            register(new, Hooks(*([_copied(hook, memo) for hook in kind] for kind in hooks[p])))
+            register(new, Hooks(*([_copy_value(hook, memo) for hook in kind] for kind in hooks[p])))
     return copied
 
 
 # ---- refused networks --------------------------------------------------------------------------------------------
 
 
-def _described(name: str, layer: nn.Module) -> str:
+def _describe_layer(name: str, layer: nn.Module) -> str:
     return f"layer '{name}' ({type(layer).__name__})" if name else f"a {type(layer).__name__}"
 
 
@@ -134,7 +134,7 @@ def _refuse_scripts(module: nn.Module) -> None:
     for name, layer in module.named_modules():
         if isinstance(layer, torch.jit.ScriptModule):
             raise ConfigError(
-                f"The model has {_described(name, layer)}, compiled by torch.jit, and the parameters of compiled "
+                f"The model has {_describe_layer(name, layer)}, compiled by torch.jit, and the parameters of compiled "
                 "modules cannot be replaced in every call. Use the module from before torch.jit.script or "
                 "torch.jit.trace."
             )
@@ -147,12 +147,12 @@ def require_plain_layers(module: nn.Module) -> None:
             raise ConfigError(f"The model holds a tensor that is computed from parameters. {_advice(module)}")
         if isinstance(layer, (nn.DataParallel, nn.parallel.DistributedDataParallel)):
             raise ConfigError(
-                f"The model has {_described(name, layer)}, which distributes a batch over devices. The wrapped "
+                f"The model has {_describe_layer(name, layer)}, which distributes a batch over devices. The wrapped "
                 f"network, {name + '.' if name else 'model.'}module, trains faster."
             )
         if isinstance(layer, (nn.Embedding, nn.EmbeddingBag)) and layer.sparse and layer.weight.requires_grad:
             raise ConfigError(
-                f"The model has {_described(name, layer)} with sparse=True. Without that it trains faster, to "
+                f"The model has {_describe_layer(name, layer)} with sparse=True. Without that it trains faster, to "
                 "the same values."
             )
 
@@ -166,7 +166,7 @@ def _refuse_lazy(module: nn.Module) -> None:
         tensors = [*layer._parameters.values(), *layer._buffers.values()]
         if any(is_lazy(t) for t in tensors if t is not None):
             raise ConfigError(
-                f"The model has {_described(name, layer)}, whose shape is unknown until its first call. Write the "
+                f"The model has {_describe_layer(name, layer)}, whose shape is unknown until its first call. Write the "
                 "sizes out, or call the network on an example where you create it: net(torch.as_tensor(x_train[:1]))."
             )
 
@@ -293,20 +293,20 @@ def _empty_copy(function: types.FunctionType, cells: dict[int, types.CellType]) 
 def _fill(copied: types.FunctionType, function: types.FunctionType, memo: dict[int, Any]) -> None:
     """Copy defaults and closure, with the copied layers in place of the original ones."""
     if function.__defaults__:
-        copied.__defaults__ = tuple(_copied(value, memo) for value in function.__defaults__)
+        copied.__defaults__ = tuple(_copy_value(value, memo) for value in function.__defaults__)
     for cell, old in zip(copied.__closure__ or (), function.__closure__ or (), strict=True):
         if _has_value(old):
-            cell.cell_contents = _copied(old.cell_contents, memo)
+            cell.cell_contents = _copy_value(old.cell_contents, memo)
 
 
-def _copied(value: Any, memo: dict[int, Any]) -> Any:
+def _copy_value(value: Any, memo: dict[int, Any]) -> Any:
     """Return the copy of a value that belongs to the network, and any other value itself."""
     if id(value) in memo:
         return memo[id(value)]
     if isinstance(value, types.MethodType) and id(value.__self__) in memo:
         return types.MethodType(value.__func__, memo[id(value.__self__)])
     parts = list(_parts(value)) if isinstance(value, (*CONTAINERS, functools.partial)) else []
-    return copy.deepcopy(value, memo) if any(_copied(part, memo) is not part for part in parts) else value
+    return copy.deepcopy(value, memo) if any(_copy_value(part, memo) is not part for part in parts) else value
 
 
 def use_torch_kernels(module: nn.Module) -> None:

@@ -145,10 +145,10 @@ def example_gradients(
     for z, (_, formulas) in zip(found, calls, strict=False):
         for name, formula in formulas if z is not None else ():
             uses.setdefault(name, []).append(formula(z.float()))
-    return total.detach(), {name: _joined(parts) for name, parts in uses.items()}
+    return total.detach(), {name: _sum_uses(parts) for name, parts in uses.items()}
 
 
-def _joined(uses: list[Gradients]) -> Gradients:
+def _sum_uses(uses: list[Gradients]) -> Gradients:
     """Return the gradients of a parameter from those of its uses. The norm is that of their sum."""
     first = uses[0]
     products = [u for u in uses if isinstance(u, Products) and isinstance(first, Products)]

@@ -134,7 +134,7 @@ def untied(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     return own
 
 
-def _exported(module: nn.Module, inputs: Inputs) -> torch.export.ExportedProgram:
+def _export_program(module: nn.Module, inputs: Inputs) -> torch.export.ExportedProgram:
     """Return the network as a program for any number of examples.
 
     Programs can return only tensors, so networks of transformers do not return their cache.
@@ -153,7 +153,7 @@ def _exported(module: nn.Module, inputs: Inputs) -> torch.export.ExportedProgram
 
 
 def _saved_pt2(module: nn.Module, file: Path, inputs: Inputs) -> Program:
-    exported = _exported(module, inputs)
+    exported = _export_program(module, inputs)
     with explained(_NOT_EXPORTED), file.open("wb") as written:
         torch.export.save(exported, written)
     with explained(f"{file.name} was not written, because torch cannot load it"), file.open("rb") as saved:
@@ -167,7 +167,7 @@ def _saved_onnx(module: nn.Module, file: Path, inputs: Inputs) -> Program:
         import onnxscript  # noqa: F401 (torch's exporter needs it)
     except ImportError:
         raise ConfigError('ONNX export needs two packages: pip install "raysim[onnx]"') from None
-    exported = _exported(module, inputs)
+    exported = _export_program(module, inputs)
     size = sum(t.nbytes for t in (*module.parameters(), *module.buffers()))
     with explained(_NOT_EXPORTED):
         program = torch.onnx.export(exported, dynamo=True, verbose=False)
@@ -177,12 +177,12 @@ def _saved_onnx(module: nn.Module, file: Path, inputs: Inputs) -> Program:
         onnx.checker.check_model(file)
         names, run = onnx_reader(file)
 
-    def loaded(few: Inputs) -> list[Tensor]:
+    def run_onnx(few: Inputs) -> list[Tensor]:
         args, named = arguments(few)
         feed = {name: t.numpy() for name, t in zip(names, [*args, *named.values()], strict=True)}
         return [torch.as_tensor(out) for out in run(feed)]
 
-    return loaded
+    return run_onnx
 
 
 def _require_same(module: nn.Module, program: Program, inputs: Inputs, name: str) -> None:

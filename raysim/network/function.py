@@ -39,7 +39,7 @@ from raysim.network.batch import Batch
 from raysim.network.chain import find_chain
 from raysim.network.checks.errors import ON_TWO_DEVICES
 from raysim.network.copying import copy_network, move, require_plain_layers
-from raysim.network.gradient_hooks import accumulated, hooked
+from raysim.network.gradient_hooks import names_with_hooks, run_post_hooks
 from raysim.network.layers.cpu_layers import CpuLayers
 from raysim.network.layers.recurrent import IN_HALF_ON_CPUS, ON_GPUS, keep_weights_in_place
 from raysim.network.layers.stacked_attention import leave_masks_unread
@@ -50,7 +50,7 @@ from raysim.network.modes import held_layers
 from raysim.network.packed_inputs import arguments, unpack
 from raysim.network.random_functions import KeyedRandomness, replace_dropout, with_key
 from raysim.network.running_statistics import RunningStatistics, require_statistics, row_of
-from raysim.network.shared_state import UNSET, SharedState, as_real, converted, is_set, is_unset
+from raysim.network.shared_state import UNSET, SharedState, as_real, cast_part, is_set, is_unset
 
 T = TypeVar("T")
 HALF = (torch.bfloat16, torch.float16)
@@ -210,7 +210,7 @@ class NetworkFunction:
             self.chain = None
         self.few = inputs
         self.held = held_layers(self.module)
-        self.hooked = hooked(self.module)
+        self.hooked = names_with_hooks(self.module)
         self._layers = _layers_to_switch(self.module)
         self.recurrent = any(isinstance(m, (nn.RNNBase, nn.RNNCellBase)) for m in self.module.modules())
         self.tied = _tied(self.module, trained)
@@ -255,7 +255,7 @@ class NetworkFunction:
         if getattr(self.module, "takes_any_length", False):  # a whole window may not fit
             length = few.shape[1]
             few = few[:, :1]
-        call = lambda: self.predicted(self.initial(), few.to(self.device, copy=True))
+        call = lambda: self.eval_outputs(self.initial(), few.to(self.device, copy=True))
         return length * layer_outputs(self.module, call, weight) / len(few)
 
     @property
@@ -282,7 +282,7 @@ class NetworkFunction:
             return as_real(tensor.detach())
         return torch.full(shape, UNSET, dtype=torch.float32, device=tensor.device)
 
-    def named(self, x_P: Tensor) -> dict[str, Tensor]:
+    def split_row(self, x_P: Tensor) -> dict[str, Tensor]:
         """Return views of a row by parameter name."""
         parts = torch.split(x_P, self.sizes)
         return {n: part.view(s) for n, part, s in zip(self.names, parts, self.shapes, strict=True)}
@@ -369,14 +369,14 @@ class NetworkFunction:
     def outputs(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None = None
     ) -> Any:
-        """Return the scores or predictions for a batch, or the network's own losses; arguments as for ``returned``."""
+        """Return the scores or predictions for a batch, or the network's own losses; see ``raw_output``."""
         return self._outputs(state, x_B, key, real_B, self.loss.of_batch and self.module.training)
 
     def _outputs(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None, whole: bool
     ) -> Any:
         """As ``outputs``; with ``whole``, the network's own loss is that of the batch, repeated for each example."""
-        call = lambda x_B, key: selected(self.returned(state, x_B, key, real_B), self.facts.output)
+        call = lambda x_B, key: selected(self.raw_output(state, x_B, key, real_B), self.facts.output)
         if not self.loss.of_network:
             out = call(x_B, key)
         elif whole:
@@ -406,7 +406,7 @@ class NetworkFunction:
             losses = vmap(of_example, randomness="different")
             return losses(x_B, torch.arange(len(x_B), device=x_B.device)).float()
 
-    def returned(
+    def raw_output(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None = None
     ) -> Any:
         """Return everything that the network returns for a batch.
@@ -418,7 +418,7 @@ class NetworkFunction:
             real_B: which examples are real and count in statistics of the batch; None if all are.
         """
         self.require_calls("A rule, selection, attack or probe that computes losses or gradients")
-        return self.on_device(self._returned, state, x_B, key, real_B)
+        return self.on_device(self._raw_output, state, x_B, key, real_B)
 
     def on_device(self, function: Callable[..., T], *args: Any) -> T:
         """Call the network or its loss so that the tensors which they create are on this device.
@@ -435,7 +435,7 @@ class NetworkFunction:
         with WithoutGpu() if self.device.type == "cpu" else self.device:
             return function(*args)
 
-    def _returned(
+    def _raw_output(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None
     ) -> Any:
         self.running.begin(real_B)
@@ -443,7 +443,7 @@ class NetworkFunction:
         if present:  # functional_call would take a tenth of a small network's step
             state = {}
         else:
-            state = self.parameters.typed(state)
+            state = self.parameters.cast_parts(state)
             state = state | {alias: state[name] for alias, name in self.tied.items()}
         if key is not None and not present:
             state = state | {f"{name}.key": key for name in self.dropouts}
@@ -517,12 +517,12 @@ class NetworkFunction:
 
         The columns of running statistics receive their values after the batch.
         """
-        with self.parameters.at(self.named(x_P.detach()), train=True) as state:
+        with self.parameters.at(self.split_row(x_P.detach()), train=True) as state:
             loss, grads, after_S = self.gradients(state, x_B, y_B, key, weight_B, loss_at)
         if all(g.is_contiguous() for g in grads):
             torch.cat([g.detach().view(-1) for g in grads], out=grad_P)
         else:  # channels last: flattening would copy them once more
-            for part, g in zip(self.named(grad_P).values(), grads, strict=True):
+            for part, g in zip(self.split_row(grad_P).values(), grads, strict=True):
                 part.copy_(g.detach())
         if after_S is not None:
             grad_P[-self.statistics :] = after_S
@@ -550,7 +550,7 @@ class NetworkFunction:
                     "The rule's loss has no gradient. Compute it from net, without detach or no_grad."
                 )
             grads = torch.autograd.grad(loss, tensors, allow_unused=True)
-            return loss, list(map(accumulated, tensors, grads)) if self.hooked else grads
+            return loss, list(map(run_post_hooks, tensors, grads)) if self.hooked else grads
 
         with torch.enable_grad():
             loss, found = self.strictly(by)
@@ -571,19 +571,19 @@ class NetworkFunction:
     @torch.no_grad()
     def evaluate(self, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> tuple[float, float | None, int]:
         """Return the sum of losses, the sum of hits (None if accuracy is undefined) and the number of examples."""
-        loss_n, hits_n = self.judged(self.predicted(x_P, x_n), y_n)
+        loss_n, hits_n = self.loss_and_hits(self.eval_outputs(x_P, x_n), y_n)
         total = lambda value_n: value_n.sum(dtype=torch.float64).item()
         return total(loss_n), None if hits_n is None else total(hits_n), len(y_n)
 
     @torch.no_grad()
-    def predicted(self, x_P: Tensor, x_n: Tensor) -> Tensor:
+    def eval_outputs(self, x_P: Tensor, x_n: Tensor) -> Tensor:
         """Return outputs for inputs [n, ...], in evaluation mode."""
         self.train(False)
         self.on_cpu.active = True
-        with self.parameters.at(self.named(x_P)) as state:
+        with self.parameters.at(self.split_row(x_P)) as state:
             return self.outputs(state, x_n, None)
 
-    def judged(self, out_n: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor | None]:
+    def loss_and_hits(self, out_n: Tensor, y_n: Tensor) -> tuple[Tensor, Tensor | None]:
         """Return each example's loss, [n], and whether its output is right (None if accuracy is undefined)."""
         hits_n = self.on_device(self.loss.hits, unwritten(self.loss, out_n), unwritten(self.loss, y_n))
         return self.on_device(self.loss.per_example, out_n, unwritten(self.loss, y_n)), hits_n
@@ -618,9 +618,9 @@ class ClientParameters:
         self.present: dict[str, Tensor] | None = None
         """What the current context of ``at`` yielded: the network has these values already."""
 
-    def typed(self, named: Mapping[str, Tensor]) -> dict[str, Tensor]:
-        """Return the parts of a row in the network's types, with copies of those that it may write to."""
-        copies = {name: converted(name, named[name], dtype).clone() for name, dtype in self._copied.items()}
+    def cast_parts(self, named: Mapping[str, Tensor]) -> dict[str, Tensor]:
+        """Cast the parts of a row to the network's dtypes, and copy those that the network may write to."""
+        copies = {name: cast_part(name, named[name], dtype).clone() for name, dtype in self._copied.items()}
         initial = {name: value.clone() for name, value in self.unset.items() if is_unset(named[name])}
         return {**named, **copies, **initial}
 
@@ -635,7 +635,7 @@ class ClientParameters:
         for name in self._averaged:  # a layer may have replaced its buffer in the last call
             owner, _, own = name.rpartition(".")
             setattr(self._module.get_submodule(owner), own, self.named[name])
-        self._set(list(self.typed(named).values()), train)
+        self._set(list(self.cast_parts(named).values()), train)
         self.present = present = dict(self.named)
         try:
             yield present

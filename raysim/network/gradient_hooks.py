@@ -34,7 +34,7 @@ def hooks_of(p: Tensor) -> Hooks:
     )
 
 
-def hooked(module: nn.Module) -> list[str]:
+def names_with_hooks(module: nn.Module) -> list[str]:
     """Return the names of the trainable parameters that have hooks."""
     return [name for name, p in module.named_parameters() if p.requires_grad and any(hooks_of(p))]
 
@@ -63,7 +63,7 @@ def _on_any_device(hook: Callable[[Tensor], Tensor | None], gradient: Tensor) ->
     return (there if changed is None else changed).to(gradient.device)
 
 
-def accumulated(p: Tensor, gradient: Tensor | None) -> Tensor | None:
+def run_post_hooks(p: Tensor, gradient: Tensor | None) -> Tensor | None:
     """Return a gradient as ``backward`` would leave it in ``p.grad``; ``autograd.grad`` calls only the other hooks."""
     if gradient is None or not p._post_accumulate_grad_hooks:
         return gradient
@@ -77,7 +77,7 @@ def accumulated(p: Tensor, gradient: Tensor | None) -> Tensor | None:
         p.grad = None
 
 
-def reduced(p: nn.Parameter) -> Any:
+def reduce_parameter(p: nn.Parameter) -> Any:
     """Tell ``pickle`` how to rebuild a parameter with its hooks."""
     plain, hooks = p.__reduce_ex__(2), hooks_of(p)
     # As the state, hooks are pickled after the parameter, so they may refer to its network.

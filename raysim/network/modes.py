@@ -32,7 +32,7 @@ def start_training(module: nn.Module) -> None:
         layer.training = False
 
 
-def has_own_switch(layer: nn.Module) -> bool:
+def has_custom_switch(layer: nn.Module) -> bool:
     """Return whether a layer's ``train()`` or ``eval()`` may do more than set ``training``."""
     kind = type(layer)
     overridden = kind.train is not nn.Module.train or kind.eval is not nn.Module.eval

@@ -40,7 +40,7 @@ def pack(arrays: Mapping[str, np.ndarray]) -> tuple[np.ndarray, tuple[Input, ...
             raise ConfigError(
                 f"Inputs must be numbers, but {name!r} has strings or other objects. Leave it out."
             )
-    kinds = {name: _kind(array) for name, array in arrays.items()}
+    kinds = {name: _dtype_name(array) for name, array in arrays.items()}
     whole = "float32" not in kinds.values()
     for name, array in arrays.items():
         if not whole and kinds[name] == "int64" and array.size and int(np.abs(array).max()) > _EXACT:
@@ -69,7 +69,7 @@ def join(
         ConfigError: see ``pack``.
     """
     rows, _ = pack({"": x, name: array})
-    return rows, (*inputs, Input(name, array.shape[1:], _kind(array)))
+    return rows, (*inputs, Input(name, array.shape[1:], _dtype_name(array)))
 
 
 def columns(inputs: Sequence[Input]) -> dict[str, slice]:
@@ -92,5 +92,5 @@ def arguments(named: Mapping[str, Tensor]) -> tuple[tuple[Tensor, ...], dict[str
     return tuple(t for name, t in named.items() if not name), {n: t for n, t in named.items() if n}
 
 
-def _kind(array: np.ndarray) -> str:
+def _dtype_name(array: np.ndarray) -> str:
     return {"f": "float32", "b": "bool"}.get(array.dtype.kind, "int64")

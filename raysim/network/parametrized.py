@@ -25,8 +25,8 @@ def is_in(value: Any) -> bool:
     return isinstance(value, nn.Module) and any(map(is_layer, value.modules()))
 
 
-def reduced(layer: Any) -> tuple[Any, ...]:
-    """Return what ``__reduce__`` would for such a layer."""
+def reduce_layer(layer: Any) -> tuple[Any, ...]:
+    """Tell ``pickle`` how to rebuild a layer with parametrisations, as ``__reduce__`` would."""
     kind: Any = parametrize.type_before_parametrizations(layer)
     return _empty, (kind, list(layer.parametrizations)), kind.__getstate__(layer)
 

@@ -204,7 +204,7 @@ def _size(size: tuple[Any, ...], named: dict[str, Any]) -> tuple[int, ...]:
     return tuple(size[0]) if len(size) == 1 and not isinstance(size[0], int) else tuple(size)
 
 
-def _converted(values: Tensor, like: Tensor | None, named: dict[str, Any]) -> Tensor:
+def _cast_as_asked(values: Tensor, like: Tensor | None, named: dict[str, Any]) -> Tensor:
     """Convert numbers to the dtype and device that the caller requests."""
     dtype = named.get("dtype") or (torch.get_default_dtype() if like is None else like.dtype)
     device = named.get("device") or (like.device if like is not None else values.device)
@@ -212,19 +212,19 @@ def _converted(values: Tensor, like: Tensor | None, named: dict[str, Any]) -> Te
 
 
 def _rand(draws: KeyedRandomness, *size: Any, **named: Any) -> Tensor:
-    return _converted(draws.uniform(_size(size, named)), None, named)
+    return _cast_as_asked(draws.uniform(_size(size, named)), None, named)
 
 
 def _randn(draws: KeyedRandomness, *size: Any, **named: Any) -> Tensor:
-    return _converted(draws.normal(_size(size, named)), None, named)
+    return _cast_as_asked(draws.normal(_size(size, named)), None, named)
 
 
 def _rand_like(draws: KeyedRandomness, x: Tensor, **named: Any) -> Tensor:
-    return _converted(draws.uniform(x.shape), x, named)
+    return _cast_as_asked(draws.uniform(x.shape), x, named)
 
 
 def _randn_like(draws: KeyedRandomness, x: Tensor, **named: Any) -> Tensor:
-    return _converted(draws.normal(x.shape), x, named)
+    return _cast_as_asked(draws.normal(x.shape), x, named)
 
 
 def _bernoulli(draws: KeyedRandomness, x: Tensor, p: float | None = None, *, generator: Any = None) -> Tensor:

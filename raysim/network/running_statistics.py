@@ -18,7 +18,7 @@ from torch.nn import functional as F
 
 from raysim.core.machine.torch_internals import BatchNorm, InstanceNorm, Norm
 from raysim.core.plugin import ConfigError
-from raysim.network.layers.masked_normalisation import Moments, normalised, over_examples
+from raysim.network.layers.masked_normalisation import Moments, masked_batch_norm, over_examples
 
 VARIANCE = "running_var"
 PARTS = ("running_mean", VARIANCE)
@@ -27,16 +27,16 @@ TORCHS = {nn.BatchNorm1d.forward, nn.InstanceNorm1d.forward, nn.SyncBatchNorm.fo
 """Forward functions that this module replaces; a subclass with another one may compute anything."""
 
 
-def moving(module: nn.Module) -> dict[str, Norm]:
+def updating_norms(module: nn.Module) -> dict[str, Norm]:
     """Return the layers that update running statistics in training, by name; layers in evaluation mode do not.
 
     Layers with their own ``forward`` or without momentum are left out: their buffers are those of any other layer.
     """
-    layers = _tracking(module).items()
+    layers = _tracking_norms(module).items()
     return {n: layer for n, layer in layers if layer.momentum is not None and type(layer).forward in TORCHS}
 
 
-def _tracking(module: nn.Module) -> dict[str, Norm]:
+def _tracking_norms(module: nn.Module) -> dict[str, Norm]:
     return {
         name: layer
         for name, layer in module.named_modules()
@@ -47,7 +47,7 @@ def _tracking(module: nn.Module) -> dict[str, Norm]:
 def row_of(module: nn.Module) -> dict[str, Tensor]:
     """Return the tensors in a client's row, by name and in order: trainable parameters, then running statistics."""
     row: dict[str, Tensor] = {name: p for name, p in module.named_parameters() if p.requires_grad}
-    for name, layer in moving(module).items():
+    for name, layer in updating_norms(module).items():
         row |= {f"{name}.{part}".lstrip("."): getattr(layer, part) for part in PARTS}
     return row
 
@@ -68,7 +68,7 @@ class RunningStatistics:
     """
 
     def __init__(self, module: nn.Module) -> None:
-        self._layers, self._real_B = moving(module), None
+        self._layers, self._real_B = updating_norms(module), None
         self._after: dict[str, Moments] = {}
         self._continues = False
         self.called: list[str] = []  # layers in the order of their calls in this forward pass
@@ -83,7 +83,7 @@ class RunningStatistics:
         return list(self._layers)
 
     @property
-    def synchronised(self) -> bool:
+    def has_sync_norm(self) -> bool:
         """True if a layer is a SyncBatchNorm."""
         return any(isinstance(layer, nn.SyncBatchNorm) for layer in self._layers.values())
 
@@ -162,7 +162,7 @@ class RunningStatistics:
         if self._watched == name:
             self._seen.append(self._moments(name, x, layer.running_mean))
         if not layer.training:
-            return _by_running(layer, x, _running(layer))
+            return _by_running(layer, x, _running_moments(layer))
         if x.numel() == x.shape[1]:
             self.alone[name] = True
             return _only_bias(layer, x)
@@ -176,7 +176,7 @@ class RunningStatistics:
         """
         layer = self._layers[name]
         layer._check_input_dim(x)
-        kept = self._after.get(name) or _running(layer)
+        kept = self._after.get(name) or _running_moments(layer)
         self.called.append(name)
         if self._watched == name:
             self._seen.append(self._moments(name, x, kept[0]))
@@ -199,7 +199,7 @@ def require_statistics(module: nn.Module) -> None:
                 f"The model's layer '{name or type(layer).__name__}' is batch normalisation without running "
                 "statistics, so the test outputs of an example depend on the rest of its batch."
             )
-    for name, layer in _tracking(module).items():
+    for name, layer in _tracking_norms(module).items():
         name = name or type(layer).__name__
         if layer.momentum is None:
             raise ConfigError(f"The model's layer '{name}' averages over all batches so far (momentum=None).")
@@ -207,7 +207,7 @@ def require_statistics(module: nn.Module) -> None:
             raise ConfigError(f"The model's layer '{name}' is a {type(layer).__name__} with its own forward.")
 
 
-def _running(layer: Norm) -> Moments:
+def _running_moments(layer: Norm) -> Moments:
     """Return a layer's running statistics, detached."""
     assert layer.running_mean is not None
     assert layer.running_var is not None
@@ -238,7 +238,7 @@ def _batch_norm(
 ) -> tuple[Tensor, Moments]:
     """Normalise by the batch's statistics; also return the new running ones."""
     if real_B is not None:
-        out, (mean_F, var_F), number = normalised(x, real_B, (layer.weight, layer.bias), layer.eps)
+        out, (mean_F, var_F), number = masked_batch_norm(x, real_B, (layer.weight, layer.bias), layer.eps)
         share = torch.where(number > 1, momentum, 0.0)
         sample_F = var_F * (number / (number - 1).clamp(min=1))
         return out, (torch.lerp(kept[0], mean_F, share), torch.lerp(kept[1], sample_F, share))

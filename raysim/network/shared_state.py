@@ -3,7 +3,7 @@
 Nobody declares them. A run begins without any, and a client that changes one raises ``StateChanged``; the run then
 begins again with it (``runtime/restarts.py``). So what never changes takes no memory in rows, and no traffic.
 
-Rows are float32, whatever the type of the tensor; ``converted`` is the way back. A complex tensor has a last axis of 2
+Rows are float32, whatever the type of the tensor; ``cast_part`` is the way back. A complex tensor has a last axis of 2
 in a row.
 
 Some buffers get their first values from data, and are infinite or of another shape until then, as the observers of
@@ -76,7 +76,7 @@ class SharedState:
             tree.get("plain", ""),
         )
 
-    def joined(self, other: SharedState) -> SharedState:
+    def merged_with(self, other: SharedState) -> SharedState:
         """Return the tensors of both, in an order that does not depend on which was found first."""
         unfrozen = {*self.unfrozen, *other.unfrozen}
         irregular = {*self.irregular, *other.irregular}
@@ -92,7 +92,7 @@ class SharedState:
             self.plain or other.plain,
         )
 
-    def keeping(self, module: nn.Module, patterns: Sequence[str]) -> SharedState:
+    def with_kept(self, module: nn.Module, patterns: Sequence[str]) -> SharedState:
         """Add the tensors of those patterns of ``Simulation.keep`` that name only buffers and frozen parameters."""
         row = row_of(module)
         others = [pattern for pattern in patterns if not any(fnmatchcase(name, pattern) for name in row)]
@@ -101,7 +101,7 @@ class SharedState:
             for name, tensor in tensors_of(module).items()
             if any(fnmatchcase(name, pattern) for pattern in others) and fits_a_row(tensor)
         ]
-        return self.joined(SharedState(averaged=tuple(kept)))
+        return self.merged_with(SharedState(averaged=tuple(kept)))
 
 
 class StateChanged(ConfigError):
@@ -130,7 +130,7 @@ class NeedsPlainCopies(StateChanged):
     @classmethod
     def because(cls, reason: str, state: SharedState | None) -> NeedsPlainCopies:
         """Return the error for a run whose rows have held this state so far."""
-        return cls("", SharedState(plain=reason).joined(state or SharedState()))
+        return cls("", SharedState(plain=reason).merged_with(state or SharedState()))
 
     def __str__(self) -> str:
         return f"{self.state.plain} This run cannot begin again. Start it with Execution.form 'own'."
@@ -185,7 +185,7 @@ def loads_any_shape(module: nn.Module, name: str) -> bool:
     return overridden or bool(layer._load_state_dict_pre_hooks)
 
 
-def converted(name: str, part: Tensor, dtype: torch.dtype) -> Tensor:
+def cast_part(name: str, part: Tensor, dtype: torch.dtype) -> Tensor:
     """Return a part of a row in its tensor's type: the nearest integer (ties to even), or True above one half."""
     if dtype == torch.bool:
         return part > 0.5
@@ -207,7 +207,7 @@ def load(module: nn.Module, named: Mapping[str, Tensor]) -> None:
         tensor = tensors[name]
         if is_unset(part):
             continue
-        value = converted(name, part, tensor.dtype)
+        value = cast_part(name, part, tensor.dtype)
         if value.shape != tensor.shape:
             tensor.data = tensor.new_empty(value.shape)
         elif isinstance(tensor, nn.Parameter) and not tensor.requires_grad:

@@ -20,10 +20,10 @@ def as_tensor(array: np.ndarray, device: torch.device | str = "cpu") -> Tensor:
         return torch.from_numpy(array).to(device)
 
 
-def moved(value: Any, device: torch.device) -> Any:
+def move_tensors(value: Any, device: torch.device) -> Any:
     """Return a value with its tensors on a device, also those in tuples, lists and dictionaries."""
     if isinstance(value, dict):
-        return {name: moved(part, device) for name, part in value.items()}
+        return {name: move_tensors(part, device) for name, part in value.items()}
     if type(value) in (list, tuple):
-        return type(value)(moved(part, device) for part in value)
+        return type(value)(move_tensors(part, device) for part in value)
     return value.to(device) if isinstance(value, Tensor) else value

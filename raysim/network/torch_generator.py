@@ -13,7 +13,7 @@ _LOCK = threading.RLock()
 
 
 @contextlib.contextmanager
-def held() -> Iterator[None]:
+def hold_lock() -> Iterator[None]:
     """Keep experiments in other threads from using the generator inside the context."""
     with _LOCK:
         yield
@@ -25,7 +25,7 @@ def seeded(key: Tensor) -> Iterator[None]:
 
     Each GPU has a generator of its own. These are seeded too if the process has begun to use CUDA.
     """
-    with held():
+    with hold_lock():
         generators = (torch.default_generator, *torch.cuda.default_generators)
         before = [generator.get_state() for generator in generators]
         for generator in generators:

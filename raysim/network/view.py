@@ -65,7 +65,7 @@ def _head_by_running(network: NetworkFunction) -> Head:
         for name, layer in network.module.named_modules():
             if isinstance(layer, nn.Linear):
                 hooks.enter_context(layer.register_forward_hook(functools.partial(note, name)))
-        out_B = network.predicted(network.initial(), network.few.to(network.device, copy=True))
+        out_B = network.eval_outputs(network.initial(), network.few.to(network.device, copy=True))
     return Head(last[0], find_scores(out_B, last[1], 2e-2 if network.dtype in HALF else 1e-4))
 
 
@@ -220,7 +220,7 @@ class Net:
 
     def _tensors(self) -> dict[str, Tensor]:
         """Return the parameters under all of their names, in the network's types."""
-        typed = self._network.parameters.typed(self._state)
+        typed = self._network.parameters.cast_parts(self._state)
         tensors = {name: typed[name] for name in self._network.columns}
         return tensors | {alias: tensors[name] for alias, name in self._network.tied.items()}
 

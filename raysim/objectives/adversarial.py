@@ -83,13 +83,13 @@ class Adversarial(Objective):
         self._refuse(x_CBd)
         ball = _BALLS[self.norm]
         alpha = self.step_size or 2 * self.radius / self.steps
-        at = self._clipped(ball.start(x_CBd, self.radius, key_C)) if self.random_start else x_CBd
+        at = self._clip_inputs(ball.start(x_CBd, self.radius, key_C)) if self.random_start else x_CBd
         for _ in range(self.steps):
             ascent = ball.direction(at, gradient(at.view_as(x_CB)).flatten(2))
-            at = self._clipped(ball.project(at + alpha * ascent, x_CBd, self.radius))
+            at = self._clip_inputs(ball.project(at + alpha * ascent, x_CBd, self.radius))
         return at.view_as(x_CB)
 
-    def _clipped(self, x: Tensor) -> Tensor:
+    def _clip_inputs(self, x: Tensor) -> Tensor:
         """Clip to the limits. This moves inputs closer to x, which is within them, so they stay in the ball."""
         return x if self.clip is None else x.clamp(*self.clip)
 

@@ -115,7 +115,7 @@ def estimate_constants(features: Tensor | np.ndarray, cutoff: float = 1e-6) -> C
             "values."
         )
     x_nod = x.unsqueeze(1) if x.dim() == 2 else x
-    curvature_r, z_nor = _whitened(x_nod, cutoff)
+    curvature_r, z_nor = _whiten_features(x_nod, cutoff)
     L = curvature_r[-1].item()
     return Constants(
         L=L,
@@ -146,7 +146,7 @@ def tangent_features(model: nn.Module, x: Tensor | np.ndarray, chunk: int | None
     return torch.cat([part.flatten(2) for part in rows.values()], 2).to(torch.float64)
 
 
-def _whitened(x_nod: Tensor, cutoff: float) -> tuple[Tensor, Tensor]:
+def _whiten_features(x_nod: Tensor, cutoff: float) -> tuple[Tensor, Tensor]:
     """The nonzero eigenvalues of H in increasing order, and the whitened features in their directions, [n, o, r]."""
     n, outputs, d = x_nod.shape
     rows = x_nod.flatten(0, 1)

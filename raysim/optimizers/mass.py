@@ -91,7 +91,7 @@ class MaSS(Optimizer):
             add(grad_CP, x_CP, self.weight_decay)
         gamma, secondary = self.coefficients()
         velocity_CP = state["velocity"]
-        _decay_and_add(velocity_CP, grad_CP, gamma * _kept(state["lr"], lr))
+        _decay_and_add(velocity_CP, grad_CP, gamma * _velocity_factor(state["lr"], lr))
         if not is_zero(gamma - secondary):
             add(grad_CP, velocity_CP, gamma - secondary)
         add(x_CP, grad_CP, -lr)
@@ -99,12 +99,12 @@ class MaSS(Optimizer):
     def formula(self, state: Rows, lr: Coefficient) -> Velocity:
         """Return the formula: gradient plus (γ - secondary) times the velocity, rescaled for a new step size."""
         gamma, secondary = self.coefficients()
-        state["velocity"].mul_(_kept(state["lr"], lr))
+        state["velocity"].mul_(_velocity_factor(state["lr"], lr))
         return Velocity(gamma, 1.0, gamma - secondary, self.weight_decay)
 
 
-def _kept(last_C1: Tensor, lr: float | Tensor) -> Tensor:
-    """Each row's factor of its velocity after a change of the step size, which is stored in ``last_C1``.
+def _velocity_factor(last_C1: Tensor, lr: float | Tensor) -> Tensor:
+    """Return the factor for each row's velocity after a change of step size; store the new size in ``last_C1``.
 
     0 after a decrease; otherwise old over new step size, because u - w, which is kept, is the velocity times the step
     size.

@@ -14,9 +14,9 @@ from typing import Any
 
 import numpy as np
 
-from raysim.planning.machines import Cluster, here
+from raysim.planning.machines import ClusterSpec, here
 from raysim.planning.measuring import calibrate, measured_rounds, private_bytes
-from raysim.planning.predicting import predicted
+from raysim.planning.predicting import predict_run
 from raysim.report.units import data_size, duration
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
@@ -61,16 +61,16 @@ class Compared:
 def attempt(simulation: Simulation) -> dict[int, Compared]:
     """Predict and measure rounds; returns both by the number of actors."""
     facts = calibrate(simulation, actors=2)
-    where = Cluster(replace(here(), gpus=0), None, 1)
+    where = ClusterSpec(replace(here(), gpus=0), None, 1)
     found = {}
     for actors in ACTORS:
-        expected = predicted(simulation, facts, where, per_node=actors)
-        seconds, memory = measured(simulation, actors)
+        expected = predict_run(simulation, facts, where, per_node=actors)
+        seconds, memory = measure_on_actors(simulation, actors)
         found[actors] = Compared(expected.round_s, seconds, expected.memory.actor_bytes, memory)
     return found
 
 
-def measured(simulation: Simulation, actors: int) -> tuple[float, float]:
+def measure_on_actors(simulation: Simulation, actors: int) -> tuple[float, float]:
     """Run on client actors; returns the mean seconds of a round and the bytes of the largest actor."""
     placed = simulation.replaced(placement=replace(simulation.placement, actors=actors))
     return repeat_attempt(lambda found: _measure_run(coordinator_of(placed, found=found)))

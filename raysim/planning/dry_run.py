@@ -19,7 +19,7 @@ from raysim.planning import h200
 from raysim.planning.measuring import Calibration, calibrate
 from raysim.planning.predicting import in_one_process
 from raysim.planning.shortened import STEPS, FewerExamples, FewerTests, read_only, with_work
-from raysim.planning.unlimited import unlimited
+from raysim.planning.unlimited import without_budgets
 from raysim.report.units import duration
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.launch import resume
@@ -63,7 +63,7 @@ def dry_run(experiments: Mapping[str, Simulation], tell: Callable[[str], object]
         simulation = whole.replaced(data=data, loggers=())
         try:
             start_and_resume(simulation)
-            kind = _kind(whole)
+            kind = _timing_key(whole)
             facts = next((known for other, known in timed if other == kind), None)
             if facts is None:
                 alone = simulation.replaced(placement=Placement(threads=1, device="cpu"))
@@ -78,7 +78,7 @@ def dry_run(experiments: Mapping[str, Simulation], tell: Callable[[str], object]
         core_s = core_s + here
         h200_s = h200_s + there
         tell(f"{label}: resumed; {duration(here)} on one core, {duration(there)} on an H200")
-    _loaded.cache_clear()
+    _load_cached.cache_clear()
     return Tried(len(experiments), failed, len(timed), core_s, h200_s)
 
 
@@ -89,7 +89,7 @@ def start_and_resume(simulation: Simulation) -> None:
         ConfigError: the experiment is refused, diverges, or ends before the second round.
     """
     steps = min(STEPS, STEPS if simulation.local.steps is None else simulation.local.steps)
-    short = unlimited(simulation).replaced(rounds=1, evaluate_every=1, checkpoint_every=0)
+    short = without_budgets(simulation).replaced(rounds=1, evaluate_every=1, checkpoint_every=0)
     if simulation.local.train:  # a function decides on its own work, and its items may make no arrays
         least = max(BATCH, 2 * (simulation.local.batch_size or 0))
         short = short.replaced(partition=FewerExamples(short.partition, 0.0, least))
@@ -111,16 +111,16 @@ class LoadedOnce(Data):
 
     def load(self) -> Dataset:
         """See ``Data``."""
-        return _loaded(self.data)
+        return _load_cached(self.data)
 
 
 @functools.lru_cache(maxsize=1)
-def _loaded(data: Data) -> Dataset:
+def _load_cached(data: Data) -> Dataset:
     return read_only(loading.load(data))
 
 
-def _kind(simulation: Simulation) -> Any:
-    """What the time of a round depends on."""
+def _timing_key(simulation: Simulation) -> Any:
+    """Return the settings on which the time of a round depends."""
     others = fields_without(simulation, Effect.END | Effect.MEASURING | Effect.DRAWS | Effect.OUTPUT)
     tuned = tuple(others.pop(name) for name in ("local", "rule", "uplink", "downlink"))
     return _without_floats(tuned), list(others.values())

@@ -67,8 +67,8 @@ class Machine:
 
 
 @dataclass(frozen=True)
-class Cluster:
-    """Workers of one kind, and the coordinator's machine.
+class ClusterSpec:
+    """Identical worker machines, and the coordinator's machine.
 
     Args:
         worker: a node with clients.
@@ -106,7 +106,7 @@ def here() -> Machine:
     return Machine("this machine", cores(), len(gpus), UNKNOWN.gbits, memory, min(gpus, default=0.0), source)
 
 
-def read(file: Path, nodes: int, worker: str | None = None, **known: float | None) -> Cluster:
+def read(file: Path, nodes: int, worker: str | None = None, **known: float | None) -> ClusterSpec:
     """Read a cluster from a file for ``ray up``, or from a RayCluster or RayJob of KubeRay.
 
     Args:
@@ -140,7 +140,7 @@ def read(file: Path, nodes: int, worker: str | None = None, **known: float | Non
         raise ConfigError(f"The cluster {file}: {error}") from None
     if "gbits" in given:
         head = replace(head, gbits=given["gbits"])
-    return Cluster(workers[chosen][0], head, nodes, workers[chosen][1])
+    return ClusterSpec(workers[chosen][0], head, nodes, workers[chosen][1])
 
 
 def _choose(workers: dict[str, Machine], wanted: str | None) -> str:

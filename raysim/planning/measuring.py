@@ -23,7 +23,7 @@ from torch import Tensor
 from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
-from raysim.engine.examples.measured_sets import chunks, tested
+from raysim.engine.examples.measured_sets import chunks, targets_by_set
 from raysim.engine.forms.blocks import GPU_BLOCK
 from raysim.engine.host import Host
 from raysim.engine.machine import kernels
@@ -37,11 +37,11 @@ from raysim.engine.work import FORWARD
 from raysim.network.shared_state import SharedState
 from raysim.planning.machines import cores
 from raysim.planning.shortened import BATCH, FewerTests, with_less_work
-from raysim.planning.unlimited import unlimited
+from raysim.planning.unlimited import without_budgets
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.conduct import coordinator_of
 from raysim.runtime.coordinator import Coordinator
-from raysim.runtime.preparation.sizes import Sizes
+from raysim.runtime.preparation.sizes import ByteSizes
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.restarts import repeat_attempt
 from raysim.selection.fitting import follows_cohort
@@ -81,7 +81,7 @@ class Round:
 
 
 @dataclass(frozen=True)
-class Calls:
+class CallCosts:
     """What exchanges with client actors cost; the defaults are typical of Ray 2.60 on two cores."""
 
     measured: bool = False
@@ -119,7 +119,7 @@ class Calibration:
     round: Round
     evaluation_s: float
     chunks: int  # of the test set, which actors share
-    calls: Calls
+    calls: CallCosts
     memory: Stored
     form: str = "inplace"
     threads: int | None = None  # an earlier release did not record them
@@ -129,12 +129,12 @@ class Calibration:
     tests: int = 0  # examples of the test set
     shortened: str = ""  # what was measured in place of whole rounds
     step_bytes: float = 0.0  # that a client's whole step takes at least, if that is much
-    counted: Sizes | None = None  # an earlier release did not record them
+    counted: ByteSizes | None = None  # an earlier release did not record them
 
-    def sizes(self, clients: int) -> Sizes:
+    def sizes(self, clients: int) -> ByteSizes:
         """Return the experiment's sizes with so many clients. What was measured replaces what was counted."""
         model = 4.0 * self.parameters
-        counted = self.counted or Sizes(model, training_client=4.0 * self.row_floats + model)
+        counted = self.counted or ByteSizes(model, training_client=4.0 * self.row_floats + model)
         return replace(
             counted,
             kept_client=self.memory.row,
@@ -180,15 +180,15 @@ class Calibration:
             raise ConfigError(
                 f"The calibration {file} cannot be read: {reason}. Remove it to calibrate again."
             ) from None
-        if change := found._changed(simulation, file):
+        if change := found._first_change(simulation, file):
             raise ConfigError(
                 f"The calibration {file} is of another experiment: {change}. Name another file, or remove it to "
                 "calibrate again."
             )
         return found
 
-    def _changed(self, simulation: Simulation, file: Path) -> str:
-        """The first change of the experiment that the numbers depend on; "" if there is none."""
+    def _first_change(self, simulation: Simulation, file: Path) -> str:
+        """Describe the first change to the experiment that invalidates this calibration; empty if there is none."""
         if released_fields.is_digest(self.experiment):
             same = self.experiment in released_fields.calibration_digests(simulation)
             return "" if same else "data, clients, model, training, rule or channel differ"
@@ -227,13 +227,13 @@ def calibrate(
     Raises:
         ConfigError: the experiment cannot be built, or diverges.
     """
-    calls = Calls(process_bytes=private_bytes())
+    calls = CallCosts(process_bytes=private_bytes())
     cuda = torch.cuda.is_available() and simulation.placement.device != "cpu"
     cohort = simulation.cohort
     if isinstance(cohort, int) and follows_cohort(simulation.selection):
         cohort = min(cohort, COHORT)
     last = max(rounds, MOST) + 2 if simulation.rule.waits else 10**8
-    measured = unlimited(simulation).replaced(
+    measured = without_budgets(simulation).replaced(
         placement=Placement(threads=simulation.placement.process_cpus, device="cuda" if cuda else "cpu"),
         cohort=cohort,
         rounds=last,
@@ -247,7 +247,7 @@ def calibrate(
             plain = coordinator_of(measured, found=state)
             whole = plain.ready
             launches, flops = operations(whole.network, whole.setup.dataset)
-            if (short := _shortened(whole, flops)) is not measured:
+            if (short := _shorten_rounds(whole, flops)) is not measured:
                 plain = coordinator_of(short, found=state)
             assert isinstance(plain.fleet, LocalFleet)
             fleet = _Meter(plain.fleet, clock)
@@ -261,7 +261,7 @@ def calibrate(
             tell("calibrating: rounds on client actors")
             found = replace(found, calls=_on_actors(short, state, found, actors, rounds, seconds))
         return replace(
-            _lengthened(found, run.ready, whole),
+            _scale_to_full(found, run.ready, whole),
             operations=launches,
             flops=flops,
             step_bytes=whole.least_step,
@@ -271,7 +271,7 @@ def calibrate(
     return repeat_attempt(attempt)
 
 
-def _shortened(ready: Prepared, flops: int) -> Simulation:
+def _shorten_rounds(ready: Prepared, flops: int) -> Simulation:
     """The experiment with rounds and evaluations of about ``FLOPS``; itself if they take less than twice that."""
     short = ready.simulation
     most = FLOPS[ready.device]
@@ -291,17 +291,19 @@ def _shortened(ready: Prepared, flops: int) -> Simulation:
 
 
 def _tests(ready: Prepared) -> int:
-    return sum(map(len, tested(ready.setup.dataset).values()))
+    return sum(map(len, targets_by_set(ready.setup.dataset).values()))
 
 
 def _chunks(ready: Prepared) -> int:
     if ready.simulation.evaluation.function is not None:  # one actor calls it
         return 1
-    return sum(len(chunks(ready.setup.dataset, ready.shards, part)) for part in tested(ready.setup.dataset))
+    return sum(
+        len(chunks(ready.setup.dataset, ready.shards, part)) for part in targets_by_set(ready.setup.dataset)
+    )
 
 
-def _lengthened(found: Calibration, short: Prepared, whole: Prepared) -> Calibration:
-    """Multiply what was measured on shortened rounds. The cohort stays; predictions scale to any other."""
+def _scale_to_full(found: Calibration, short: Prepared, whole: Prepared) -> Calibration:
+    """Scale a calibration on shortened rounds up to full ones. The cohort stays; predictions scale to any other."""
     if short is whole:
         return found
     work_N, short_N = (r.simulation.local.work_of(r.shards.sizes_N) - 1 for r in (whole, short))
@@ -376,12 +378,12 @@ class _Meter(LocalFleet):
         back = _nbytes((found.rows, found.reports, found.bits_C)) / number
         sent = _nbytes((exchange.function, exchange.values))
         sums = _nbytes(found.nodes)
-        counted = self._counted(exchange, found)
+        counted = self._count_gradients(exchange, found)
         self._add(begin, sent_bytes=sent, sum_bytes=sums, client_bytes=back, trained=number, **counted)
         return partials
 
-    def _counted(self, exchange: Exchange, found: Partial) -> dict[str, float]:
-        """Gradients of single examples, and of batches one after the other."""
+    def _count_gradients(self, exchange: Exchange, found: Partial) -> dict[str, float]:
+        """Count an exchange's per-example gradients, and the batch gradients that run one after the other."""
         local = self.setup.local
         work = found.work
         sizes_C = self.setup.shards.sizes_N[exchange.plan.ids_C]
@@ -495,12 +497,12 @@ def _kept_bytes(host: Host) -> int:
 
 
 def _facts(
-    simulation: Simulation, run: Coordinator, fleet: _Meter, round: Round, calls: Calls
+    simulation: Simulation, run: Coordinator, fleet: _Meter, round: Round, calls: CallCosts
 ) -> Calibration:
     ready = run.ready
     host = fleet.host
     sizes_N = run.ready.shards.sizes_N
-    parts = list(tested(ready.setup.dataset))
+    parts = list(targets_by_set(ready.setup.dataset))
     data = host.examples
     test = [array for part in parts for array in host.measured.of(part)]
     work_N = ready.simulation.local.work_of(sizes_N)
@@ -539,7 +541,7 @@ def _on_actors(
     actors: int | None,
     rounds: int,
     seconds: float,
-) -> Calls:
+) -> CallCosts:
     """Run the same rounds on client actors, and time calls without work."""
     number = actors or max(1, min(ACTORS, found.cores if found.device == "cpu" else 2))
     share = round(1 / number, 6) if found.device == "cuda" else 0.0
@@ -561,12 +563,12 @@ def _on_actors(
         one_s, all_s = (_typical_s(lambda k=k: pids(k)) for k in (1, number))
         process_bytes = float(np.mean([private_bytes(pid) for pid in pids(number)]))
         if found.device != "cuda":
-            keeping = fleet.pool.get([actor.call.remote("rows.keeping") for actor in fleet.actors])
+            keeping = fleet.pool.get([actor.call.remote("rows.ids_with_rows") for actor in fleet.actors])
             process_bytes = max(0.0, process_bytes - found.memory.row * sum(map(len, keeping)) / number)
     finally:
         fleet.close()
     actor_s = max(0.0, all_s - one_s) / (number - 1) if number > 1 else one_s / 2
-    calls = Calls(True, max(0.0, one_s - actor_s), actor_s, start_s, process_bytes=process_bytes)
+    calls = CallCosts(True, max(0.0, one_s - actor_s), actor_s, start_s, process_bytes=process_bytes)
     each = found.round
     together = found.in_exchange(measured, found.cohort)
     blocks = number_of_blocks(together, run.ready.block, run.ready.shares)

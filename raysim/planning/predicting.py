@@ -1,6 +1,6 @@
 """Predict time, memory and traffic of a run on a cluster, from its calibration.
 
-``predicted`` multiplies what was measured:
+``predict_run`` multiplies what was measured:
 
     training      clients' work * clients / measured clients * slowdown / speed * the busiest actor's share of it
     network       bytes from and to the coordinator / rate of its machine, or those of a node if that takes longer
@@ -26,10 +26,10 @@ from raysim.core.interfaces import Aggregator, Topology
 from raysim.core.plugin import ConfigError
 from raysim.engine.forms.blocks import choose_block, shares_of, without_work
 from raysim.engine.round_plan import number_of_blocks
-from raysim.planning.machines import Cluster, Machine, here
+from raysim.planning.machines import ClusterSpec, Machine, here
 from raysim.planning.measuring import Calibration, busiest_share
 from raysim.report.units import data_size, duration
-from raysim.runtime.preparation.sizes import CUDA_CONTEXT, Sizes
+from raysim.runtime.preparation.sizes import CUDA_CONTEXT, ByteSizes
 
 if TYPE_CHECKING:
     from raysim.simulation import Simulation
@@ -50,7 +50,7 @@ NEAR_BYTE_S, FAR_BYTE_S = 2.5e-10, 2e-9  # of the coordinator, to or from actors
 
 
 @dataclass(frozen=True)
-class Cost:
+class RoundCost:
     """Seconds of a round by what takes them, and its bytes by who sends or receives them."""
 
     training_s: float
@@ -71,7 +71,7 @@ class Cost:
 
 
 @dataclass(frozen=True)
-class Memory:
+class MemoryNeeds:
     """Bytes that an actor, its part of a GPU, a node and the coordinator's machine need."""
 
     actor_bytes: float
@@ -81,7 +81,7 @@ class Memory:
 
 
 @dataclass(frozen=True)
-class Prediction:
+class Forecast:
     """What a run takes. ``busy`` holds shares of a round's time and of memory; ``idle`` actors have no work."""
 
     actors: int
@@ -92,8 +92,8 @@ class Prediction:
     round_s: float
     evaluation_s: float
     total_s: float
-    round: Cost
-    memory: Memory
+    round: RoundCost
+    memory: MemoryNeeds
     busy: dict[str, float]
     notes: list[str] = field(default_factory=list)
 
@@ -108,12 +108,12 @@ class Prediction:
         return {name: share for name, share in self.busy.items() if share > 1 and "memory" in name}
 
 
-def on_this_machine() -> Cluster:
+def on_this_machine() -> ClusterSpec:
     """Return a cluster of this machine alone."""
-    return Cluster(here(), None, 1, None)
+    return ClusterSpec(here(), None, 1, None)
 
 
-def actors_per_node(simulation: Simulation, cluster: Cluster, per_gpu: int = 1) -> int:
+def actors_per_node(simulation: Simulation, cluster: ClusterSpec, per_gpu: int = 1) -> int:
     """Return the number of actors that a node holds.
 
     Raises:
@@ -130,16 +130,16 @@ def actors_per_node(simulation: Simulation, cluster: Cluster, per_gpu: int = 1) 
     return number
 
 
-def predicted(
+def predict_run(
     simulation: Simulation,
     facts: Calibration,
-    cluster: Cluster,
+    cluster: ClusterSpec,
     *,
     per_node: int | None = None,
     clients: int | None = None,
     speed: float = 1.0,
-) -> Prediction:
-    """Predict what a run takes.
+) -> Forecast:
+    """Predict the time, memory and traffic of a run on a cluster.
 
     Args:
         simulation: the experiment.
@@ -196,7 +196,7 @@ class _Case:
 
     simulation: Simulation
     facts: Calibration
-    cluster: Cluster
+    cluster: ClusterSpec
     per_node: int
     clients: int
     cohort: int
@@ -221,7 +221,7 @@ class _Case:
         return "cuda" if self.cluster.worker.gpus else "cpu"
 
     @property
-    def sizes(self) -> Sizes:
+    def sizes(self) -> ByteSizes:
         return self.facts.sizes(self.clients)
 
     @property
@@ -232,7 +232,7 @@ class _Case:
     def _part_of_rule(self, kind: type) -> Any:
         return next((value for value in vars(self.simulation.rule).values() if isinstance(value, kind)), None)
 
-    def predict(self) -> Prediction:
+    def predict(self) -> Forecast:
         facts = self.facts
         cluster = self.cluster
         sim = self.simulation
@@ -245,7 +245,7 @@ class _Case:
         idle = max(0, self.actors - self.blocks)
         seconds = (cost.seconds, evaluation_s, whole_s)
         sizes = self.actors, idle, self.blocks, self.clients, self.cohort
-        return Prediction(*sizes, *seconds, cost, memory, self._busy(cost, memory))
+        return Forecast(*sizes, *seconds, cost, memory, self._busy(cost, memory))
 
     def _slowest(self, pieces: int, least: float = 0.0) -> float:
         """Time of work on the busiest actor, or on a node whose actors share cores, over that in one process here.
@@ -263,7 +263,7 @@ class _Case:
         alike = (worker.gpus > 0) == (self.facts.device == "cuda")
         return share * measured[together - 1 if alike else 0] / self.speed
 
-    def cost(self) -> Cost:
+    def cost(self) -> RoundCost:
         """What a round takes."""
         facts = self.facts
         each = self.facts.round
@@ -282,7 +282,7 @@ class _Case:
             moving = each.trained
             exchanges *= facts.together / self.together
         nodes = math.ceil(busy / self.per_node)
-        edges, swapped, pairs = self._mixing(busy)
+        edges, swapped, pairs = self._mixing_costs(busy)
         if self.sizes.kept_client and self.cohort < self.clients:  # rows follow their clients to other actors
             swapped += self.sizes.kept_client * moving * (1 - 1 / self.actors)
             pairs += 2 * min(moving, self.actors * (self.actors - 1))
@@ -297,7 +297,7 @@ class _Case:
         head_s = (down + up) / _rate(head) if head else 0.0
         node_s = (node_down + node_up) / _rate(self.cluster.worker) if head else 0.0
         copied = up + ids + each.sent_bytes * (1 if large else busy)
-        return Cost(
+        return RoundCost(
             training_s=each.work_s * grown * self._slowest(self.blocks, facts.largest / self.together),
             head_network_s=head_s if head_s >= node_s else 0.0,
             node_network_s=node_s if node_s > head_s else 0.0,
@@ -311,8 +311,8 @@ class _Case:
             node_up_bytes=node_up,
         )
 
-    def _mixing(self, actors: int) -> tuple[float, float, float]:
-        """Entries of the mixing matrix, bytes that travel between actors, and pairs of these, in a round."""
+    def _mixing_costs(self, actors: int) -> tuple[float, float, float]:
+        """Return a round's mixing-matrix entries, bytes sent between actors, and pairs of communicating actors."""
         topology = self._part_of_rule(Topology)
         known = self.facts.clients
         each = self.facts.round
@@ -333,7 +333,7 @@ class _Case:
         swapped = rows * self.clients / written * each.mixed_bytes
         return self.clients * degree * each.mixings, swapped, pairs * each.mixings
 
-    def memory(self) -> Memory:
+    def memory(self) -> MemoryNeeds:
         """What actors and machines need."""
         facts = self.facts
         sizes = self.sizes
@@ -352,7 +352,7 @@ class _Case:
             actor = kept + max(actor, facts.step_bytes)
         head = self._head_bytes()
         beside = sizes.data + RAY_NODE_BYTES if self.cluster.head else head
-        return Memory(actor, gpu, self.per_node * actor + beside, head)
+        return MemoryNeeds(actor, gpu, self.per_node * actor + beside, head)
 
     def _head_bytes(self) -> float:
         facts = self.facts
@@ -364,7 +364,7 @@ class _Case:
         server = self.sizes.server + HEAD_VECTORS * shared_model + HEAD_CLIENT_BYTES * self.clients
         return facts.calls.process_bytes + RAY_HEAD_BYTES + data + server + answers
 
-    def _busy(self, cost: Cost, memory: Memory) -> dict[str, float]:
+    def _busy(self, cost: RoundCost, memory: MemoryNeeds) -> dict[str, float]:
         worker = self.cluster.worker
         head = self.cluster.head
         rows = self.facts.round.client_bytes
@@ -446,7 +446,7 @@ def _rate(machine: Machine) -> float:
     return machine.gbits * 1e9 / 8
 
 
-def refuse(prediction: Prediction) -> None:
+def refuse(prediction: Forecast) -> None:
     """Raise an error if memory does not suffice.
 
     Raises:
@@ -459,12 +459,12 @@ def refuse(prediction: Prediction) -> None:
         )
 
 
-def as_json(prediction: Prediction) -> dict[str, Any]:
+def as_json(prediction: Forecast) -> dict[str, Any]:
     """Return the prediction as plain data; names hold the units."""
     return asdict(prediction) | {"first": prediction.first, "fits": not prediction.full}
 
 
-def rows(prediction: Prediction) -> list[tuple[str, str]]:
+def rows(prediction: Forecast) -> list[tuple[str, str]]:
     """Return the prediction as lines of a table."""
     p = prediction
     each = prediction.round

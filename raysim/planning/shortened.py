@@ -39,7 +39,7 @@ class FewerExamples(Partition):
         if why_unread(data):  # a user's loader cannot be shortened
             return self.partition.split(data, seed)
         kept = lambda size: max(self.least, math.ceil(self.share * size))
-        return [own[_spaced(len(own), kept(len(own)))] for own in self.partition.split(data, seed)]
+        return [own[_spaced_indices(len(own), kept(len(own)))] for own in self.partition.split(data, seed)]
 
 
 @dataclass(frozen=True)
@@ -53,7 +53,7 @@ class FewerTests(Data):
         """See ``Data``."""
         whole = loading.load(self.data)
         x = whole.x_test
-        chosen = _spaced(len(whole.y_test), self.tests)
+        chosen = _spaced_indices(len(whole.y_test), self.tests)
         x = x.rows(chosen) if isinstance(x, FileArray) else x[chosen]
         # A user's arrays may be used again, and raysim's own data sets are sorted in place.
         return replace(read_only(whole), x_test=x, y_test=whole.y_test[chosen])
@@ -73,7 +73,7 @@ def read_only(dataset: Dataset) -> Dataset:
     return replace(dataset, **views)
 
 
-def _spaced(size: int, most: int) -> np.ndarray:
+def _spaced_indices(size: int, most: int) -> np.ndarray:
     number = min(size, most)
     return np.arange(number) * size // max(1, number)
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from raysim.planning.machines import Cluster, instance
+from raysim.planning.machines import ClusterSpec, instance
 from raysim.planning.measuring import Calibration, calibrate
-from raysim.planning.predicting import Prediction, predicted
+from raysim.planning.predicting import Forecast, predict_run
 from raysim.report.units import data_size, duration
 from raysim.simulation import Simulation
 
@@ -40,24 +40,26 @@ def table(simulation: Simulation, facts: Calibration, speed: float) -> str:
     worker = instance(WORKER)
     head = instance(HEAD)
     assert worker is not None
-    clusters = [Cluster(worker, head, gpus) for gpus in GPUS]
+    clusters = [ClusterSpec(worker, head, gpus) for gpus in GPUS]
     lines = ["| clients | " + " | ".join(f"{gpus:,} GPU{'s' * (gpus > 1)}" for gpus in GPUS) + " |"]
     lines.append("| ---: |" + " --- |" * len(GPUS))
     for clients in CLIENTS:
-        found = [predicted(simulation, facts, c, clients=clients, speed=speed, per_node=1) for c in clusters]
+        found = [
+            predict_run(simulation, facts, c, clients=clients, speed=speed, per_node=1) for c in clusters
+        ]
         lines.append(f"| {clients:,} | " + " | ".join(map(_cell, found)) + " |")
     return "\n".join(lines)
 
 
-def _cell(p: Prediction) -> str:
+def _cell(p: Forecast) -> str:
     full = "**does not fit**, " if p.full else ""
     idle = f", {p.idle:,} idle" if p.idle else ""
     memory = data_size(8 * p.memory.gpu_bytes)
     return f"{duration(p.round_s)}; {memory}; {full}{p.first} {p.busy[p.first]:.0%}{idle}"
 
 
-def described(facts: Calibration, speed: float) -> str:
-    """Describe what the table rests on."""
+def table_caption(facts: Calibration, speed: float) -> str:
+    """Describe the experiment, measurements and assumptions behind the table."""
     calls = "measured there" if facts.calls.measured else "assumed"
     measured = "" if facts.device == "cuda" else " **No GPU was measured.**"
     return (
@@ -86,7 +88,7 @@ def main(arguments: list[str] | None = None) -> None:
         facts = calibrate(simulation, ray=not options.no_ray)
         if options.calibration:
             facts.save(options.calibration)
-    print(described(facts, options.speed), table(simulation, facts, options.speed), sep="\n\n")  # noqa: T201
+    print(table_caption(facts, options.speed), table(simulation, facts, options.speed), sep="\n\n")  # noqa: T201
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ from dataclasses import replace
 from raysim.simulation import Simulation
 
 
-def unlimited(simulation: Simulation) -> Simulation:
+def without_budgets(simulation: Simulation) -> Simulation:
     """Return an experiment without stop rules, and without the budget of ``Local.privacy``."""
     local = simulation.local
     privacy = simulation.local.privacy

@@ -84,7 +84,7 @@ class Accountant:
         self, rate_N: np.ndarray, sigma: float, delta: float, earlier: Mapping[float, np.ndarray]
     ) -> None:
         self._allowed: dict[float, np.ndarray] = {}
-        self._kind_N, kinds = _kinds(rate_N, *earlier.values())
+        self._kind_N, kinds = _group_clients(rate_N, *earlier.values())
         self._each_KA = np.stack([divergences(rate, sigma) for rate in kinds[0].tolist()])
         self._begun_KA = np.tile(_conversion(delta), (len(self._each_KA), 1))
         for other, gradients_K in zip(earlier, kinds[1:], strict=True):
@@ -98,14 +98,14 @@ class Accountant:
         at = np.flatnonzero(most_K)
         return float((self._begun_KA[at] + most_K[at, None] * self._each_KA[at]).min(1).max(initial=0))
 
-    def allowed(self, budget: float) -> np.ndarray:
+    def max_gradients(self, budget: float) -> np.ndarray:
         """Return how many gradients with the noise ``sigma`` each client may compute in all, [N]."""
         return np.floor(((budget - self._begun_KA) / self._each_KA).max(1) * (1 - 1e-12))[self._kind_N]
 
     def affords(self, gradients_N: np.ndarray, budget: float) -> np.ndarray:
         """Return whether each client stays within a budget with so many gradients in all, [N] bool."""
         if budget not in self._allowed:
-            self._allowed[budget] = self.allowed(budget)
+            self._allowed[budget] = self.max_gradients(budget)
         return gradients_N <= self._allowed[budget]
 
 
@@ -121,7 +121,7 @@ class PLDAccountant(Accountant):
         self._delta = delta
         self._earlier = earlier
 
-    def _spent(self, client: int, gradients: int) -> float:
+    def _pld_epsilon(self, client: int, gradients: int) -> float:
         rate = float(self._rate_N[client])
         releases = [pld.Releases(rate, sigma, int(done_N[client])) for sigma, done_N in self._earlier.items()]
         releases.append(pld.Releases(rate, self._sigma, gradients))
@@ -134,7 +134,7 @@ class PLDAccountant(Accountant):
         worst = 0.0
         for c in np.argsort(-bound_C):
             if bound_C[c] > worst:
-                spent = self._spent(int(ids_C[c]), int(gradients_C[c]))
+                spent = self._pld_epsilon(int(ids_C[c]), int(gradients_C[c]))
                 worst = max(worst, min(spent, float(bound_C[c])))
         return worst
 
@@ -142,12 +142,12 @@ class PLDAccountant(Accountant):
         """Return whether each client stays within a budget with so many gradients in all, [N] bool."""
         able_N = super().affords(gradients_N, budget)
         for client in np.flatnonzero(~able_N).tolist():
-            able_N[client] = self._spent(client, int(gradients_N[client])) <= budget
+            able_N[client] = self._pld_epsilon(client, int(gradients_N[client])) <= budget
         return able_N
 
 
-def _kinds(*columns: np.ndarray) -> tuple[np.ndarray, list[np.ndarray]]:
-    """Return each client's kind, [N], and the values of each kind; clients of a kind are equal in all columns."""
+def _group_clients(*columns: np.ndarray) -> tuple[np.ndarray, list[np.ndarray]]:
+    """Group clients that are equal in all columns. Return each client's group, [N], and each group's values."""
     kind_N, first_K = np.zeros(len(columns[0]), np.int64), np.zeros(1, np.int64)
     for value_N in columns:
         values, place_N = np.unique(value_N, return_inverse=True)
@@ -169,7 +169,7 @@ def least_noise(
     Raises:
         ConfigError: no noise suffices.
     """
-    kinds = list(zip(*(value_K.tolist() for value_K in _kinds(rate_N, gradients_N)[1]), strict=True))
+    kinds = list(zip(*(value_K.tolist() for value_K in _group_clients(rate_N, gradients_N)[1]), strict=True))
     kinds.sort(
         key=lambda kind: -(kind[0] ** 2) * kind[1]
     )  # about the costliest first: few others need a search

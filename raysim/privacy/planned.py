@@ -25,7 +25,7 @@ LEAST, MOST = 1e-3, 1e6
 
 
 @dataclass(frozen=True)
-class Releases:
+class ReleasePlan:
     """The releases of an experiment's planned rounds.
 
     Args:
@@ -47,7 +47,7 @@ class Releases:
     poisson: bool = False
 
     @classmethod
-    def of(cls, simulation: Experiment, clients: int, at: str, rule: Rule | None = None) -> Releases:
+    def of(cls, simulation: Experiment, clients: int, at: str, rule: Rule | None = None) -> ReleasePlan:
         """Return the releases of a mechanism that adds its noise at the server or at the clients.
 
         Args:
@@ -57,7 +57,10 @@ class Releases:
             rule: another rule than the experiment's.
         """
         sim, cohort, rule = simulation, simulation.cohort_size(clients), rule or simulation.rule
-        hidden, most = at == "server" and _hidden(sim, clients, rule), _most_rounds(sim, cohort, clients)
+        hidden, most = (
+            at == "server" and _has_secret_cohorts(sim, clients, rule),
+            _most_rounds(sim, cohort, clients),
+        )
         return cls(cohort, clients, sim.rounds, most, rule.rows_sent, hidden, type(sim.selection) is Poisson)
 
     def epsilon(self, mechanism: GaussianMechanism) -> float:
@@ -77,28 +80,28 @@ def secret_size(simulation: Experiment, clients: int) -> int:
     """Return the mean size of Poisson samples if a mechanism's accounting needs their size to stay secret, or 0."""
     sim = simulation
     noised = any(isinstance(t, GaussianMechanism) and t.at == "server" for t in sim.uplink)
-    secret = noised and type(sim.selection) is Poisson and _hidden(sim, clients, sim.rule)
+    secret = noised and type(sim.selection) is Poisson and _has_secret_cohorts(sim, clients, sim.rule)
     return sim.cohort_size(clients) if secret else 0
 
 
-def _skewed(simulation: Experiment) -> bool:
-    """Return whether late or unavailable clients make some more likely to count, even in every round."""
+def _is_skewed(simulation: Experiment) -> bool:
+    """Return whether lateness or availability makes some clients likelier to take part, even in every round."""
     return bool(simulation.waiting or (simulation.devices and simulation.devices.availability))
 
 
-def _hidden(simulation: Experiment, clients: int, rule: Rule) -> bool:
+def _has_secret_cohorts(simulation: Experiment, clients: int, rule: Rule) -> bool:
     """Return whether cohorts are random and stay secret under noise at the server."""
     sim, kind = simulation, type(simulation.selection)  # a subclass may choose otherwise
     # A round in which all clients fail adds no noise, which would tell that the sample was small.
     random = kind is Uniform or (kind is Poisson and not (sim.devices and sim.devices.loses))
     keeps = sim.local.remembers or sim.keep or rule.kept_rows
     equal = getattr(rule, "weighting", "uniform") != "examples" and sim.local.work != "equal time"
-    return random and not _skewed(sim) and equal and not keeps and sim.cohort_size(clients) < clients
+    return random and not _is_skewed(sim) and equal and not keeps and sim.cohort_size(clients) < clients
 
 
 def _most_rounds(simulation: Experiment, cohort: int, clients: int) -> float:
     rounds, kind = simulation.rounds, type(simulation.selection)
-    if cohort == clients or _skewed(simulation) or kind not in (Uniform, Poisson, RoundRobin):
+    if cohort == clients or _is_skewed(simulation) or kind not in (Uniform, Poisson, RoundRobin):
         return rounds
     if kind is RoundRobin:
         return -(-rounds * cohort // clients)
@@ -152,7 +155,7 @@ def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -
     if mechanism.noise_multiplier is not None:
         return mechanism
     assert mechanism.epsilon is not None
-    budget, releases = mechanism.epsilon, Releases.of(simulation, clients, mechanism.at)
+    budget, releases = mechanism.epsilon, ReleasePlan.of(simulation, clients, mechanism.at)
     loudest = replace(mechanism, noise_multiplier=MOST)
     if releases.epsilon(loudest) > budget:
         raise ConfigError(
@@ -180,7 +183,7 @@ def _noisy(mechanism: GaussianMechanism, simulation: Experiment, clients: int) -
 
 
 def _least_noise(
-    mechanism: GaussianMechanism, releases: Releases, budget: float, least: float, most: float
+    mechanism: GaussianMechanism, releases: ReleasePlan, budget: float, least: float, most: float
 ) -> float:
     """Return the noise multiplier between two others whose releases spend the budget."""
     from scipy.optimize import brentq  # imported late, because it takes half a second
@@ -216,7 +219,7 @@ def cautions(simulation: Experiment, clients: int) -> list[str]:
     if private is None or accounting.accounting() is None or getattr(sim.rule, "weighting", "") != "examples":
         return []
     equal = replace(sim.rule, weighting="uniform")  # type: ignore[call-arg]  # it has the field
-    now, then = (Releases.of(sim, clients, "server", rule) for rule in (sim.rule, equal))
+    now, then = (ReleasePlan.of(sim, clients, "server", rule) for rule in (sim.rule, equal))
     if not then.hidden or private.neighbours == "add_or_remove":  # which has no ε with these weights
         return []
     private = replace(private, accountant="rdp")  # the only one that can count both

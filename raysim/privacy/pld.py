@@ -34,7 +34,7 @@ def epsilon(releases: Iterable[Releases], delta: float) -> float:
         kinds.append(Releases(1.0, precision**-0.5, 1))
     if any(each.sigma < LEAST for each in kinds):
         return math.inf
-    return _composed(tuple(kinds), delta) if kinds else 0.0
+    return _composed_epsilon(tuple(kinds), delta) if kinds else 0.0
 
 
 @functools.lru_cache(maxsize=8192)
@@ -55,7 +55,7 @@ def _gaussian(shift: float, delta: float) -> float:
 
 
 @functools.lru_cache(maxsize=8192)
-def _composed(kinds: tuple[Releases, ...], delta: float) -> float:
+def _composed_epsilon(kinds: tuple[Releases, ...], delta: float) -> float:
     spacing = max(map(_spacing, kinds))
     losses = [_one(each.rate, each.sigma, spacing).self_compose(each.times) for each in kinds]
     total = functools.reduce(lambda a, b: a.compose(b), losses)

@@ -87,7 +87,7 @@ def _gradients(cohort: Cohort, x_P: Tensor, batches: int, size: int | None) -> T
     length = 0
     with torch.no_grad():
         for k in range(1, batches + 1):  # Welford's sums, since a difference of squares would cancel
-            batch = _drawn(cohort, streams.key(key_C, "batch", k), size)
+            batch = _draw_batch(cohort, streams.key(key_C, "batch", k), size)
             _, grad_CP = host.form.gradient(at_CP, host.form.perturbed(at_CP, batch))
             host.network.without_statistics(grad_CP)
             apart_CP = cohort.layout.shared(grad_CP).sub_(mean_CP)
@@ -100,7 +100,7 @@ def _gradients(cohort: Cohort, x_P: Tensor, batches: int, size: int | None) -> T
     return mean_CP
 
 
-def _drawn(cohort: Cohort, key_C: Tensor, size: int) -> Batch:
+def _draw_batch(cohort: Cohort, key_C: Tensor, size: int) -> Batch:
     """Return a training batch of independent examples for each client, without ordering all of its examples."""
     examples, shards = cohort.host.examples, cohort.host.examples.shards
     start_C1, size_C1 = (

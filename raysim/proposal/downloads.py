@@ -13,7 +13,7 @@ from raysim.core.plugin import ConfigError
 from raysim.data import CIFAR10, CIFAR100, MNIST, Corpus, FashionMNIST
 from raysim.data.pixels.vision_files import published_as
 from raysim.data.tokens.token_indices import is_prefix
-from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
+from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_training, list_names
 
 _Kind = type[MNIST | FashionMNIST | CIFAR10 | CIFAR100]
 _NAMES: dict[_Kind, str] = {
@@ -24,7 +24,7 @@ _NAMES: dict[_Kind, str] = {
 _BELOW = ("*", "raw/*", "*MNIST/*", "*MNIST/raw/*")
 
 
-def recognised(path: Path, request: Request) -> Draft | None:
+def standard_draft(path: Path, request: Request) -> Draft | None:
     """Propose an experiment for a standard set of images; None for other data.
 
     Raises:
@@ -43,8 +43,8 @@ def recognised(path: Path, request: Request) -> Draft | None:
             f"{path} seems to hold tokens, and only you know their vocabulary. Give their tokenizer as --tokenizer. "
             "Or start from the example in "
             f"docs/data.md, under Corpora of tokens, with data: {{name: Corpus, path: "
-            f"{json.dumps(request.shown(path), ensure_ascii=False)}, vocabulary: {vocabulary}}}. Put in the size of "
-            "your tokenizer."
+            f"{json.dumps(request.path_text(path), ensure_ascii=False)}, vocabulary: {vocabulary}}}. "
+            "Put in the size of your tokenizer."
         )
     return None
 
@@ -74,14 +74,14 @@ def _images(kind: _Kind, root: Path, request: Request) -> Draft:
     loaded = kind(str(root)).load()
     clients = request.number or max(2, min(10, len(loaded.y_train) // 2))
     partition, who = at_random(clients, classes=True)
-    data = [Choice("name", kind.__name__), Choice("root", request.shown(root.absolute()))]
+    data = [Choice("name", kind.__name__), Choice("root", request.path_text(root.absolute()))]
     chosen = [
-        ("task", f"classification, {loaded.outputs} classes ({listed(loaded.notes['labels'])})"),
+        ("task", f"classification, {loaded.outputs} classes ({list_names(loaded.notes['labels'])})"),
         ("clients", who),
         ("test", f"the set's own {len(loaded.y_test):,} test images"),
     ]
     summary = f"Classifies images in the format of {kind.__name__}."
-    return Draft(data, partition, [Choice("name", "CNN")], averaging(0.1, clients), summary, chosen)
+    return Draft(data, partition, [Choice("name", "CNN")], fedavg_training(0.1, clients), summary, chosen)
 
 
 def _is_fashion(root: Path) -> bool:

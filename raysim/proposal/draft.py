@@ -37,8 +37,8 @@ class Request(NamedTuple):
     texts: tuple[str, ...] | None = None
     encoder: str | None = None
 
-    def shown(self, path: Path) -> str:
-        """Return a path as the experiment's file has it."""
+    def path_text(self, path: Path) -> str:
+        """Return a path as the experiment's file will state it: relative if below its folder, else absolute."""
         whole, beside = path.parent.resolve() / path.name, self.beside.resolve()
         near = whole.is_relative_to(beside) and path.name != ".."
         return (whole.relative_to(beside) if near else path.absolute()).as_posix()
@@ -58,7 +58,7 @@ class Choice(NamedTuple):
     why: str = ""
 
 
-class Training(NamedTuple):
+class TrainingDraft(NamedTuple):
     """How a proposed experiment trains.
 
     Args:
@@ -72,8 +72,8 @@ class Training(NamedTuple):
     changes: Sequence[tuple[str, str]]
 
 
-def averaging(lr: float, clients: int) -> Training:
-    """Return FedAvg with this step size of the clients."""
+def fedavg_training(lr: float, clients: int) -> TrainingDraft:
+    """Return the training settings of FedAvg with this client learning rate."""
     local = [
         Choice("optimizer", {"name": "SGD", "lr": lr}, "matters most: try a third of it and three times it"),
         Choice("steps", 10, "steps of a client in each round"),
@@ -81,7 +81,7 @@ def averaging(lr: float, clients: int) -> Training:
     ]
     rule = Choice("rule", "Averaging", "FedAvg; `raysim describe` lists the others")
     change = (f"local.optimizer.lr={lr / 3:.2g}", "change anything by its path")
-    return Training(local, [rule, *cohort(clients), Choice("rounds", 30)], [change])
+    return TrainingDraft(local, [rule, *cohort(clients), Choice("rounds", 30)], [change])
 
 
 def cohort(clients: int) -> list[Choice]:
@@ -105,7 +105,7 @@ class Draft:
     data: Sequence[Choice]
     partition: Sequence[Choice]
     model: Sequence[Choice]
-    training: Training
+    training: TrainingDraft
     summary: str
     chosen: Sequence[tuple[str, str]]
 
@@ -161,7 +161,7 @@ def at_random(clients: int, *, classes: bool) -> tuple[list[Choice], str]:
     return partition, f"{clients:,}, among which the examples are split at random"
 
 
-def listed(names: Sequence[str], most: int = 4) -> str:
+def list_names(names: Sequence[str], most: int = 4) -> str:
     """Return the first names, and the number of the others."""
     return ", ".join(names[:most]) + (f" and {len(names) - most:,} more" if len(names) > most else "")
 

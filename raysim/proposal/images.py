@@ -9,7 +9,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.pixels.image_files import GREY
 from raysim.proposal import names
-from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
+from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_training, list_names
 
 SIDE = 64
 """Pixels to which large images are reduced."""
@@ -28,7 +28,7 @@ def images(folder: Path, files: Sequence[Path], request: Request) -> Draft:
         DataError: the folders do not name classes.
         ConfigError: the request names no folder.
     """
-    folder = _unwrapped(folder, files)
+    folder = _skip_wrappers(folder, files)
     train, test, left_out = _parts(folder, files)
     training, tested = _below(train, files), _below(test, files) if test else []
     places = {file.relative_to(train).parts[:-1] for file in training}
@@ -45,11 +45,11 @@ def images(folder: Path, files: Sequence[Path], request: Request) -> Draft:
     else:
         owners = sorted({place[1 - at] for place in places})
         partition, clients = [Choice("name", "ByGroup", "one client per folder")], len(owners)
-        who = f"{clients:,}, one for each folder ({listed(owners)})"
+        who = f"{clients:,}, one for each folder ({list_names(owners)})"
     inside = lambda place: place.relative_to(folder).as_posix()
     data = [
         Choice("name", "ImageFolder"),
-        Choice("folder", request.shown(folder)),
+        Choice("folder", request.path_text(folder)),
         *([Choice("layout", layout)] if layout != "class" else []),
         Choice("train", inside(train)),
         Choice("test", inside(test)) if test else Choice("test", 0.2, "share of the images for the test"),
@@ -60,13 +60,13 @@ def images(folder: Path, files: Sequence[Path], request: Request) -> Draft:
     )
     chosen = [
         ("target", why),
-        ("task", f"classification, {len(classes):,} classes ({listed(classes)})"),
+        ("task", f"classification, {len(classes):,} classes ({list_names(classes)})"),
         ("clients", who),
         ("test", about),
         *(("left out", text) for text in left_out),
     ]
     summary = f"Classifies images into {len(classes)} classes."
-    return Draft(data, partition, [Choice("name", "CNN")], averaging(0.1, clients), summary, chosen)
+    return Draft(data, partition, [Choice("name", "CNN")], fedavg_training(0.1, clients), summary, chosen)
 
 
 def _below(folder: Path, files: Sequence[Path]) -> list[Path]:
@@ -81,7 +81,7 @@ def _inner(folder: Path, files: Sequence[Path]) -> list[Path]:
     return [folder / name for name in sorted(inner)]
 
 
-def _unwrapped(folder: Path, files: Sequence[Path]) -> Path:
+def _skip_wrappers(folder: Path, files: Sequence[Path]) -> Path:
     """Descend through folders that only hold one other, as unpacking an archive leaves them."""
     while len(inner := _inner(folder, files)) == 1 and _inner(inner[0], files):
         folder = inner[0]
@@ -94,12 +94,12 @@ def _parts(folder: Path, files: Sequence[Path]) -> tuple[Path, Path | None, list
     trains = [place for place in inner if names.part_of(place.name) == "train" and _inner(place, files)]
     if len(trains) != 1:  # a folder "train" without folders in it is a class, beside "bus" and "car"
         return folder, None, []
-    train, test = _unwrapped(trains[0], files), None
+    train, test = _skip_wrappers(trains[0], files), None
     places = lambda top: {file.relative_to(top).parts[:-1] for file in _below(top, files)}
     known, left_out = places(train), []
     others = [place for place in inner if place != trains[0]]
     for other in sorted(others, key=lambda place: names.part_of(place.name) != "test"):
-        top = _unwrapped(other, files)
+        top = _skip_wrappers(other, files)
         if names.part_of(other.name) is None:
             cause = "named neither for training nor for the test"
         elif not _same_classes(places(top), known):
@@ -138,7 +138,7 @@ def _layout(train: Path, places: Collection[tuple[str, ...]], request: Request) 
         parts = set(map(names.part_of, level))
         if len(parts) > 1 and None not in parts:
             raise DataError(
-                f"{needed} Its folders {listed(level)} name parts of a data set. Put them first: train/cat/1.png."
+                f"{needed} Its folders {list_names(level)} name parts of a data set. Put them first: train/cat/1.png."
             )
     for option, name in (("--target", request.target), ("--clients", request.owner)):
         if name is not None and not any(
@@ -150,7 +150,7 @@ def _layout(train: Path, places: Collection[tuple[str, ...]], request: Request) 
                 else "a number, or a client that has class folders"
             )
             raise ConfigError(
-                f"{option} {name} does not fit the folders in {train} ({listed(levels[0])}). Give {what}."
+                f"{option} {name} does not fit the folders in {train} ({list_names(levels[0])}). Give {what}."
             )
     if len(levels) == 1:
         return "class", "the folder of each image"

@@ -11,12 +11,12 @@ from typing import Any
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data import Corpus
-from raysim.data.tokenizers.pretrained import named, size_of
+from raysim.data.tokenizers.pretrained import size_of, tokenizer_from
 from raysim.data.tokens import documents, tokenizing
 from raysim.data.tokens.token_folder import Record
 from raysim.files.tables.structure import structure_of
 from raysim.proposal import names
-from raysim.proposal.draft import Choice, Draft, Request, Training, at_random
+from raysim.proposal.draft import Choice, Draft, Request, TrainingDraft, at_random
 
 _LENGTH, _TEST_TOKENS, _WORKERS = 64, 4096, 4
 _STEPS, _BATCH, _ROUNDS = 10, 4, 20
@@ -28,7 +28,9 @@ def first_rows(path: Path) -> list[dict[str, Any]]:
     with contextlib.suppress(DataError):
         for source in documents.sources([str(path)])[0]:
             if source.kind != "text":
-                return [row for _, row in itertools.islice(documents.Reader().rows(source), _LOOKED_AT)]
+                return [
+                    row for _, row in itertools.islice(documents.DocumentReader().rows(source), _LOOKED_AT)
+                ]
     return []
 
 
@@ -76,7 +78,7 @@ def of_documents(
     draft = of_tokens(folder, Request(request.beside, number=request.number), None)
     where = f" in the column {record.column}" if rows else ""
     draft.chosen = [
-        ("format", f"{record.documents:,} documents{where}, tokenised into {request.shown(folder)}"),
+        ("format", f"{record.documents:,} documents{where}, tokenised into {request.path_text(folder)}"),
         *draft.chosen,
     ]
     return draft
@@ -93,7 +95,7 @@ def of_tokens(path: Path, request: Request, tokenizer: str | None) -> Draft:
     record = Record.of(path if path.is_dir() else path.parent)
     if record and tokenizer:
         raise ConfigError(f"{path} has its tokenizer, {record.tokenizer}. Leave out --tokenizer.")
-    vocabulary = size_of(named(tokenizer).loaded()) if tokenizer else None
+    vocabulary = size_of(tokenizer_from(tokenizer).loaded()) if tokenizer else None
     clients = request.number or _WORKERS
     # A small text must still give each worker a few windows.
     counts = record.tokens if record else {}
@@ -106,7 +108,7 @@ def of_tokens(path: Path, request: Request, tokenizer: str | None) -> Draft:
     note = loaded.notes["corpus"]
     data = [
         Choice("name", "Corpus"),
-        Choice("path", request.shown(path)),
+        Choice("path", request.path_text(path)),
         *([Choice("vocabulary", vocabulary, f"of {tokenizer}")] if vocabulary else []),
         Choice("length", length, "tokens in a window"),
         Choice("test_tokens", _TEST_TOKENS, "for each evaluation"),
@@ -128,7 +130,7 @@ def of_tokens(path: Path, request: Request, tokenizer: str | None) -> Draft:
             f"{note['test_tokens']:,} tokens of {', '.join(note['test_files']) or 'the end of the corpus'}",
         ),
     ]
-    return Draft(data, partition, model, _training(), "Predicts the next token of documents.", chosen)
+    return Draft(data, partition, model, _lm_training(), "Predicts the next token of documents.", chosen)
 
 
 def _require_no_labels(request: Request, texts: int) -> None:
@@ -139,7 +141,7 @@ def _require_no_labels(request: Request, texts: int) -> None:
         )
 
 
-def _training() -> Training:
+def _lm_training() -> TrainingDraft:
     local = [
         Choice("optimizer", {"name": "AdamW", "lr": 0.005, "beta2": 0.95}, "lower lr for a wider model"),
         Choice("steps", _STEPS, "steps of a client in each round"),
@@ -153,4 +155,4 @@ def _training() -> Training:
         Choice("rounds", _ROUNDS),
         Choice("evaluate_every", 5),
     ]
-    return Training(local, rest, [("rule=DiLoCo rounds=200", "change anything by its path")])
+    return TrainingDraft(local, rest, [("rule=DiLoCo rounds=200", "change anything by its path")])

@@ -11,12 +11,12 @@ import numpy as np
 from raysim.data.image_folder import is_image
 from raysim.data.leaf import Leaf
 from raysim.data.pixels.images import levels
-from raysim.files.tables.columns import Words
-from raysim.files.tables.formats import beginning
+from raysim.files.tables.columns import WordColumn
+from raysim.files.tables.formats import read_beginning
 from raysim.files.tables.sources import Progress
 from raysim.proposal import texts
-from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
-from raysim.proposal.survey import Column
+from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_training
+from raysim.proposal.survey import SurveyedColumn
 
 _RECURRENT = [Choice("name", "CharGRU"), Choice("hidden", 64), Choice("layers", 1)]
 _MODELS = {
@@ -33,7 +33,7 @@ def leaf_folder(path: Path) -> Path | None:
     """Return the folder with LEAF's train and test, which is this one or its folder data; None if there is none."""
     for folder in (path, path / "data"):
         for file in _files(folder)[:1]:
-            text = beginning(file, Progress())
+            text = read_beginning(file, Progress())
             if text.lstrip().startswith("{") and any(
                 f'"{key}"' in text for key in ("users", "user_data", "num_samples")
             ):
@@ -46,8 +46,8 @@ def leaf(folder: Path, request: Request) -> Draft:
     tweets, dataset = _tweets_and_name(_files(folder)[0])
     fields: dict[str, Any] = {}
     if tweets:
-        words = Words("text", np.arange(len(tweets)), tweets)
-        fields = texts.fields([Column("text", words)], request)
+        words = WordColumn("text", np.arange(len(tweets)), tweets)
+        fields = texts.fields([SurveyedColumn("text", words)], request)
     tokenizer = fields.get("tokenizer")
     loaded = Leaf(dataset, str(folder), tokenizer=tokenizer, length=fields.get("length")).load()
     labelled = loaded.y_train.ndim == 1
@@ -60,7 +60,7 @@ def leaf(folder: Path, request: Request) -> Draft:
     data = [
         Choice("name", "Leaf"),
         Choice("dataset", dataset, "says how the examples are read"),
-        Choice("folder", request.shown(folder)),
+        Choice("folder", request.path_text(folder)),
     ]
     chosen = [
         ("format", f"LEAF, with examples like those of {dataset}"),
@@ -70,11 +70,11 @@ def leaf(folder: Path, request: Request) -> Draft:
         ("test", f"the {len(loaded.x_test):,} examples in the folder test"),
     ]
     summary = f"Learns from {len(loaded.x_train):,} examples of shape {list(loaded.x_train.shape[1:])}."
-    training = averaging(0.05 if labelled else 1.0, clients)
+    training = fedavg_training(0.05 if labelled else 1.0, clients)
     if tokenizer:
         data.append(Choice("tokenizer", texts.as_yaml(tokenizer, request), "names the encoder too"))
         data.append(Choice("length", fields["length"], "tokens; longer texts lose their end"))
-        training = texts.training(clients)
+        training = texts.encoder_training(clients)
     return Draft(data, partition, _MODELS[dataset], training, summary, chosen)
 
 

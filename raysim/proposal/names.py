@@ -8,47 +8,47 @@ from typing import Literal
 Part = Literal["train", "test", "validation"]
 
 
-def _listed(text: str) -> tuple[str, ...]:
+def _split_words(text: str) -> tuple[str, ...]:
     return tuple(text.split())
 
 
-TARGETS = _listed("target label labels y outcome response")
+TARGETS = _split_words("target label labels y outcome response")
 """Names of a target, the likeliest first."""
-EVENTS = _listed(
+EVENTS = _split_words(
     "survived churn churned diagnosis attrition exited fraud stroke satisfaction species sentiment"
 )
 """What is usually predicted if a table has it."""
-RESULTS = _listed("price saleprice charges quality rating salary sales mpg")
+RESULTS = _split_words("price saleprice charges quality rating salary sales mpg")
 """What is often predicted, but as often an input."""
 AMOUNTS = (
     *RESULTS,
-    *_listed("age year years days hours minutes count cnt num number total amount quantity score stars"),
-    *_listed("cost income rooms children visits rings duration weight height size"),
+    *_split_words("age year years days hours minutes count cnt num number total amount quantity score stars"),
+    *_split_words("cost income rooms children visits rings duration weight height size"),
 )
-LABELS = _listed("label labels class type category digit diagnosis species status group cluster id code")
-CIRCUMSTANCES = _listed("year month day weekday hour lat latitude lon lng longitude sex gender")
+LABELS = _split_words("label labels class type category digit diagnosis species status group cluster id code")
+CIRCUMSTANCES = _split_words("year month day weekday hour lat latitude lon lng longitude sex gender")
 """What is seldom predicted, even in the last column."""
 OWNERS = (
-    *_listed(
+    *_split_words(
         "client clients site hospital clinic center centre institution silo node store shop branch school"
     ),
-    *_listed(
+    *_split_words(
         "bank device sensor station user customer patient subject participant owner writer speaker author"
     ),
-    *_listed("region country city state"),
+    *_split_words("region country city state"),
 )
 """Who may be a client, the likeliest first."""
-IDS = _listed("id uuid guid key")
-NUMBERINGS = _listed("no nr number index idx")
-CODES = _listed("zip zipcode postcode postalcode plz code")
-TIMES = _listed("date time timestamp datetime at")
-MAIN_TEXTS = _listed("text review sentence tweet message body content")
+IDS = _split_words("id uuid guid key")
+NUMBERINGS = _split_words("no nr number index idx")
+CODES = _split_words("zip zipcode postcode postalcode plz code")
+TIMES = _split_words("date time timestamp datetime at")
+MAIN_TEXTS = _split_words("text review sentence tweet message body content")
 """Texts that a table is about, unlike remarks beside its numbers."""
-TEXTS = (*MAIN_TEXTS, *_listed("comment comments description notes title"))
+TEXTS = (*MAIN_TEXTS, *_split_words("comment comments description notes title"))
 _PARTS: dict[Part, tuple[str, ...]] = {
-    "train": _listed("train training trainset"),
-    "test": _listed("test testing testset holdout"),
-    "validation": _listed("val valid validation dev eval"),
+    "train": _split_words("train training trainset"),
+    "test": _split_words("test testing testset holdout"),
+    "validation": _split_words("val valid validation dev eval"),
 }
 
 

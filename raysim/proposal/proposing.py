@@ -10,7 +10,7 @@ import numpy as np
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.data.image_folder import hidden, is_image
+from raysim.data.image_folder import is_hidden, is_image
 from raysim.data.tables.fields import TABLES
 from raysim.data.tokens.token_folder import RECORD
 from raysim.data.tokens.token_indices import is_prefix
@@ -22,8 +22,8 @@ from raysim.files.tables.rows import without_fields
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.proposal import language, roles, table_files
-from raysim.proposal.downloads import is_named_as_tokens, recognised
-from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging
+from raysim.proposal.downloads import is_named_as_tokens, standard_draft
+from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_training
 from raysim.proposal.images import images
 from raysim.proposal.leaf import leaf, leaf_folder
 from raysim.proposal.tables import NoTarget, table
@@ -94,7 +94,7 @@ def _unless_documents(path: Path, request: Request) -> Draft | None:
     """Return the proposal for the data's kind; None if there is nothing to predict in them but their text."""
     try:
         with without_fields():  # there is no file yet in which to set them
-            return _by_kind(path, request)
+            return _draft_by_format(path, request)
     except DataError as error:
         if request.target or request.owner or request.encoder or request.texts == ():
             raise
@@ -108,11 +108,11 @@ def _unless_documents(path: Path, request: Request) -> Draft | None:
         raise
 
 
-def _by_kind(path: Path, request: Request) -> Draft:
+def _draft_by_format(path: Path, request: Request) -> Draft:
     name = path.name.lower()
     if path.is_dir():
         return _folder(path, request)
-    if draft := recognised(path, request):
+    if draft := standard_draft(path, request):
         return draft
     if name.endswith(".npz"):
         return _arrays(path, request)
@@ -145,7 +145,7 @@ def _folder(path: Path, request: Request) -> Draft:
         return leaf(found, request)
     files = list[Path]()
     for place, folders, names in os.walk(path, followlinks=True):
-        folders[:] = sorted(name for name in folders if not hidden(name))
+        folders[:] = sorted(name for name in folders if not is_hidden(name))
         files += [Path(place) / name for name in sorted(names)]
     pictures = [file for file in files if is_image(file.name)]
     tables = [file for file in files if table_files.is_table(file)]
@@ -155,7 +155,7 @@ def _folder(path: Path, request: Request) -> Draft:
     is_note = lambda file: (
         file.suffix == ".json" or (file.suffix == ".txt" and not table_files.holds_table(file))
     )
-    if all(map(is_note, tables)) and (draft := recognised(path, request)):
+    if all(map(is_note, tables)) and (draft := standard_draft(path, request)):
         return draft
     if all(file.suffix.lower() == ".txt" for file in tables):
         tables = table_files.by_content(files) or tables
@@ -193,7 +193,7 @@ def _text(path: Path, request: Request) -> Draft:
     model = [Choice("name", "CharGRU"), Choice("hidden", 64), Choice("layers", 1)]
     data = [
         Choice("name", "Text"),
-        Choice("path", request.shown(path)),
+        Choice("path", request.path_text(path)),
         Choice("length", 80, "characters that predict the next one"),
     ]
     chosen = [
@@ -207,7 +207,12 @@ def _text(path: Path, request: Request) -> Draft:
         ),
     ]
     return Draft(
-        data, partition, model, averaging(1.0, clients), "Predicts the next character of a text.", chosen
+        data,
+        partition,
+        model,
+        fedavg_training(1.0, clients),
+        "Predicts the next character of a text.",
+        chosen,
     )
 
 
@@ -224,7 +229,7 @@ def _arrays(path: Path, request: Request) -> Draft:
         partition, who, clients = _by_group(loaded.groups, "value of groups")
     pictures = loaded.x_train.ndim == 4
     model = [Choice("name", "CNN")] if pictures else [Choice("name", "MLP"), Choice("hidden", [64])]
-    data = [Choice("name", "Npz"), Choice("path", request.shown(path))]
+    data = [Choice("name", "Npz"), Choice("path", request.path_text(path))]
     chosen = [
         ("target", "y_train"),
         ("task", f"classification, {loaded.outputs:,} classes" if classes else "regression"),
@@ -232,4 +237,4 @@ def _arrays(path: Path, request: Request) -> Draft:
         ("test", f"the {len(loaded.x_test):,} examples of x_test"),
     ]
     summary = f"Learns from {len(loaded.x_train):,} examples of shape {list(loaded.x_train.shape[1:])}."
-    return Draft(data, partition, model, averaging(0.1, clients), summary, chosen)
+    return Draft(data, partition, model, fedavg_training(0.1, clients), summary, chosen)

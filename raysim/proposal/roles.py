@@ -7,38 +7,40 @@ from collections.abc import Collection, Sequence
 import numpy as np
 
 from raysim.core.interfaces import DataError
-from raysim.data.tables.columns import Numbers, Words
+from raysim.data.tables.columns import Numbers, WordColumn
 from raysim.files.tables.first_row import is_numbered
 from raysim.proposal import names
-from raysim.proposal.survey import FEW, MOST_WORDS, Column
+from raysim.proposal.survey import FEW, MOST_WORDS, SurveyedColumn
 
 LAST = "the last column that suits"
 """The weakest reason for a target."""
 _SAMPLE = 2000  # rows in which leaks are looked for
 
 
-def is_split(column: Column) -> bool:
+def is_split(column: SurveyedColumn) -> bool:
     """Return whether a column divides the rows into training and test set, or into folds."""
-    if isinstance(column.values, Words) and len(column.values.words) <= 4:
+    if isinstance(column.values, WordColumn) and len(column.values.words) <= 4:
         parts = set(map(names.part_of, column.values.words))
         if "train" in parts and None not in parts:
             return True
     words = [word for word in names.words(column.name) if word not in ("is", "in", "set", "cv", "id")]
     if words in (["split"], ["fold"], ["kfold"]):
-        return len(column.rows_K) <= 20 and (column.whole or isinstance(column.values, Words))
+        return len(column.rows_K) <= 20 and (column.whole or isinstance(column.values, WordColumn))
     # "test" alone is as often the result of a medical test.
     flag = len(words) == 1 and names.part_of(words[0]) and names.has(column.name, ("is", "in", "set"))
     return bool(flag) and not names.has(column.name, ("valid",)) and len(column.rows_K) == 2
 
 
-def marks_test(column: Column) -> bool:
+def marks_test(column: SurveyedColumn) -> bool:
     """Return whether ``Table.test`` reads a column that ``is_split`` as it is meant."""
-    if isinstance(column.values, Words):
+    if isinstance(column.values, WordColumn):
         return {word.lower() for word in column.values.words} == {"train", "test"}
     return names.part_of(column.name) in ("test", "validation")
 
 
-def target(columns: Sequence[Column], unlabelled: Collection[str]) -> tuple[Column, str] | None:
+def target(
+    columns: Sequence[SurveyedColumn], unlabelled: Collection[str]
+) -> tuple[SurveyedColumn, str] | None:
     """Return the column that is likeliest to be predicted, and why; None if there is none.
 
     Args:
@@ -69,13 +71,13 @@ def target(columns: Sequence[Column], unlabelled: Collection[str]) -> tuple[Colu
     ranked = [
         *((c, "the test file lacks it") for c in [*by_name, *lacking[::-1]] if c in lacking),
         *((c, "by its name") for c in by_name),
-        *((c, "a guess, as no column has a name") for c in _unnamed(plain)),
+        *((c, "a guess, as no column has a name") for c in _headerless_target(plain)),
         *((c, LAST) for c in last),
     ]
     if not ranked:
         return None
     column, why = ranked[0]
-    unique = isinstance(column.values, Words) and column.flaw and np.median(column.rows_K) == 1
+    unique = isinstance(column.values, WordColumn) and column.flaw and np.median(column.rows_K) == 1
     if unique or len(column.rows_K) < 2:
         cause = column.error or f"It cannot be predicted: {column.flaw}."
         raise DataError(
@@ -84,7 +86,7 @@ def target(columns: Sequence[Column], unlabelled: Collection[str]) -> tuple[Colu
     return column, why
 
 
-def _unnamed(columns: Sequence[Column]) -> Sequence[Column]:
+def _headerless_target(columns: Sequence[SurveyedColumn]) -> Sequence[SurveyedColumn]:
     """Return the likeliest target of a table without a header: the last column, unless only a first one has classes."""
     if not columns or not all(is_numbered(c.name) for c in columns):
         return []
@@ -92,16 +94,16 @@ def _unnamed(columns: Sequence[Column]) -> Sequence[Column]:
     return labels if len(labels) == 1 and labels[0] in columns[:2] else columns[-1:]
 
 
-def _names_things(column: Column) -> bool:
+def _names_things(column: SurveyedColumn) -> bool:
     return names.ends(column.name, (*names.IDS, *names.CODES)) and not names.has(
         column.name, ("class", "label")
     )
 
 
-def has_classes(y: Column) -> bool:
+def has_classes(y: SurveyedColumn) -> bool:
     """Return whether a target holds class labels, rather than amounts."""
     different = len(y.rows_K)
-    if isinstance(y.values, Words) or different == 2:
+    if isinstance(y.values, WordColumn) or different == 2:
         return True
     if not y.whole or different > y.rows_K.sum() / 2:
         return False
@@ -114,12 +116,12 @@ def has_classes(y: Column) -> bool:
     return (different <= 10 and y.rows_K.min() > 1) or (different <= MOST_WORDS and bool(even))
 
 
-def owner(columns: Sequence[Column]) -> Column | None:
+def owner(columns: Sequence[SurveyedColumn]) -> SurveyedColumn | None:
     """Return the column that is likeliest to name clients; None if there is none."""
 
-    def suits(column: Column) -> bool:
+    def suits(column: SurveyedColumn) -> bool:
         values, rows_K = column.values, column.rows_K
-        if isinstance(values, Words):
+        if isinstance(values, WordColumn):
             named = not {word.lower() for word in values.words} & {"yes", "true"}
         else:
             named = values is not None and values.kind != "boolean" and column.whole
@@ -134,14 +136,14 @@ def owner(columns: Sequence[Column]) -> Column | None:
     return columns[min(ranked)[1]] if ranked else None
 
 
-def restates(column: Column, y: Column, *, classes: bool) -> bool:
+def restates(column: SurveyedColumn, y: SurveyedColumn, *, classes: bool) -> bool:
     """Return whether a column is the target in other words, such as "alive" for "survived" or "log_price"."""
     same = classes and len(column.rows_K) == len(y.rows_K)
     related = set(names.words(y.name)) <= set(names.words(column.name))
     return (same or related) and reveals(column, y, classes=classes)
 
 
-def reveals(column: Column, y: Column, *, classes: bool) -> bool:
+def reveals(column: SurveyedColumn, y: SurveyedColumn, *, classes: bool) -> bool:
     """Return whether the target follows from a column in every row of a sample."""
     row_m = sample(~y.missing_n if classes else ~(y.missing_n | column.missing_n))
     x_m, y_m = np.nan_to_num(column.value_n[row_m], nan=np.inf), y.value_n[row_m]
@@ -156,7 +158,7 @@ def reveals(column: Column, y: Column, *, classes: bool) -> bool:
     return isinstance(column.values, Numbers) and bool(ordered) and different >= len(np.unique(y_m))
 
 
-def summands(columns: Sequence[Column], y: Column) -> list[Column]:
+def summands(columns: Sequence[SurveyedColumn], y: SurveyedColumn) -> list[SurveyedColumn]:
     """Return the columns of which the target is a weighted sum, as a total is of its parts; [] if it is none."""
     numbers = [c for c in columns if isinstance(c.values, Numbers) and not c.missing_n.any()]
     row_m = sample(~y.missing_n)

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from raysim.core.interfaces import DataError
-from raysim.data.tables.columns import Numbers, Words, as_column, as_words
+from raysim.data.tables.columns import Numbers, WordColumn, as_column, as_words
 from raysim.data.tables.rows import Rows
 from raysim.files.tables.text_tables import MISSING
 from raysim.proposal import names
@@ -35,7 +35,7 @@ _NO_NUMBER = re.compile(r"[-–—.*]*|n\.?/?a\.?|n\.?d\.?|nan|null|none|missing
 
 
 @dataclass(frozen=True, eq=False)
-class Column:
+class SurveyedColumn:
     """A column of a table.
 
     Args:
@@ -47,7 +47,7 @@ class Column:
     """
 
     name: str
-    values: Numbers | Words | None
+    values: Numbers | WordColumn | None
     flaw: str = ""
     coded: bool = False
     error: str = ""
@@ -55,7 +55,7 @@ class Column:
     @cached_property
     def value_n(self) -> np.ndarray:
         """Numbers, or the codes of words; NaN for missing values."""
-        if isinstance(self.values, Words):
+        if isinstance(self.values, WordColumn):
             return np.where(self.values.missing_n, np.nan, self.values.code_n)
         return self.values.value_n if self.values else np.empty(0)
 
@@ -99,7 +99,7 @@ def missing_words(rows: Rows) -> list[str] | None:
     return sorted(found - meant) if found else None
 
 
-def survey(rows: Rows, name: str, *, first: bool) -> Column:
+def survey(rows: Rows, name: str, *, first: bool) -> SurveyedColumn:
     """Read a column and say whether it can be an input.
 
     Args:
@@ -110,31 +110,31 @@ def survey(rows: Rows, name: str, *, first: bool) -> Column:
     try:
         with warnings.catch_warnings(record=True) as cautions:
             warnings.simplefilter("always")
-            column = Column(name, as_column(rows, name))
+            column = SurveyedColumn(name, as_column(rows, name))
         for caution in (str(caution.message) for caution in cautions):
             if "is a date" in caution or ("is a number" in caution and len(column.rows_K) > _SOME):
                 return _unread(name, caution)
         flaw = _useless(column, first=first)
         if not flaw and column.whole and names.ends(name, (*names.IDS, *names.CODES)):
-            column = Column(name, as_words(rows, name), coded=True)
+            column = SurveyedColumn(name, as_words(rows, name), coded=True)
     except DataError as error:
-        return _refused(rows, name, str(error))
+        return _refused_column(rows, name, str(error))
     return replace(column, flaw=flaw or _too_many(column))
 
 
-def _unread(name: str, error: str) -> Column:
+def _unread(name: str, error: str) -> SurveyedColumn:
     """Return a column that cannot be read, with the cause that a message of ``Table`` gives."""
     place, _, reason = error.partition(f"column {name!r}")
     if "is a date" in reason:
-        return Column(name, None, _DATES)
+        return SurveyedColumn(name, None, _DATES)
     flaw = re.split(r"(?<!')\.\s|, but ", reason.lstrip(": ,") or error)[0]
     if not reason.startswith(":"):  # about no single value
-        return Column(name, None, flaw)
+        return SurveyedColumn(name, None, flaw)
     line = place.rstrip(", ").rpartition(", ")[2]
-    return Column(name, None, f"{flaw} ({line})", error=error if "number" in flaw else "")
+    return SurveyedColumn(name, None, f"{flaw} ({line})", error=error if "number" in flaw else "")
 
 
-def _refused(rows: Rows, name: str, error: str) -> Column:
+def _refused_column(rows: Rows, name: str, error: str) -> SurveyedColumn:
     """Return a column that ``Table`` refuses; as categories if a few values repeat, such as 0, 1, 2 and "3+"."""
     if "is a date" in error:
         return _unread(name, error)
@@ -142,7 +142,7 @@ def _refused(rows: Rows, name: str, error: str) -> Column:
         words = as_words(rows, name)
     except DataError:
         return _unread(name, error)
-    column = Column(name, words, coded=True)
+    column = SurveyedColumn(name, words, coded=True)
     numbers = sum(bool(_NUMBER.fullmatch(word)) for word in words.words)
     few = len(words.words) <= min(_SOME, len(rows) / FEW) and numbers < len(words.words)
     if few or 2 * numbers < len(words.words) or names.ends(name, (*names.IDS, *names.CODES)):
@@ -150,21 +150,21 @@ def _refused(rows: Rows, name: str, error: str) -> Column:
     return _unread(name, error)
 
 
-def _useless(column: Column, *, first: bool) -> str:
+def _useless(column: SurveyedColumn, *, first: bool) -> str:
     """Return why a model can learn nothing from a column, or ""."""
     name, values, different = column.name, column.values, len(column.rows_K)
     rows, present = len(column.value_n), int(column.rows_K.sum())
     if _INDEX.fullmatch(name):
         return "the index of a DataFrame"
-    ticks = isinstance(values, Words) and present < 0.9 * rows  # an empty cell says no
+    ticks = isinstance(values, WordColumn) and present < 0.9 * rows  # an empty cell says no
     if different == 1 and not ticks:
         return "a single value"
-    if isinstance(values, Words) and _is_text(name, values.words):
+    if isinstance(values, WordColumn) and _is_text(name, values.words):
         return TEXT
     if present < rows / 10:
         return "empty in more than 90 % of the rows"
     unique = present > FEW and different > 0.9 * present
-    if isinstance(values, Words):
+    if isinstance(values, WordColumn):
         return "its values name the rows" if unique else ""
     if not column.whole:
         return ""
@@ -188,7 +188,7 @@ def _is_text(name: str, words: Collection[str]) -> bool:
     return spaces >= 3 and len(words) > _SOME
 
 
-def _too_many(column: Column) -> str:
+def _too_many(column: SurveyedColumn) -> str:
     different = len(column.rows_K)
-    many = isinstance(column.values, Words) and different > MOST_WORDS
+    many = isinstance(column.values, WordColumn) and different > MOST_WORDS
     return f"{different:,} different names, too many for categories" if many else ""

@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from raysim.core.interfaces import DataError
 from raysim.data.tables.fields import PARQUET, TABLES
-from raysim.files.file_paths import matching
+from raysim.files.file_paths import matching_paths
 from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.proposal import names
-from raysim.proposal.draft import listed
+from raysim.proposal.draft import list_names
 
 _PARTS: dict[str, str] = {
     **dict.fromkeys(("data", "tra", "trn", "tr"), "train"),
@@ -140,11 +140,11 @@ def _pattern(folder: Path, files: Sequence[Path]) -> Path:
         base / "**" / f"*{ending}",
     ]
     for pattern in patterns:
-        if set(matching(pattern)) == set(files):
+        if set(matching_paths(pattern)) == set(files):
             return pattern
     raise DataError(
-        f"{folder} has other tables among {listed([file.name for file in files])}. Give one file, or move those that "
-        "belong together into a folder of their own."
+        f"{folder} has other tables among {list_names([file.name for file in files])}. Give one file, or move "
+        "those that belong together into a folder of their own."
     )
 
 

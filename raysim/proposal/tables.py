@@ -25,8 +25,8 @@ from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress, Source
 from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import roles, texts
-from raysim.proposal.draft import Choice, Draft, Request, at_random, averaging, listed
-from raysim.proposal.survey import FEW, TEXT, Column, missing_words, survey
+from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_training, list_names
+from raysim.proposal.survey import FEW, TEXT, SurveyedColumn, missing_words, survey
 from raysim.proposal.table_files import TableFiles
 
 _SEEDS = 10  # draws of test rows that are tried until every class is in the training rows
@@ -67,17 +67,17 @@ class _Plan:
         texts: the inputs if they are free text; then there are no features.
     """
 
-    y: Column
+    y: SurveyedColumn
     why: str
     classes: bool
-    owner: Column | None
-    split: Column | None
-    features: list[Column]
+    owner: SurveyedColumn | None
+    split: SurveyedColumn | None
+    features: list[SurveyedColumn]
     left_out: dict[str, str]
     fields: dict[str, Any] = field(default_factory=dict)
-    texts: Sequence[Column] = ()
+    texts: Sequence[SurveyedColumn] = ()
 
-    def leave_out(self, column: Column, cause: str) -> None:
+    def leave_out(self, column: SurveyedColumn, cause: str) -> None:
         """Leave an input out, unless it is the only one."""
         if len(self.features) > 1:
             self.features.remove(column)
@@ -94,41 +94,43 @@ def table(files: TableFiles, request: Request) -> Draft:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the finished experiment warns of what concerns its columns
         unused = dict.fromkeys(files.others, "not named like the training or test files")
-        sources = _opened(files.train, request)
+        sources = _open_table(files.train, request)
         header = _header(sources)
         unlabelled, found = set[str](), None
         for test in files.tests:
             try:
-                lacking = _lacking(_opened(test, request)[0], header)
+                lacking = _missing_columns(_open_table(test, request)[0], header)
                 if lacking and sources[0].numbered:
                     lacking = ["a column"]  # nothing says which
                 unlabelled |= set(lacking if len(lacking) < len(header) / 2 + 1 else ())
                 if found:
                     unused[test] = "another file has the test rows"
                 elif lacking:
-                    unused[test] = f"it lacks {listed(lacking)}; after the run, `raysim predict` can read it"
+                    unused[test] = (
+                        f"it lacks {list_names(lacking)}; after the run, `raysim predict` can read it"
+                    )
                 else:
                     plan = _plan(files.train, test, request, unlabelled)
-                    found = plan, *_loaded(plan, files.train, _as_test(str(test)))
+                    found = plan, *_load_table(plan, files.train, _as_test(str(test)))
             except DataError as error:
                 unused[test] = _first_sentence(error)
         if not found:
             plan = _plan(files.train, None, request, unlabelled)
             found = plan, *_split_or_share(plan, files.train)
-    return _draft(*found, unused, request, sources[0].recognised)
+    return _draft(*found, unused, request, sources[0].format_text)
 
 
 # ---- reading ---------------------------------------------------------------------------------------------------------
 
 
-def _opened(path: Path, request: Request, missing: Sequence[str] | None = None) -> list[Source]:
+def _open_table(path: Path, request: Request, missing: Sequence[str] | None = None) -> list[Source]:
     # A number would make a header of the first row that has it as a value.
     y = "" if request.target is None or is_number(request.target) else request.target
     form = CsvFormat(missing_words=None if missing is None else tuple(missing), y=y)
     return open_sources(str(path), form, Progress())
 
 
-def _folded(name: str) -> str:
+def _fold_name(name: str) -> str:
     return tidy(name).casefold()
 
 
@@ -136,9 +138,9 @@ def _as_test(path: str) -> str:
     return path if is_path(path) else f"./{path}"
 
 
-def _lacking(source: Source, names: Sequence[str]) -> list[str]:
-    has = set(map(_folded, source.names))
-    return [name for name in names if _folded(name) not in has and not source.implies(name)]
+def _missing_columns(source: Source, names: Sequence[str]) -> list[str]:
+    has = set(map(_fold_name, source.names))
+    return [name for name in names if _fold_name(name) not in has and not source.implies(name)]
 
 
 def _header(sources: Sequence[Source]) -> list[str]:
@@ -147,7 +149,7 @@ def _header(sources: Sequence[Source]) -> list[str]:
     if isinstance(first, TextTable) and not first.is_table:
         raise DataError(f"{first.name} has no columns: its lines do not have the same number of values.")
     for source in sources[1:]:
-        if _lacking(source, first.names) or _lacking(first, source.names):
+        if _missing_columns(source, first.names) or _missing_columns(first, source.names):
             raise DataError(
                 f"{first.name} and {source.name} have different columns. Give one of them, or join them into one table."
             )
@@ -156,9 +158,13 @@ def _header(sources: Sequence[Source]) -> list[str]:
     return [tidy(name) if distinct else name for name in first.names if name not in nested]
 
 
-def _surveyed(train: Path, test: Path | None, request: Request) -> tuple[list[Column], dict[str, Any]]:
+def _survey_columns(
+    train: Path, test: Path | None, request: Request
+) -> tuple[list[SurveyedColumn], dict[str, Any]]:
     """Return all columns, of training and test rows together, and the fields with which ``Table`` reads them so."""
-    opened = lambda missing: [s for path in (train, test) if path for s in _opened(path, request, missing)]
+    opened = lambda missing: [
+        s for path in (train, test) if path for s in _open_table(path, request, missing)
+    ]
     sources = opened(())
     first, header = sources[0], Counter(_header(sources))
     single = [name for name, number in header.items() if number == 1]
@@ -168,7 +174,7 @@ def _surveyed(train: Path, test: Path | None, request: Request) -> tuple[list[Co
     columns = [
         survey(rows, name, first=not i)
         if number == 1
-        else Column(name, None, "several columns have this name")
+        else SurveyedColumn(name, None, "several columns have this name")
         for i, (name, number) in enumerate(header.items())
     ]
     if isinstance(first, (TextTable, LibsvmFile)):
@@ -186,13 +192,13 @@ def _surveyed(train: Path, test: Path | None, request: Request) -> tuple[list[Co
 
 
 def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]) -> _Plan:
-    columns, fields = _surveyed(train, test, request)
+    columns, fields = _survey_columns(train, test, request)
     y, owner = (
-        _named(columns, *pair) for pair in (("--target", request.target), ("--clients", request.owner))
+        _find_column(columns, *pair) for pair in (("--target", request.target), ("--clients", request.owner))
     )
     if y and y is owner:
         raise ConfigError(f"--target and --clients both name {y.name!r}. Give two different columns.")
-    asked = [c for name in dict.fromkeys(request.texts or ()) if (c := _named(columns, "--text", name))]
+    asked = [c for name in dict.fromkeys(request.texts or ()) if (c := _find_column(columns, "--text", name))]
     if y in asked:
         raise ConfigError(f"--target and --text both name {request.target!r}. Give two different columns.")
     splits = [c for c in columns if c not in (y, owner, *asked) and roles.is_split(c)]
@@ -202,12 +208,12 @@ def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]
     if not (owner or request.number):
         owner = roles.owner(free)
     free = [c for c in free if c is not owner]
-    read = texts.guessed(free) if request.texts is None else asked
+    read = texts.guess_columns(free) if request.texts is None else asked
     features = [] if read else [c for c in free if not c.flaw]
     left_out = {c.name: _cause(c, text=bool(read)) for c in free if c not in (*features, *read)}
     if y is None or not (features or read):
         what = f"no column from which to predict {y.name!r}" if y else "no column to predict"
-        reasons = "".join(f" {text}." for text in _grouped(left_out))
+        reasons = "".join(f" {text}." for text in _group_by_cause(left_out))
         other = f" {owner.name}: names the clients; with --clients 10 it is an input." if owner else ""
         raise (DataError if y else NoTarget)(f"{train} has {what}.{reasons}{other}")
     split = None if test else next(filter(roles.marks_test, splits), None)
@@ -226,18 +232,20 @@ def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]
     return plan
 
 
-def _cause(column: Column, *, text: bool) -> str:
+def _cause(column: SurveyedColumn, *, text: bool) -> str:
     """Return why a column is no input, of a network that reads a text or of one that does not."""
     if column.flaw == TEXT:
         return f"free text; --text {'chooses the columns to read' if text else 'predicts from it instead'}"
     return column.flaw or "the encoder reads text alone; --text none predicts from such columns instead"
 
 
-def _named(columns: Sequence[Column], option: str, name: str | None) -> Column | None:
+def _find_column(columns: Sequence[SurveyedColumn], option: str, name: str | None) -> SurveyedColumn | None:
     """Return the column that an option names."""
     if name is None:
         return None
-    alike = [c for c in columns if c.name == name] or [c for c in columns if _folded(c.name) == _folded(name)]
+    alike = [c for c in columns if c.name == name] or [
+        c for c in columns if _fold_name(c.name) == _fold_name(name)
+    ]
     if not alike and name.removeprefix("-").isdecimal():
         number = int(name)
         if not 0 < abs(number) <= len(columns):
@@ -248,7 +256,7 @@ def _named(columns: Sequence[Column], option: str, name: str | None) -> Column |
     if not alike:
         header = [c.name for c in columns]
         hint = "".join(f"Did you mean {close!r}? " for close in difflib.get_close_matches(name, header, n=1))
-        raise ConfigError(f"{option} {name!r} is not a column. {hint}The table has {listed(header, 20)}.")
+        raise ConfigError(f"{option} {name!r} is not a column. {hint}The table has {list_names(header, 20)}.")
     column = alike[0]
     if len(column.rows_K) < 2:
         raise DataError(f"{option} {name!r} cannot be used: {column.error or f'{column.flaw}.'}")
@@ -277,23 +285,23 @@ def _split_or_share(plan: _Plan, train: Path) -> tuple[dict[str, Any], Dataset]:
     """Load the table with the test rows that a column marks, or else with a share."""
     if plan.split:
         try:
-            return _loaded(plan, train, plan.split.name)
+            return _load_table(plan, train, plan.split.name)
         except DataError as error:
             plan.left_out[plan.split.name] = f"it divides the rows, but {_first_sentence(error)}"
             plan.split = None
     rare = plan.classes and 0 < (plan.y.rows_K < FEW).sum() <= _SEEDS
     for seed in range(_SEEDS - 1 if rare else 0):
         try:
-            return _loaded(plan, train, None, seed)
+            return _load_table(plan, train, None, seed)
         except DataError:
             continue
     try:
-        return _loaded(plan, train, None)
+        return _load_table(plan, train, None)
     except DataError as error:
         raise DataError(f"With the target {plan.y.name!r} ({plan.why}; --target chooses): {error}") from None
 
 
-def _loaded(plan: _Plan, train: Path, test: str | None, seed: int = 0) -> tuple[dict[str, Any], Dataset]:
+def _load_table(plan: _Plan, train: Path, test: str | None, seed: int = 0) -> tuple[dict[str, Any], Dataset]:
     """Return the fields of ``Table`` and the data that they give."""
     y, owner, features = plan.y, plan.owner, plan.features
     lost = any(c.missing_n.any() for c in (y, owner) if c)
@@ -335,13 +343,13 @@ def _draft(
     else:
         clients = request.number or max(2, min(20, read // 50))
         partition, who = at_random(clients, classes=plan.classes)
-    shown: dict[str, Any] = {"path": request.shown(Path(fields["path"]))}
+    shown: dict[str, Any] = {"path": request.path_text(Path(fields["path"]))}
     if plan.texts:
         shown["tokenizer"] = texts.as_yaml(fields["tokenizer"], request)
     if plan.split:
         where = f"marked by the column {test}"
     elif isinstance(test, str):
-        shown["test"] = _as_test(request.shown(Path(test)))
+        shown["test"] = _as_test(request.path_text(Path(test)))
         where = f"in {shown['test']}"
     else:
         where = "drawn at random"
@@ -356,24 +364,24 @@ def _draft(
         ("task", _task(plan, notes)),
         ("clients", who),
         ("test", f"{tested:,} of {training + tested:,} rows, {where}"),
-        ("inputs", listed([c.name for c in plan.texts or plan.features], 20)),
+        ("inputs", list_names([c.name for c in plan.texts or plan.features], 20)),
         *(texts.report(shown["tokenizer"], notes, request) if plan.texts else []),
         *(
-            [("files", listed([request.shown(Path(f)) for f in notes["files"]], 3))]
+            [("files", list_names([request.path_text(Path(f)) for f in notes["files"]], 3))]
             if len(notes["files"]) > 1
             else []
         ),
         *(
-            [("missing", f"cells with {listed([*map(repr, fields['missing_words'])], 10)}")]
+            [("missing", f"cells with {list_names([*map(repr, fields['missing_words'])], 10)}")]
             if fields.get("missing_words")
             else []
         ),
         *([("sheet", fields["sheet"])] if "sheet" in fields else []),
-        *(("left out", text) for text in _grouped(plan.left_out)),
+        *(("left out", text) for text in _group_by_cause(plan.left_out)),
         *([("left out", f"{dropped:,} of {read:,} rows, for {' or '.join(causes)}")] if dropped else []),
         *(
             ("left out", text)
-            for text in _grouped({request.shown(file): why for file, why in unused.items()}, 5)
+            for text in _group_by_cause({request.path_text(file): why for file, why in unused.items()}, 5)
         ),
         *(("check", text) for text in _leaks(plan)),
     ]
@@ -381,18 +389,18 @@ def _draft(
     choices = [Choice("name", "Table"), *choices]
     if plan.texts:
         summary = f"Predicts {y.name} from text, with a pretrained encoder."
-        return Draft(choices, partition, texts.MODEL, texts.training(clients), summary, chosen)
+        return Draft(choices, partition, texts.MODEL, texts.encoder_training(clients), summary, chosen)
     model = [Choice("name", "MLP"), Choice("hidden", [64], "[] is a linear model")]
     # Squared error diverges at a step size that falls with the number of inputs, if these are alike.
     lr = 0.1 if plan.classes else float(f"{min(0.03, 0.5 / len(plan.features)):.1g}")
     summary = f"Predicts {y.name} from {len(plan.features)} column{'s' * (len(plan.features) > 1)}."
-    return Draft(choices, partition, model, averaging(lr, clients), summary, chosen)
+    return Draft(choices, partition, model, fedavg_training(lr, clients), summary, chosen)
 
 
 def _task(plan: _Plan, notes: Mapping[str, Any]) -> str:
     if plan.classes:
         classes = notes["y"]["classes"]
-        return f"classification, {len(classes):,} classes ({listed([*map(str, classes)], 5)})"
+        return f"classification, {len(classes):,} classes ({list_names([*map(str, classes)], 5)})"
     return f"regression, numbers from {np.nanmin(plan.y.value_n):,.7g} to {np.nanmax(plan.y.value_n):,.7g}"
 
 
@@ -400,16 +408,16 @@ def _leaks(plan: _Plan) -> list[str]:
     """Return a caution if inputs give the target away. They stay, since the task may really be so easy."""
     leaks = [c for c in plan.features if roles.reveals(c, plan.y, classes=plan.classes)]
     leaks = leaks or ([] if plan.classes else roles.summands(plan.features, plan.y))
-    text = f"{plan.y.name} follows exactly from {listed([c.name for c in leaks], 10)}"
+    text = f"{plan.y.name} follows exactly from {list_names([c.name for c in leaks], 10)}"
     return [f"{text}; keep only inputs that are known before it"] if leaks else []
 
 
-def _grouped(causes: Mapping[str, str], most: int | None = None) -> list[str]:
+def _group_by_cause(causes: Mapping[str, str], most: int | None = None) -> list[str]:
     """Return a text for each cause, with the names that have it."""
     named = defaultdict[str, list[str]](list)
     for name, cause in causes.items():
         named[cause].append(name or "a column without name")
-    return [f"{listed(group, most or len(group))}: {cause}" for cause, group in named.items()]
+    return [f"{list_names(group, most or len(group))}: {cause}" for cause, group in named.items()]
 
 
 def _first_sentence(error: DataError) -> str:

@@ -9,13 +9,13 @@ from typing import Any
 import numpy as np
 
 from raysim.core.interfaces import DataError
-from raysim.data.tables.columns import Words
+from raysim.data.tables.columns import WordColumn
 from raysim.data.tokenizers import Pretrained
-from raysim.data.tokenizers.pretrained import named
+from raysim.data.tokenizers.pretrained import tokenizer_from
 from raysim.files.folder_names import expanded
 from raysim.proposal import names, roles
-from raysim.proposal.draft import COHORT, Choice, Request, Training, cohort
-from raysim.proposal.survey import TEXT, Column
+from raysim.proposal.draft import COHORT, Choice, Request, TrainingDraft, cohort
+from raysim.proposal.survey import TEXT, SurveyedColumn
 
 ENGLISH = "sentence-transformers/all-MiniLM-L6-v2"
 MULTILINGUAL = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
@@ -32,7 +32,7 @@ _TESTED = 1000  # rows
 _FOREIGN = 0.01  # share of letters outside ASCII from which texts are hardly English
 
 
-def guessed(columns: Sequence[Column]) -> list[Column]:
+def guess_columns(columns: Sequence[SurveyedColumn]) -> list[SurveyedColumn]:
     """Return the columns of text to predict from, the shortest first; [] if the table is about its other columns."""
     texts = [c for c in columns if c.flaw == TEXT and c.missing_n.mean() < 0.9]
     called = [c for c in texts if names.ends(c.name, names.TEXTS)]
@@ -43,7 +43,7 @@ def guessed(columns: Sequence[Column]) -> list[Column]:
     return sorted(called or texts, key=lambda c: sum(map(len, _sample(c))))
 
 
-def fields(columns: Sequence[Column], request: Request) -> dict[str, Any]:
+def fields(columns: Sequence[SurveyedColumn], request: Request) -> dict[str, Any]:
     """Return the fields of ``Table`` for these columns of text.
 
     Raises:
@@ -53,7 +53,7 @@ def fields(columns: Sequence[Column], request: Request) -> dict[str, Any]:
     sample = ["\n".join(row) for row in zip(*map(_sample, columns), strict=True) if any(row)]
     letters = [letter.isascii() for text in sample for letter in text[:1000] if letter.isalpha()]
     source = request.encoder or (MULTILINGUAL if letters.count(False) > _FOREIGN * len(letters) else ENGLISH)
-    tokenizer = named(source)
+    tokenizer = tokenizer_from(source)
     try:
         most = min(_LONGEST, tokenizer.loaded().model_max_length)
     except DataError as error:
@@ -70,10 +70,10 @@ def fields(columns: Sequence[Column], request: Request) -> dict[str, Any]:
     }
 
 
-def _sample(column: Column) -> list[str]:
+def _sample(column: SurveyedColumn) -> list[str]:
     """Return a column's text in some rows, the same for all columns; "" for missing values."""
     row_m = roles.sample(np.ones(len(column.value_n), bool))
-    if isinstance(column.values, Words):
+    if isinstance(column.values, WordColumn):
         return [column.values.words[k] if k >= 0 else "" for k in column.values.code_n[row_m]]
     return ["" if np.isnan(value) else f"{value:g}" for value in column.value_n[row_m]]
 
@@ -81,7 +81,7 @@ def _sample(column: Column) -> list[str]:
 def as_yaml(tokenizer: Pretrained, request: Request) -> dict[str, str]:
     """Return a tokenizer as the experiment's file has it."""
     if tokenizer.folder:
-        return {"name": "Pretrained", "folder": request.shown(expanded(tokenizer.folder))}
+        return {"name": "Pretrained", "folder": request.path_text(expanded(tokenizer.folder))}
     return {"name": "Pretrained", "hub": str(tokenizer.hub)}
 
 
@@ -104,8 +104,8 @@ def test_share(rows: int) -> float | None:
     return float(f"{_TESTED / rows:.1g}") if rows > 10 * _TESTED else None
 
 
-def training(clients: int) -> Training:
-    """Return training on some 4,000 texts, which takes minutes on a CPU.
+def encoder_training(clients: int) -> TrainingDraft:
+    """Return settings that train on some 4,000 texts, which takes minutes on a CPU.
 
     People mostly write texts of a few classes. Over several local steps a new head learns just that, so clients take
     one step, and the server runs Adam.
@@ -127,4 +127,4 @@ def training(clients: int) -> Training:
         Choice("execution", {"block": 1}, "so that actors can share the clients of a round"),
     ]
     changes = [("rounds=200", "change anything by its path"), ("placement.actors=2", "use two cores")]
-    return Training(local, rest, changes)
+    return TrainingDraft(local, rest, changes)

@@ -14,7 +14,7 @@ from raysim.core.plugin import ConfigError
 from raysim.report.figures import plots
 from raysim.report.paired import equal
 from raysim.report.tables import Runs
-from raysim.report.targets import in_words, spent
+from raysim.report.targets import cost_to_target, in_words
 from raysim.report.units import label as label_of, scale, with_spread
 from raysim.report.written_table import WrittenTable
 
@@ -45,7 +45,7 @@ def times_to_target(runs: Runs, target: Mapping[str, float]) -> pd.DataFrame:
             )
         seeds: list[Any] = [table.to_dict("records") for table in tables]
         for column, rate in sorted(rates.items(), key=lambda pair: pair[1]):
-            each = np.array([spent(rows, target, column) for rows in seeds])
+            each = np.array([cost_to_target(rows, target, column) for rows in seeds])
             found.append((variant, rate, each.mean(), each.min(), each.max()))
     return pd.DataFrame(found, columns=["variant", BANDWIDTH, "seconds", "seconds_min", "seconds_max"])
 
@@ -90,7 +90,7 @@ def _time(tables: Sequence[pd.DataFrame], target: Mapping[str, float], column: s
     if column not in tables[0]:
         return math.inf, "–"
     seeds: list[Any] = [table.filter([*target, column]).to_dict("records") for table in tables]
-    each = np.array([spent(rows, target, column) for rows in seeds])
+    each = np.array([cost_to_target(rows, target, column) for rows in seeds])
     reached = int(np.isfinite(each).sum())
     if reached < len(each):
         return math.inf, f"{reached} of {len(each)} seeds" if reached else "never"

@@ -12,7 +12,7 @@ from raysim.report.written_table import WrittenTable
 def code(value: Any) -> str:
     """Return a plug-in or the value of a field as Python code, such as "SGD(lr=0.1)"."""
     if isinstance(value, Plugin):
-        fields = ", ".join(f"{name}={text}" for name, text in chosen(value).items())
+        fields = ", ".join(f"{name}={text}" for name, text in non_default_fields(value).items())
         return f"{type(value).__name__}({fields})"
     if isinstance(value, tuple) and any(isinstance(part, Plugin) or callable(part) for part in value):
         return f"({', '.join(map(code, value))}{',' * (len(value) == 1)})"
@@ -21,7 +21,7 @@ def code(value: Any) -> str:
     return briefly(value)
 
 
-def chosen(plugin: Plugin) -> dict[str, str]:
+def non_default_fields(plugin: Plugin) -> dict[str, str]:
     """Return the fields of a plug-in that differ from their defaults, as code."""
     fields = dataclasses.fields(plugin)  # type: ignore[arg-type]  # every plug-in is a dataclass
     return {
@@ -39,4 +39,4 @@ def _at_default(field: dataclasses.Field, value: Any) -> bool:
 
 def table(plugin: Plugin, title: str) -> WrittenTable:
     """Return the fields that differ from their defaults as a table, one row per field."""
-    return WrittenTable(title, ("field", "value"), tuple(chosen(plugin).items()), numbers=False)
+    return WrittenTable(title, ("field", "value"), tuple(non_default_fields(plugin).items()), numbers=False)

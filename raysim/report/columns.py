@@ -15,8 +15,8 @@ Mode = Literal["min", "max"]
 
 
 @dataclass(frozen=True)
-class Column:
-    """One column, or a family of them.
+class ColumnInfo:
+    """The description of a column in raysim's tables, or of a family of columns.
 
     Args:
         name: its name, perhaps with placeholders.
@@ -36,7 +36,7 @@ class Column:
 
 
 @dataclass(frozen=True)
-class Group:
+class ColumnGroup:
     """Columns of one table that belong together.
 
     Args:
@@ -49,33 +49,33 @@ class Group:
     table: str
     title: str
     about: str
-    columns: tuple[Column, ...]
+    columns: tuple[ColumnInfo, ...]
 
 
 RESULT_METRICS = "result.metrics"
 AT_RATE = "sim_seconds_at_RATE"
 _TOKENS = "if the targets are sequences of tokens"
 
-TOTALS = Group(
+TOTALS = ColumnGroup(
     RESULT_METRICS,
     "Totals of a run",
     "Totals count from the start of the run.",
     (
-        Column(
+        ColumnInfo(
             "round",
             "rounds done; 0 is the initial model.",
             unit="rounds",
             label="communication rounds",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "client_updates",
             "times that a client trained in a round, also if its work was discarded as late.",
             unit="updates",
             label="client updates",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "examples_seen",
             "training examples that all clients together have used. The batch of a local step counts once, however "
             "many gradients or models it serves. If a rule asks for the gradient or the loss on all of a client's "
@@ -84,7 +84,7 @@ TOTALS = Group(
             label="examples",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "tokens_seen",
             "``examples_seen`` times the length of an example's targets. Padding and positions with the label -100 "
             "count too.",
@@ -93,7 +93,7 @@ TOTALS = Group(
             label="tokens",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "bits_up",
             "bits that all clients together have sent, after compression. An uncompressed number takes 32. "
             "A message between two clients counts here and in ``bits_down``.",
@@ -101,7 +101,7 @@ TOTALS = Group(
             label="uplink",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "bits_down",
             "bits that all clients together have received, after compression. A model that goes to ten "
             "clients counts ten times.",
@@ -109,7 +109,7 @@ TOTALS = Group(
             label="downlink",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "top_bits_up",
             "bits that the servers of all groups have sent to the top so far. ``bits_up`` does not include them.",
             unit="bits",
@@ -117,7 +117,7 @@ TOTALS = Group(
             label="uplink to the top",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "top_bits_down",
             "bits that the servers of all groups have received from the top so far.",
             unit="bits",
@@ -125,14 +125,14 @@ TOTALS = Group(
             label="downlink from the top",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "seconds",
             "wall time spent in rounds, without start-up and evaluation. It differs from run to run.",
             unit="s",
             label="time in rounds",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "sim_seconds",
             "simulated time: how long the rounds would have taken on the clients' devices.",
             unit="s",
@@ -140,7 +140,7 @@ TOTALS = Group(
             label="simulated time",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             AT_RATE,
             "simulated time of the same run if every link had the bandwidth RATE.",
             unit="s",
@@ -150,20 +150,20 @@ TOTALS = Group(
     ),
 )
 
-OF_MODELS = Group(
+OF_MODELS = ColumnGroup(
     RESULT_METRICS,
     "The server's model",
     "The model is measured after the round, on the data set's whole test set. With ``evaluation.function``, the "
     "columns are the numbers that it returns.",
     (
-        Column(
+        ColumnInfo(
             "loss",
             "mean loss of the examples. It is not finite in the last row of a run that diverged. It is left out "
             "if raysim cannot tell which loss fits a training function.",
             label="test loss",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "accuracy",
             "share of correct predictions.",
             unit="fraction",
@@ -171,52 +171,52 @@ OF_MODELS = Group(
             label="test accuracy",
             better="max",
         ),
-        Column(
+        ColumnInfo(
             "balanced_accuracy",
             "mean over the classes of their recall.",
             unit="fraction",
             when="with the metric ``BalancedAccuracy``",
             better="max",
         ),
-        Column(
+        ColumnInfo(
             "topK_accuracy",
             "share of examples whose class is among the K largest scores.",
             unit="fraction",
             when="with the metric ``TopKAccuracy``",
             better="max",
         ),
-        Column(
+        ColumnInfo(
             "macro_f1",
             "mean over the classes of their F1 score.",
             when="with the metric ``MacroF1``",
             better="max",
         ),
-        Column("auroc", "area under the ROC curve.", when="with the metric ``AUROC``", better="max"),
-        Column(
+        ColumnInfo("auroc", "area under the ROC curve.", when="with the metric ``AUROC``", better="max"),
+        ColumnInfo(
             "average_precision",
             "area under the precision-recall curve.",
             when="with the metric ``AveragePrecision``",
             better="max",
         ),
-        Column(
+        ColumnInfo(
             "calibration_error",
             "mean distance between the model's confidence and its accuracy.",
             when="with the metric ``CalibrationError``",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "perplexity",
             "exp of the mean cross-entropy of all tokens.",
             when="with the metric ``Perplexity``",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "r2",
             "share of the targets' variance that the model explains.",
             when="with the metric ``R2``",
             better="max",
         ),
-        Column(
+        ColumnInfo(
             "mean_absolute_error",
             "mean distance between prediction and target, in the targets' unit.",
             when="with the metric ``MeanAbsoluteError``",
@@ -225,17 +225,17 @@ OF_MODELS = Group(
     ),
 )
 
-_KINDS = Group(
+_KINDS = ColumnGroup(
     RESULT_METRICS,
     "Kinds of client",
     "With the models ``Widths`` and ``ByClient``.",
     (
-        Column(
+        ColumnInfo(
             "kindG_METRIC",
             "that kind's part of the server's model, on the test set.",
             when="with kinds of client",
         ),
-        Column(
+        ColumnInfo(
             "kindG_client_METRIC",
             "``client_METRIC`` over the clients of that kind.",
             when="with ``evaluation.test``",
@@ -244,17 +244,17 @@ _KINDS = Group(
 )
 
 SUCCESS = "attack_success"
-_FURTHER = Group(
+_FURTHER = ColumnGroup(
     RESULT_METRICS,
     "Further test sets",
     "The server's model is measured on these whenever it is measured on the test set.",
     (
-        Column(
+        ColumnInfo(
             "SET_METRIC",
             "the METRIC on a further test set, with its unit and direction.",
             when="with ``evaluation.test_sets``",
         ),
-        Column(
+        ColumnInfo(
             SUCCESS,
             "share of the test examples of other classes that the model gives to the attacker's target once they have "
             "the trigger. Attacker and defender differ on which direction is better, so stops and sweeps need a "
@@ -266,54 +266,58 @@ _FURTHER = Group(
 )
 
 _SPREAD = "with ``evaluation.test`` or ``unseen``"
-_HELD_OUT = Group(
+_HELD_OUT = ColumnGroup(
     RESULT_METRICS,
     "Held-out examples",
     "A column has the unit of its METRIC. Clients are measured as often as ``evaluation.every`` "
     "says, and only those that ``evaluation.clients`` selects. For example, "
     "``client_accuracy_worst`` is the mean accuracy of the worst tenth of the clients.",
     (
-        Column(
+        ColumnInfo(
             "val_METRIC",
             "the server's model on the validation examples of all clients together.",
             when="with ``evaluation.validation``",
         ),
-        Column(
+        ColumnInfo(
             "MODEL_METRIC",
             "each client's MODEL on the client's own test examples, as the mean over clients weighted "
             "by their numbers of these examples.",
             when="with ``evaluation.test``",
         ),
-        Column(
+        ColumnInfo(
             "val_MODEL_METRIC",
             "as ``MODEL_METRIC``, on each client's validation examples. ``val_server_METRIC`` is "
             "left out if own or tuned models are measured.",
             when="with ``evaluation.test`` and ``validation``",
         ),
-        Column(
+        ColumnInfo(
             "unseen_METRIC",
             "the server's model on all examples of the clients that never train, as the mean over "
             "these clients weighted by their examples.",
             when="with ``evaluation.unseen``",
         ),
-        Column("CLIENTS_mean", "mean over the clients, each with the same weight.", when=_SPREAD),
-        Column("CLIENTS_std", "standard deviation over the clients.", when=_SPREAD),
-        Column("CLIENTS_median", "median over the clients.", when=_SPREAD),
-        Column("CLIENTS_worst", "mean over the worst tenth of the clients.", when=_SPREAD),
-        Column("CLIENTS_best", "mean over the best tenth of the clients.", when=_SPREAD),
-        Column("CLIENTS_min", "value of the worst client.", when=f"{_SPREAD}, if larger values are better"),
-        Column("CLIENTS_max", "value of the worst client.", when=f"{_SPREAD}, if smaller values are better"),
+        ColumnInfo("CLIENTS_mean", "mean over the clients, each with the same weight.", when=_SPREAD),
+        ColumnInfo("CLIENTS_std", "standard deviation over the clients.", when=_SPREAD),
+        ColumnInfo("CLIENTS_median", "median over the clients.", when=_SPREAD),
+        ColumnInfo("CLIENTS_worst", "mean over the worst tenth of the clients.", when=_SPREAD),
+        ColumnInfo("CLIENTS_best", "mean over the best tenth of the clients.", when=_SPREAD),
+        ColumnInfo(
+            "CLIENTS_min", "value of the worst client.", when=f"{_SPREAD}, if larger values are better"
+        ),
+        ColumnInfo(
+            "CLIENTS_max", "value of the worst client.", when=f"{_SPREAD}, if smaller values are better"
+        ),
     ),
 )
 
 _OF_THE_ROUND = "Unless it is a total so far, a value is that of the row's own round alone."
 _SEARCH = "with the optimiser ``Armijo``"
-_TRAINING = Group(
+_TRAINING = ColumnGroup(
     RESULT_METRICS,
     "Local training and rules",
     f"{_OF_THE_ROUND} A mean over the cohort weights each client by its number of examples.",
     (
-        Column(
+        ColumnInfo(
             "train_loss",
             "mean over the cohort of each client's mean loss on the batches of its local steps, without "
             "a rule's terms. With ``Local.train``, the loss that it returns; its other numbers also get a name that "
@@ -322,67 +326,67 @@ _TRAINING = Group(
             label="train loss",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "local_steps",
             "steps that a client took, or backward passes of its training function, as the mean over the cohort.",
             unit="steps",
             when="with a torch optimiser or ``Local.train``",
         ),
-        Column(
+        ColumnInfo(
             "local_examples",
             "examples in these batches, as the mean over the cohort.",
             unit="examples",
             when="with ``Local.train``",
         ),
-        Column(
+        ColumnInfo(
             "step",
             "step size that a client found for its last local step, as the mean over the cohort.",
             when=f"{_SEARCH} or ``PolyakStep``",
         ),
-        Column(
+        ColumnInfo(
             "evaluations",
             "losses that a client's line searches computed in the round, as the mean over the cohort.",
             when=_SEARCH,
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "server_lr", "the server's extrapolated step size η, at least 1.", when="with the rule ``FedExP``"
         ),
-        Column(
+        ColumnInfo(
             "update_norm",
             "length of a client's update as the server received it, as the mean over the cohort.",
             when="with the rule ``FedExP``",
         ),
-        Column(
+        ColumnInfo(
             "period", "current period of global averaging.", unit="rounds", when="with the rule ``GossipAGA``"
         ),
-        Column(
+        ColumnInfo(
             "leader",
             "number of the client whose model has the smallest loss.",
             when="with the rule ``Leader``",
         ),
-        Column(
+        ColumnInfo(
             "leader_loss",
             "that client's loss, as ``Leader.score`` defines it.",
             when="with the rule ``Leader``",
         ),
-        Column(
+        ColumnInfo(
             "vote_margin",
             "magnitude of the clients' mean vote, as the mean over coordinates: 1 if all clients agree.",
             when="with the rule ``MajorityVote``",
         ),
-        Column(
+        ColumnInfo(
             "clusters",
             "models of clusters that clients trained in the round.",
             when="with ``IFCA`` or ``CFL``",
         ),
-        Column("max_update_norm", "the norm of the longest update of a client.", when="with ``CFL``"),
-        Column(
+        ColumnInfo("max_update_norm", "the norm of the longest update of a client.", when="with ``CFL``"),
+        ColumnInfo(
             "mean_update_norm",
             "the norm of the mean update in the cluster that has the longest.",
             when="with ``CFL``",
         ),
-        Column(
+        ColumnInfo(
             "lost_clients",
             "clients whose training diverged. The run goes on, and means over the cohort leave them out.",
             unit="clients",
@@ -391,12 +395,12 @@ _TRAINING = Group(
     ),
 )
 
-_MESSAGES = Group(
+_MESSAGES = ColumnGroup(
     RESULT_METRICS,
     "Messages and privacy",
     _OF_THE_ROUND,
     (
-        Column(
+        ColumnInfo(
             "message_bits",
             "length of one client's messages in this round, after compression, as the mean over the cohort. With ten "
             "clients in a round, ``bits_up`` grows by about ten times as much.",
@@ -404,35 +408,35 @@ _MESSAGES = Group(
             when="if an ``uplink`` or the rule's own compressor changes the messages",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "clipped",
             "share of the cohort, weighted by examples, whose row was longer than the limit.",
             unit="fraction",
             when="with ``Clip``, ``AdaptiveClip`` or ``GaussianMechanism``",
         ),
-        Column(
+        ColumnInfo(
             "clip_norm", "the limit S on the length of a row in this round.", when="with ``AdaptiveClip``"
         ),
-        Column(
+        ColumnInfo(
             "example_epsilon",
             "privacy loss ε of single examples so far, at the δ of ``DPSGD``, for the client that lost most; "
             "NaN once the guarantee does not hold.",
             when="with ``Local.privacy``, if it adds noise",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "example_noise_multiplier",
             "the noise multiplier σ of ``DPSGD``, as given or as found for its budget.",
             when="with ``Local.privacy``, if it adds noise",
         ),
-        Column(
+        ColumnInfo(
             "epsilon",
             "privacy loss ε spent so far at the mechanism's δ, for the client that lost most; "
             "NaN once the guarantee does not hold.",
             when="with ``GaussianMechanism``, if the package dp-accounting is installed",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "noise_multiplier",
             "the noise z that keeps the planned rounds within the budget, in units of S.",
             when="with ``GaussianMechanism(epsilon=...)``",
@@ -441,12 +445,12 @@ _MESSAGES = Group(
 )
 
 _MAY_FAIL = "``Devices.availability`` or ``dropout``"
-_TIME = Group(
+_TIME = ColumnGroup(
     RESULT_METRICS,
     "Simulated time",
     _OF_THE_ROUND,
     (
-        Column(
+        ColumnInfo(
             "computing",
             "share of the simulated time so far that clients spent computing, from 0 to 1.",
             unit="fraction",
@@ -454,57 +458,57 @@ _TIME = Group(
             label="share of time computing",
             better="max",
         ),
-        Column(
+        ColumnInfo(
             "idle",
             "share of the round's time in which its counted clients neither computed nor sent or received.",
             unit="fraction",
             when="with ``devices`` and a synchronous rule",
         ),
-        Column(
+        ColumnInfo(
             "clock_spread",
             "time between the first and the last client to finish the round.",
             unit="s",
             when="with ``devices`` and a synchronous rule that requires all clients in every round, such as ``Gossip``",
         ),
-        Column(
+        ColumnInfo(
             "late",
             "clients that were selected, but failed or had not answered when the round ended.",
             unit="clients",
             when=f"with a synchronous rule and ``waiting``, {_MAY_FAIL}",
         ),
-        Column(
+        ColumnInfo(
             "ring_size",
             "workers that took all steps of the round, and whose updates count.",
             unit="clients",
             when="with ``devices.collectives`` and devices that fail or leave",
         ),
-        Column(
+        ColumnInfo(
             "joined",
             "workers that fetched the state of a peer when the round began.",
             unit="clients",
             when="with ``devices.collectives`` and devices that fail or leave",
         ),
-        Column(
+        ColumnInfo(
             "skipped_bits",
             "the part of ``bits_up`` so far that was sent in vain, in rounds that were skipped because too few "
             "clients answered.",
             unit="bits",
             when="after a skipped round in which some client answered",
         ),
-        Column(
+        ColumnInfo(
             "staleness",
             "updates of the server's model between a client's start and its arrival, as the plain mean "
             "over the round's arrivals.",
             unit="rounds",
             when="with an asynchronous rule",
         ),
-        Column(
+        ColumnInfo(
             "staleness_max",
             "the largest staleness among these arrivals.",
             unit="rounds",
             when="with an asynchronous rule",
         ),
-        Column(
+        ColumnInfo(
             "lost",
             "tasks that failed while the server waited for the round's arrivals.",
             unit="tasks",
@@ -517,91 +521,91 @@ _CONSENSUS, _DEVIATION, _VARIANCE, _NOISE = (
     f"with the probe ``{name}``"
     for name in ("Consensus", "GradientDeviation", "GradientVariance", "NoiseScale")
 )
-_PROBES = Group(
+_PROBES = ColumnGroup(
     RESULT_METRICS,
     "Probes",
     "Means are over the round's cohort, each client with the same weight. A quotient is left out where its "
     "divisor is 0.",
     (
-        Column(
+        ColumnInfo(
             "consensus",
             "mean squared distance of the clients' own models from their mean, after the round.",
             when=_CONSENSUS,
             label="consensus distance",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "consensus_relative",
             "``consensus`` divided by the squared length of the mean model.",
             when=_CONSENSUS,
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "drift",
             "mean squared distance of the clients' models from their mean, right before averaging.",
             when=f"{_DEVIATION} or ``Drift``",
             label="model drift",
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "deviation",
             "mean distance between a client's full gradient at its own trained model and at the mean model.",
             when=_DEVIATION,
             label="gradient deviation",
             better="min",
         ),
-        Column("deviation_squared", "mean square of that distance.", when=_DEVIATION, better="min"),
-        Column(
+        ColumnInfo("deviation_squared", "mean square of that distance.", when=_DEVIATION, better="min"),
+        ColumnInfo(
             "deviation_relative",
             "``deviation`` divided by the mean length of the clients' gradients at the mean model.",
             when=_DEVIATION,
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "deviation_loss",
             "mean of the clients' training losses at the mean model.",
             when=_DEVIATION,
             label="train loss at the mean model",
         ),
-        Column(
+        ColumnInfo(
             "lipschitz",
             "mean of a client's gradient deviation divided by its model's distance from the mean model.",
             when=_DEVIATION,
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "gradient_variance",
             "mean squared distance of the clients' full gradients from their mean, at the "
             "server's model before the round.",
             when=_VARIANCE,
             better="min",
         ),
-        Column(
+        ColumnInfo(
             "gradient_variance_relative",
             "``gradient_variance`` divided by the squared length of the mean gradient.",
             when=_VARIANCE,
             better="min",
         ),
-        Column("gradient_cosine", "mean cosine between the gradients of two clients.", when=_VARIANCE),
-        Column(
+        ColumnInfo("gradient_cosine", "mean cosine between the gradients of two clients.", when=_VARIANCE),
+        ColumnInfo(
             "gradient_noise",
             "variance of one example's gradient within its client, summed over the parameters, at the server's model "
             "after the round. Clients are weighted by their examples.",
             when=_NOISE,
         ),
-        Column(
+        ColumnInfo(
             "gradient_square",
             "unbiased estimate of the squared length of the cohort's gradient there. It may be negative.",
             when=_NOISE,
         ),
-        Column(
+        ColumnInfo(
             "noise_scale",
             "``gradient_noise`` divided by ``gradient_square``, where that is positive.",
             unit="examples",
             when=_NOISE,
             label="gradient noise scale, examples",
         ),
-        Column(
+        ColumnInfo(
             "noise_scale_tokens",
             "``noise_scale`` times the length of an example's targets.",
             unit="tokens",
@@ -611,38 +615,38 @@ _PROBES = Group(
     ),
 )
 
-_CLIENTS = Group(
+_CLIENTS = ColumnGroup(
     "result.clients",
     "Results by client",
     "A row for each client and each round in which clients were measured. The table is empty without "
     "``evaluation.test`` or ``unseen``.",
     (
-        Column("round", "the round after which the client was measured."),
-        Column("client", "the client's number, from 0. Clients that never train come last."),
-        Column("unseen", "whether the client is one of those that never train."),
-        Column(
+        ColumnInfo("round", "the round after which the client was measured."),
+        ColumnInfo("client", "the client's number, from 0. Clients that never train come last."),
+        ColumnInfo("unseen", "whether the client is one of those that never train."),
+        ColumnInfo(
             "name",
             "the client's name in the data, such as a speaker's.",
             when="if the data name their clients",
         ),
-        Column(
+        ColumnInfo(
             "examples",
             "the client's training examples; all its examples if it never trains.",
             unit="examples",
         ),
-        Column("kind", "the number of its network.", when="with the models ``Widths`` and ``ByClient``"),
-        Column(
+        ColumnInfo("kind", "the number of its network.", when="with the models ``Widths`` and ``ByClient``"),
+        ColumnInfo(
             "label_skew",
             "total variation distance between the client's labels and all training labels: 0 if they "
             "have the same distribution, at most 1.",
             when="if each example has one class",
         ),
-        Column(
+        ColumnInfo(
             "MODEL_METRIC",
             "the MODEL (not ``client``) on the client's test examples. A client that never trains has "
             "``server_METRIC`` only, on all its examples.",
         ),
-        Column(
+        ColumnInfo(
             "val_MODEL_METRIC",
             "the same on its validation examples.",
             when="with ``evaluation.test`` and ``validation``",
@@ -651,50 +655,52 @@ _CLIENTS = Group(
 )
 
 _UPDATES = "unless clients keep their own models, as in gossip"
-_COHORT = Group(
+_COHORT = ColumnGroup(
     "result.cohort()",
     "The clients of a round",
     "A row for each client that was selected in a round, from a run with ``record: clients``. Clients "
     "that were not counted have no losses, ``update_norm`` or ``cosine``.",
     (
-        Column("round", "the round. Round 1 is the first: it leads to the model and the metrics of round 1."),
-        Column("client", "the client's number, from 0."),
-        Column("examples", "its training examples.", unit="examples"),
-        Column("hostile", "whether an attack in the ``uplink`` has selected it."),
-        Column("train_loss", "its mean loss on the batches of its local steps."),
-        Column(
+        ColumnInfo(
+            "round", "the round. Round 1 is the first: it leads to the model and the metrics of round 1."
+        ),
+        ColumnInfo("client", "the client's number, from 0."),
+        ColumnInfo("examples", "its training examples.", unit="examples"),
+        ColumnInfo("hostile", "whether an attack in the ``uplink`` has selected it."),
+        ColumnInfo("train_loss", "its mean loss on the batches of its local steps."),
+        ColumnInfo(
             "update_norm",
             "length of its update as the server received it, after attacks, clipping and compression.",
             when=_UPDATES,
         ),
-        Column(
+        ColumnInfo(
             "cosine",
             "cosine between that update and the round's change of the model that clients are sent. A rule "
             "such as ``FedExP`` evaluates another model. NaN if either is zero, or if the round's updates take more "
             "than 4.3 GB together.",
             when=_UPDATES,
         ),
-        Column(
+        ColumnInfo(
             "loss_before",
             "loss of the server's model before the round on the client's training examples, in "
             "evaluation mode and with the layers that the client keeps.",
         ),
-        Column("loss_after", "the same for the server's model after the round."),
-        Column("bits_up", "bits that it sent in this round.", unit="bits"),
-        Column(
+        ColumnInfo("loss_after", "the same for the server's model after the round."),
+        ColumnInfo("bits_up", "bits that it sent in this round.", unit="bits"),
+        ColumnInfo(
             "sim_seconds",
             "simulated time until it was done or lost, from the start of the round or, with an "
             "asynchronous rule, of its task.",
             unit="s",
             when="with ``devices`` or an asynchronous rule",
         ),
-        Column(
+        ColumnInfo(
             "late",
             "whether it failed or had not answered when the round ended. A client that answered in time is not "
             "late, even if the round was skipped.",
             when="with ``devices`` and a synchronous rule",
         ),
-        Column(
+        ColumnInfo(
             "staleness",
             "updates of the server's model between its start and its arrival.",
             unit="rounds",
@@ -703,82 +709,82 @@ _COHORT = Group(
     ),
 )
 
-_STUDY = Group(
+_STUDY = ColumnGroup(
     "study.table()",
     "Studies",
     "A row for each variant, with its label as the index. ``result.table()`` has the same form, for one run.",
     (
-        Column("runs", "runs of the variant, one for each seed.", unit="runs"),
-        Column(
+        ColumnInfo("runs", "runs of the variant, one for each seed.", unit="runs"),
+        ColumnInfo(
             "diverged",
             "those that diverged. If there is one, all means but those of totals are NaN.",
             unit="runs",
         ),
-        Column(
+        ColumnInfo(
             "COLUMN",
             "mean over the seeds of its final value: ``loss``, ``accuracy``, also with ``client_`` where clients use "
             "their own models, the study's ``columns``, ``tokens_seen``, ``bits_up``, ``sim_seconds``, ``seconds`` "
             "and, with stop rules or a ``target``, ``round``. With a ``target``, ``client_updates`` replaces "
             "``seconds``; all totals then count until a run first reaches it, and are NaN if a seed never does.",
         ),
-        Column(
+        ColumnInfo(
             "COLUMN_sd",
             "sample standard deviation over the seeds; NaN for one seed.",
             when="except for ``seconds``",
         ),
-        Column("reached", "runs that reached the target.", unit="runs", when="with a ``target``"),
+        ColumnInfo("reached", "runs that reached the target.", unit="runs", when="with a ``target``"),
     ),
 )
 
-_TRIAL = Column("trial", "number of the configuration: one value for each field that the sweep varies.")
-_FIELD = Column("FIELD", "its value in this configuration.")
-_SEED = Column("seed", "seed of the run.")
-_WALL = Column(
+_TRIAL = ColumnInfo("trial", "number of the configuration: one value for each field that the sweep varies.")
+_FIELD = ColumnInfo("FIELD", "its value in this configuration.")
+_SEED = ColumnInfo("seed", "seed of the run.")
+_WALL = ColumnInfo(
     "wall_seconds",
     "wall time of the row's runs. Runs that trained together share their time.",
     unit="s",
     better="min",
 )
-_SWEEP = Group(
+_SWEEP = ColumnGroup(
     "sweep.table()",
     "Sweeps by configuration",
     "A row for each configuration, the best first.",
     (
         _TRIAL,
         _FIELD,
-        Column(
+        ColumnInfo(
             "COLUMN",
             "the sweep's ``metric``, taken as its ``at`` says, as the mean over the seeds. NaN if a seed "
             "diverged, failed or has no such value. If it measures the clients' models, the same metric of the "
             "server's model follows.",
         ),
-        Column("COLUMN_sd", "sample standard deviation over the seeds; NaN for one seed."),
-        Column("runs", "runs that have ended, one for each seed.", unit="runs"),
-        Column("stopped", "those that the scheduler stopped early.", unit="runs"),
-        Column("diverged", "those that diverged.", unit="runs"),
-        Column("failed", "those that raised an error.", unit="runs"),
-        Column(
+        ColumnInfo("COLUMN_sd", "sample standard deviation over the seeds; NaN for one seed."),
+        ColumnInfo("runs", "runs that have ended, one for each seed.", unit="runs"),
+        ColumnInfo("stopped", "those that the scheduler stopped early.", unit="runs"),
+        ColumnInfo("diverged", "those that diverged.", unit="runs"),
+        ColumnInfo("failed", "those that raised an error.", unit="runs"),
+        ColumnInfo(
             "missed",
             "those that never reached the target. The mean is that of the others.",
             unit="runs",
             when="if ``at`` is a target",
         ),
-        Column(
+        ColumnInfo(
             "value_round",
             "the round in which the first seed's value was measured. The best experiment ends there.",
             unit="rounds",
             when="if ``at`` is best or a budget",
         ),
-        Column("rounds_done", "rounds of the configuration's shortest run.", unit="rounds"),
+        ColumnInfo("rounds_done", "rounds of the configuration's shortest run.", unit="rounds"),
         _WALL,
-        Column("tied", "whether the configuration shares the best mean with another."),
-        Column(
+        ColumnInfo("tied", "whether the configuration shares the best mean with another."),
+        ColumnInfo(
             "edge",
             "in the first row, the fields whose best value is the smallest or the largest that was tried.",
         ),
     ),
 )
-_TRIALS = Group(
+_TRIALS = ColumnGroup(
     "sweep.trials()",
     "Sweeps by run",
     "A row for each run: a configuration with one seed.",
@@ -786,55 +792,57 @@ _TRIALS = Group(
         _TRIAL,
         _SEED,
         _FIELD,
-        Column("status", '"finished", "diverged", "stopped" by the scheduler, or "failed".'),
-        Column("rounds_done", "rounds that the run completed.", unit="rounds"),
-        Column(
+        ColumnInfo("status", '"finished", "diverged", "stopped" by the scheduler, or "failed".'),
+        ColumnInfo("rounds_done", "rounds that the run completed.", unit="rounds"),
+        ColumnInfo(
             "reason", "the stop rule that ended the run, in words.", when="if the experiment has stop rules"
         ),
-        Column("value", "the sweep's ``metric``, taken as its ``at`` says."),
-        Column(
+        ColumnInfo("value", "the sweep's ``metric``, taken as its ``at`` says."),
+        ColumnInfo(
             "value_round",
             "the round in which it was measured.",
             unit="rounds",
             when="if ``at`` is best or a budget",
         ),
-        Column("COLUMN", "its value at the run's last evaluation."),
+        ColumnInfo("COLUMN", "its value at the run's last evaluation."),
         _WALL,
-        Column("error", "the traceback of a run that failed."),
+        ColumnInfo("error", "the traceback of a run that failed."),
     ),
 )
-_CURVES = Group(
+_CURVES = ColumnGroup(
     "sweep.curves()",
     "Curves of a sweep",
     "The metrics of all runs, one below the other.",
     (
         _TRIAL,
         _SEED,
-        Column("COLUMN", "as in the run's metrics."),
+        ColumnInfo("COLUMN", "as in the run's metrics."),
     ),
 )
 
-_REGIMES = Group(
+_REGIMES = ColumnGroup(
     "regimes.table()",
     "Regimes",
     "A row for each variant and each value of the axis, with what the best step size needed to reach the "
     "target, as the mean over the seeds. Numbers are NaN if no step size reached it with every seed.",
     (
-        Column("variant", "label of the variant."),
-        Column("AXIS", "the value of the axis."),
-        Column(
+        ColumnInfo("variant", "label of the variant."),
+        ColumnInfo("AXIS", "the value of the axis."),
+        ColumnInfo(
             "lr", "the best step size: the server's if clients only send it a gradient, else the local one."
         ),
-        Column("iterations", "local steps of one client.", unit="steps"),
-        Column("iterations_sd", "their sample standard deviation over the seeds.", unit="steps"),
-        Column("rounds", "communication rounds.", unit="rounds"),
-        Column("rounds_sd", "their sample standard deviation over the seeds.", unit="rounds"),
-        Column("examples", "examples that all clients together processed.", unit="examples"),
-        Column("tokens", "tokens in these examples.", unit="tokens", when=_TOKENS),
-        Column("batch_tokens", "tokens in one step of all clients of a round.", unit="tokens", when=_TOKENS),
-        Column("bits_up", "bits that all clients together sent.", unit="bits"),
-        Column("sim_seconds", "simulated time.", unit="s", when="with ``devices``"),
-        Column(
+        ColumnInfo("iterations", "local steps of one client.", unit="steps"),
+        ColumnInfo("iterations_sd", "their sample standard deviation over the seeds.", unit="steps"),
+        ColumnInfo("rounds", "communication rounds.", unit="rounds"),
+        ColumnInfo("rounds_sd", "their sample standard deviation over the seeds.", unit="rounds"),
+        ColumnInfo("examples", "examples that all clients together processed.", unit="examples"),
+        ColumnInfo("tokens", "tokens in these examples.", unit="tokens", when=_TOKENS),
+        ColumnInfo(
+            "batch_tokens", "tokens in one step of all clients of a round.", unit="tokens", when=_TOKENS
+        ),
+        ColumnInfo("bits_up", "bits that all clients together sent.", unit="bits"),
+        ColumnInfo("sim_seconds", "simulated time.", unit="s", when="with ``devices``"),
+        ColumnInfo(
             "sim_seconds_sd",
             "its sample standard deviation over the seeds.",
             unit="s",
@@ -897,13 +905,13 @@ def _pattern(name: str, sets: tuple[str, ...] = ()) -> str:
     return re.sub("[A-Z]+", lambda word: f"(?:{'|'.join(either(word[0]))})", name)
 
 
-def known(name: str) -> Column | None:
+def known_column(name: str) -> ColumnInfo | None:
     """Return the entry of ``KNOWN`` for a column; None if there is none."""
     name = SUCCESS if re.fullmatch(rf"{SUCCESS}_\d+", name) else name
     return KNOWN.get(AT_RATE if re.fullmatch(_pattern(AT_RATE), name) else name)
 
 
-def explaining(name: str, sets: tuple[str, ...] = ()) -> list[tuple[Group, Column]]:
+def descriptions_of(name: str, sets: tuple[str, ...] = ()) -> list[tuple[ColumnGroup, ColumnInfo]]:
     """Return the descriptions of a column, one for each table that may have it; [] if raysim has no such column.
 
     Args:

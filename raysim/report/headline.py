@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from raysim.core.common.metric_names import BUILT_IN, USUAL, metric_of
 from raysim.core.traits import trait
 from raysim.experiment import Experiment
-from raysim.report.columns import known
+from raysim.report.columns import known_column
 from raysim.rule import Rule, predicts
 
 if TYPE_CHECKING:
@@ -69,25 +69,25 @@ def _has_loaders(experiment: Experiment, field: str) -> bool:
     return experiment.evaluation.function is not None and getattr(data, field, None) is not None
 
 
-def meant(column: str, experiments: Collection[Experiment]) -> str:
-    """Return the clients' column in place of one that ``misleads``, if all runs measure clients."""
-    if not misleads(column, experiments) or not all(map(tests_clients, experiments)):
+def intended_column(column: str, experiments: Collection[Experiment]) -> str:
+    """Replace a global model's metric by the clients' if a run is personalised and all runs test their clients."""
+    if not is_misleading(column, experiments) or not all(map(tests_clients, experiments)):
         return column
     metric = column.removeprefix("val_")
     return f"{column.removesuffix(metric)}client_{metric}"
 
 
-def misleads(column: str, experiments: Collection[Experiment]) -> bool:
-    """Return whether a column measures the server's model, although a run is personal."""
+def is_misleading(column: str, experiments: Collection[Experiment]) -> bool:
+    """Return whether a column measures the global model, although one of the runs is personalised."""
     metric = column.removeprefix("val_")
     return any(is_personal(each) and metric in each.evaluation.measured for each in experiments)
 
 
 def caution(field: str, column: str, experiments: Collection[Experiment]) -> str:
-    """Return a warning if a field of the user's judges by a column that ``misleads``, else ""."""
-    if not misleads(column, experiments):
+    """Return a warning if a field of the user's judges by a column that ``is_misleading``, else ""."""
+    if not is_misleading(column, experiments):
         return ""
-    other = meant(column, experiments)
+    other = intended_column(column, experiments)
     if other == column:
         return f"{field} reads {column}. {UNMEASURED}"
     return f"{field} reads {column}, which is that of the server's model. That of the clients' own models is {other}."
@@ -120,13 +120,13 @@ def ranks_clients(sweep_yaml: str) -> bool:
 
 def headlines(tables: Collection[DataFrame]) -> list[str]:
     """Return the headline of these runs, followed by the accuracy of the same models, as far as they are measured."""
-    of_server = _measured(OF_SERVER, tables) or _measured([*USUAL, *BUILT_IN], tables)[:2]
+    of_server = _with_values(OF_SERVER, tables) or _with_values([*USUAL, *BUILT_IN], tables)[:2]
     if any(table.attrs.get("personal") for table in tables):
         of_clients = dict.fromkeys([*OF_CLIENTS, *(f"client_{name}" for name in of_server)])
         names = [name for name in of_clients if all(name in table for table in tables)]
         if names:
             return names
-    return of_server or _measured(("train_loss",), tables)
+    return of_server or _with_values(("train_loss",), tables)
 
 
 def headline(tables: Collection[DataFrame]) -> str:
@@ -138,7 +138,7 @@ def on_test_sets(table: DataFrame) -> list[str]:
     """Return the columns of the server's model on test sets, whatever their names. They follow the round in a row."""
 
     def is_tested(name: str) -> bool:
-        return name in BUILT_IN or (known(name) is None and metric_of(name) == name)
+        return name in BUILT_IN or (known_column(name) is None and metric_of(name) == name)
 
     return list(itertools.takewhile(is_tested, (str(name) for name in table if name != "round")))
 
@@ -161,5 +161,5 @@ def notes(tables: Collection[DataFrame]) -> tuple[str, ...]:
     return (ALSO_OWN,) if any("own_loss" in table for table in tables) else ()
 
 
-def _measured(names: Sequence[str], tables: Collection[DataFrame]) -> list[str]:
+def _with_values(names: Sequence[str], tables: Collection[DataFrame]) -> list[str]:
     return [name for name in names if any(name in table and table[name].count() for table in tables)]

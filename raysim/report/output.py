@@ -70,8 +70,8 @@ def console() -> Console:
 
 
 @contextmanager
-def lasting() -> Iterator[None]:
-    """Within the context, closing the output does not stop the program."""
+def tolerate_closing() -> Iterator[None]:
+    """Within the context, the program goes on if the reader of stdout or stderr closes it."""
     before = sys.stdout, sys.stderr
     sys.stdout, sys.stderr = map(tolerant, before)
     try:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 
-class Difference(NamedTuple):
+class MeanDifference(NamedTuple):
     """A mean of differences, the ends of its 95 % interval, and the number of seeds."""
 
     difference: float
@@ -28,7 +28,7 @@ def equal(a: float, b: float) -> bool:
     return math.isclose(a, b, rel_tol=2**-23)
 
 
-def paired(values: Mapping[int, float], baseline: Mapping[int, float]) -> Difference:
+def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]) -> MeanDifference:
     """Return the mean of value - baseline over the n seeds that both have, ± t(0.975, n - 1) sd / √n.
 
     The interval is NaN for one seed. The mean is NaN too if a value is not finite, since the other seeds would flatter.
@@ -36,12 +36,12 @@ def paired(values: Mapping[int, float], baseline: Mapping[int, float]) -> Differ
     pairs = [(value, baseline[seed]) for seed, value in values.items() if seed in baseline]
     n = len(pairs)
     if not n or not np.isfinite(pairs).all():
-        return Difference(math.nan, math.nan, math.nan, n)
+        return MeanDifference(math.nan, math.nan, math.nan, n)
     difference_n = np.array([0.0 if equal(a, b) else a - b for a, b in pairs])
     mean = float(difference_n.mean())
     if n == 1:
-        return Difference(mean, math.nan, math.nan, n)
+        return MeanDifference(mean, math.nan, math.nan, n)
     from scipy.special import stdtrit  # the quantile of Student's t; scipy.stats takes a second to import
 
     half = float(stdtrit(n - 1, 0.975) * difference_n.std(ddof=1) / math.sqrt(n))
-    return Difference(mean, mean - half, mean + half, n)
+    return MeanDifference(mean, mean - half, mean + half, n)

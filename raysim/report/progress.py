@@ -22,7 +22,7 @@ from raysim.report.events import (
 )
 from raysim.report.notebook import LiveOutput, in_notebook
 from raysim.report.output import console
-from raysim.report.units import counted, duration, rate, shown
+from raysim.report.units import count_text, duration, rate, shown
 
 if TYPE_CHECKING:
     from raysim.report.ended_run import EndedRun
@@ -32,7 +32,7 @@ _WINDOW = 50  # rounds over which the speed is averaged
 _HERTZ = 4  # redraws of a terminal's bar per second; one takes about a millisecond
 
 
-class Progress(Listener):
+class RunProgress(Listener):
     """Shows a run's events.
 
     On a terminal and in a notebook it draws a bar with round, loss, accuracy, client updates per second and the time
@@ -81,9 +81,9 @@ class Progress(Listener):
         """Stop the bar and print the closing table."""
         self._stop()
         if self.shown:
-            from raysim.report.tables import advice, closing
+            from raysim.report.tables import advice, closing_table
 
-            self.console.print(closing(result))
+            self.console.print(closing_table(result))
             for line in advice(result).splitlines():  # commands are not wrapped, so that they can be copied
                 self.console.print(line, style="bold", markup=False, soft_wrap=line.startswith("  "))
 
@@ -158,13 +158,13 @@ class Progress(Listener):
 
 
 def _ready(event: Ready) -> str:
-    who = counted(event.clients, "client")
+    who = count_text(event.clients, "client")
     if event.cohort < event.clients:
         who += f" ({event.cohort:,} a round)"
     how = "by your own code" if event.form == "own" else f"in the form {event.form}"
     blocks = f"in blocks of {event.block:,} clients" if event.block > 1 else "one client at a time"
     return (
-        f"{who}, {counted(event.examples, 'training example')}, {counted(event.parameters, 'parameter')}; "
+        f"{who}, {count_text(event.examples, 'training example')}, {count_text(event.parameters, 'parameter')}; "
         f"trained {how}{' ' + event.device if event.device else ''}, {blocks}"
     )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raysim.core.plugin import ConfigError
 from raysim.evaluation.evaluation import Evaluation
-from raysim.report.columns import RESULT_METRICS, SUCCESS, explaining
+from raysim.report.columns import RESULT_METRICS, SUCCESS, descriptions_of
 from raysim.report.units import units
 
 _OF_CLIENTS = ("val", "unseen", "server", "own", "tuned", "client")
@@ -17,7 +17,7 @@ def require_free_columns(evaluation: Evaluation) -> None:
     for each in evaluation.test_sets:
         for metric in metrics:
             column = each.column(metric)
-            if column in taken or any(group.table == RESULT_METRICS for group, _ in explaining(column)):
+            if column in taken or any(group.table == RESULT_METRICS for group, _ in descriptions_of(column)):
                 raise ConfigError(
                     f"The test set {each.name} would have the column {column}, which has another meaning already. Give "
                     "the set another name."

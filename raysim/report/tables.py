@@ -12,10 +12,10 @@ import numpy as np
 
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
-from raysim.report.columns import KNOWN, SUCCESS, known
+from raysim.report.columns import KNOWN, SUCCESS, known_column
 from raysim.report.figures.plots import require
 from raysim.report.headline import OF_SERVER, headline, headlines, notes, on_test_sets, shown_first
-from raysim.report.targets import first_reached, in_words, spent
+from raysim.report.targets import cost_to_target, first_reached, in_words
 from raysim.report.units import (
     Mode,
     better,
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 # ---- one run ---------------------------------------------------------------------------------------------------------
 
 
-def closing(result: EndedRun) -> RenderableType:
+def closing_table(result: EndedRun) -> RenderableType:
     """Return how a run ended, for rich to print: status, losses, speed, traffic and the run's folder."""
     from rich.console import Group
     from rich.table import Table
@@ -101,7 +101,7 @@ def _further(result: EndedRun) -> list[str]:
     names = [str(name) for name in result.metrics]
     metric = "accuracy" if "accuracy" in names else "loss"
     of_sets = {each.column(metric) for each in result.simulation.evaluation.test_sets}
-    return [name for name in names if name in of_sets or known(name) is KNOWN[SUCCESS]]
+    return [name for name in names if name in of_sets or known_column(name) is KNOWN[SUCCESS]]
 
 
 def advice(result: EndedRun) -> str:
@@ -141,11 +141,11 @@ def summary(metrics: pd.DataFrame, metric: str, mode: Mode | None = None) -> tup
     if not len(finite):
         return math.nan, math.nan, 0
     best = finite[np.argmax(values[finite]) if mode == "max" else np.argmin(values[finite])]
-    final = math.nan if diverged(metrics) else float(values[finite[-1]])
+    final = math.nan if has_diverged(metrics) else float(values[finite[-1]])
     return final, float(values[best]), int(metrics["round"].iloc[best])
 
 
-def diverged(metrics: pd.DataFrame) -> bool:
+def has_diverged(metrics: pd.DataFrame) -> bool:
     """Return whether a run's last loss is not finite."""
     return "loss" in metrics and len(metrics) > 0 and not math.isfinite(float(metrics["loss"].iloc[-1]))
 
@@ -185,17 +185,17 @@ def comparison(runs: dict[str, pd.DataFrame], metric: str = "loss", mode: Mode |
 
     require(runs, metric)
     mode = better(metric, mode, HOW)
-    sound = [table for table in runs.values() if not diverged(table)] or list(runs.values())
+    sound = [table for table in runs.values() if not has_diverged(table)] or list(runs.values())
     best = [summary(table, metric, mode)[1] for table in sound]
     best = [value for value in best if math.isfinite(value)]
     if not best:
         raise ConfigError(f"None of these runs has a finite {metric} yet, so there is nothing to compare.")
     target = min(best) if mode == "max" else max(best)
-    rows = {name: _compared(table, metric, target, mode) for name, table in runs.items()}
+    rows = {name: _comparison_row(table, metric, target, mode) for name, table in runs.items()}
     return pd.DataFrame.from_dict(rows, orient="index")
 
 
-def _compared(table: pd.DataFrame, metric: str, target: float, mode: Mode) -> dict[str, float]:
+def _comparison_row(table: pd.DataFrame, metric: str, target: float, mode: Mode) -> dict[str, float]:
     final, best, _ = summary(table, metric, mode)
     reached = first_reached(table[metric].to_numpy(np.float64), target, mode)
     costs = [c for c in _COSTS if c in table]
@@ -230,7 +230,7 @@ Runs: TypeAlias = "dict[str, list[pd.DataFrame]]"
 """Metrics by variant, one table per seed."""
 
 
-def summarised(
+def summarise_runs(
     runs: Runs, columns: Sequence[str] = (), target: dict[str, float] | None = None
 ) -> pd.DataFrame:
     """Return each variant's final values: the mean over seeds, and the sample standard deviation as ``<column>_sd``.
@@ -251,10 +251,16 @@ def summarised(
     """
     import pandas as pd
 
-    measured = _known(runs, *OF_SERVER)
-    timed = _known(runs, "sim_seconds")
+    measured = _present_columns(runs, *OF_SERVER)
+    timed = _present_columns(runs, "sim_seconds")
     costs = ["bits_up", *timed, "seconds"] if target is None else [*timed, "client_updates", "bits_up"]
-    names = [*measured, *shown_first(all_tables(runs)), *columns, *_known(runs, "tokens_seen"), *costs]
+    names = [
+        *measured,
+        *shown_first(all_tables(runs)),
+        *columns,
+        *_present_columns(runs, "tokens_seen"),
+        *costs,
+    ]
     names = list(dict.fromkeys(names))
     for name in [*names, *(target or {})]:
         require_column(runs, name)
@@ -262,23 +268,23 @@ def summarised(
     return pd.DataFrame.from_dict(rows, orient="index")
 
 
-def _known(runs: Runs, *names: str) -> list[str]:
+def _present_columns(runs: Runs, *names: str) -> list[str]:
     return [name for name in names if any(name in table for table in all_tables(runs))]
 
 
 def counted_value(table: pd.DataFrame, name: str, target: dict[str, float] | None) -> float:
     """Return a run's total up to the target if there is one, else its final value; NaN if the run has none."""
-    if name not in table or (diverged(table) and not is_total(name)):
+    if name not in table or (has_diverged(table) and not is_total(name)):
         return math.nan
     if target is not None and is_total(name):
-        return spent(table.filter({name, *target}).to_dict("records"), target, name)  # type: ignore[arg-type]
+        return cost_to_target(table.filter({name, *target}).to_dict("records"), target, name)  # type: ignore[arg-type]
     return float(table[name].iloc[-1])
 
 
 def _row(
     tables: list[pd.DataFrame], names: Sequence[str], target: dict[str, float] | None
 ) -> dict[str, float]:
-    row: dict[str, float] = {"runs": len(tables), "diverged": sum(diverged(t) for t in tables)}
+    row: dict[str, float] = {"runs": len(tables), "diverged": sum(has_diverged(t) for t in tables)}
     for name in names:
         values = [counted_value(table, name, target) for table in tables]
         row[name] = float(np.mean(values))
@@ -293,7 +299,7 @@ def _row(
 def shown_columns(
     table: pd.DataFrame, tables: Sequence[pd.DataFrame] = (), named: Sequence[str] = ()
 ) -> list[str]:
-    """Return the columns of ``summarised`` to print: first the headlines of these runs, and the server's if named."""
+    """Return the columns of ``summarise_runs`` to print: first the runs' headlines, and the server's if named."""
     first = headlines(tables)
     hidden = {"runs", "diverged", "reached"}
     if first:
@@ -314,9 +320,9 @@ def final_values(
     """Return final values with units and spreads.
 
     Args:
-        table: the result of ``summarised``.
+        table: the result of ``summarise_runs``.
         title: the first words of the table's title.
-        target: the target that ``summarised`` was given.
+        target: the target that ``summarise_runs`` was given.
         of: heading of the first column.
         tables: the metrics of all runs, whose headline leads the table.
         named: columns that the user has named.

@@ -50,7 +50,7 @@ def in_words(target: Mapping[str, float]) -> str:
     return f"{label(metric)} {'≥' if better(metric, None, HOW) == 'max' else '≤'} {with_unit(metric, value)}"
 
 
-def spent(rows: Sequence[Mapping[str, float]], target: Mapping[str, float], cost: str) -> float:
+def cost_to_target(rows: Sequence[Mapping[str, float]], target: Mapping[str, float], cost: str) -> float:
     """Return what a run had spent when it first reached a target, or NaN if it never did.
 
     Args:

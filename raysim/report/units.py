@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from raysim.core.common.metric_names import USUAL, metric_of
 from raysim.core.plugin import ConfigError
-from raysim.report.columns import AT_RATE, KNOWN, OF_MODELS, SUCCESS, TOTALS, Mode as Mode, known
+from raysim.report.columns import AT_RATE, KNOWN, OF_MODELS, SUCCESS, TOTALS, Mode as Mode, known_column
 
 _OVER_CLIENTS = {"mean", "weighted", "median", "min", "max", "worst", "best"}
 """Summaries over clients, at the end of a column's name, which keep the direction of the metric."""
@@ -65,7 +65,7 @@ def direction(metric: str) -> Mode | None:
     while len(parts) > 1 and parts[-1] in _OVER_CLIENTS:
         parts.pop()
     named = f"_{'_'.join(parts)}"
-    column = next((c for c in OF_MODELS.columns if named.endswith(f"_{c.name}")), known(metric))
+    column = next((c for c in OF_MODELS.columns if named.endswith(f"_{c.name}")), known_column(metric))
     return column.better if column else USUAL.get(metric_of(metric))
 
 
@@ -74,7 +74,7 @@ def direction_over_rounds(metric: str) -> Mode | None:
 
     None for costs and for distances between models, which are 0 before the first round.
     """
-    starts_at_zero = known(metric) not in (None, *OF_MODELS.columns) and not metric.endswith("_loss")
+    starts_at_zero = known_column(metric) not in (None, *OF_MODELS.columns) and not metric.endswith("_loss")
     return None if starts_at_zero else direction(metric)
 
 
@@ -99,7 +99,7 @@ def better(metric: str, mode: Mode | None, how: str) -> Mode:
 
 def unit(column: str) -> str:
     """Return the unit of a column's values: "bits", "s", "fraction", or "" for a plain number."""
-    if described := known(column):
+    if described := known_column(column):
         return described.unit if described.unit in ("bits", "s", "fraction") else ""
     if "accuracy" in column:
         return "fraction"
@@ -123,7 +123,7 @@ def scale(column: str, largest: float) -> tuple[float, str]:
 
 def units(column: str) -> Units:
     """Return the units in which a column is shown, the largest first."""
-    if "accuracy" in column or known(column) is KNOWN[SUCCESS]:
+    if "accuracy" in column or known_column(column) is KNOWN[SUCCESS]:
         return ((0.0, 0.01, "%"),)
     if column.startswith(("bits", "top_bits")):
         return _BYTES
@@ -159,7 +159,7 @@ def is_loss(column: str) -> bool:
 
 def is_total(column: str) -> bool:
     """Return whether a column counts from the start of the run, so that it can be the horizontal axis of curves."""
-    return known(column) in TOTALS.columns
+    return known_column(column) in TOTALS.columns
 
 
 def is_cost(column: str) -> bool:
@@ -169,7 +169,7 @@ def is_cost(column: str) -> bool:
 
 def is_at_rate(column: str) -> bool:
     """Return whether a column is the simulated time at another bandwidth."""
-    return known(column) is KNOWN[AT_RATE]
+    return known_column(column) is KNOWN[AT_RATE]
 
 
 def data_size(bits: float) -> str:
@@ -182,7 +182,7 @@ def duration(seconds: float) -> str:
     return shown("seconds", seconds)
 
 
-def counted(number: int, thing: str) -> str:
+def count_text(number: int, thing: str) -> str:
     """Return a number of things: "1 client", "1,200 clients"."""
     return f"{number:,} {thing}{'' if number == 1 else 's'}"
 

@@ -55,12 +55,12 @@ class Alias:
 
     def __call__(self, **given: Any) -> Rule:
         """The rule with these fields."""
-        fields, server = self.parted(given)
+        fields, server = self.split_fields(given)
         if self.server:
             fields["server"] = self.server(**server)
         return self.rule(**fields)
 
-    def parted(self, given: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    def split_fields(self, given: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
         """Split the fields between the rule and its server optimiser.
 
         Args:

@@ -146,7 +146,7 @@ class FedGA(_Aligning):
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' trained models."""
         return cohort.train(
-            displaced(cohort, server.x_P, server.state["mean_gradient"], self.beta), inplace=True
+            displaced_points(cohort, server.x_P, server.state["mean_gradient"], self.beta), inplace=True
         )
 
 
@@ -214,7 +214,7 @@ def full_gradient(cohort: Cohort, x_P: Tensor, *, weight_C: Tensor | None = None
     return cohort.gradient(x_P, weight_C=weight_C)
 
 
-def displaced(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float | Literal["neutral"]) -> Tensor:
+def displaced_points(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float | Literal["neutral"]) -> Tensor:
     """The points x + β (∇f_i(x) - ∇f(x)), [C, P]. The gradient is computed again, which saves a row for each client."""
     strength = _neutral(cohort).to(x_P) if beta == "neutral" else beta
     return cohort.gradient(x_P, again=True).sub_(mean_P).mul_(strength).add_(x_P)
@@ -222,12 +222,12 @@ def displaced(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float | Literal
 
 def aligned_gradient(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float) -> Tensor:
     """∇f_i at the displaced points, [C, P]."""
-    return cohort.gradient(displaced(cohort, x_P, mean_P, beta))
+    return cohort.gradient(displaced_points(cohort, x_P, mean_P, beta))
 
 
 def displaced_update(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float | Literal["neutral"]) -> Tensor:
     """Return the local update from the displaced points, [C, P]."""
-    return cohort.update(displaced(cohort, x_P, mean_P, beta))
+    return cohort.update(displaced_points(cohort, x_P, mean_P, beta))
 
 
 def aligned_update(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float) -> Tensor:

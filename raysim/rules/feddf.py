@@ -19,7 +19,7 @@ from raysim.core.plugin import ConfigError, Count, CountOrZero, Positive
 from raysim.core.server import Server
 from raysim.engine.machine.global_generators import has_own_code
 from raysim.network.scores import is_single
-from raysim.network.tensors import moved
+from raysim.network.tensors import move_tensors
 from raysim.rule import Rule
 from raysim.rules.averaging import Weighting, local_update
 
@@ -87,7 +87,7 @@ class FedDF(Rule):
         )
         used_M, batch_SB = batch_SB.unique(return_inverse=True)  # teachers see each example once
         device = device_of(clients)
-        x_M, batch_SB, held_x, held_y = moved((x_N[used_M], batch_SB, held_x, held_y), device)
+        x_M, batch_SB, held_x, held_y = move_tensors((x_N[used_M], batch_SB, held_x, held_y), device)
         teachers = map(clients.server_model, teachers_CP)
         target_M = torch.as_tensor(
             sum(comparable_outputs(teacher, teacher.outputs(x_M)) for teacher in teachers)

@@ -22,7 +22,7 @@ from raysim.engine.rule_loss import loss
 from raysim.engine.work import FORWARD
 from raysim.network import torch_generator
 from raysim.network.scores import Scores, labels_of
-from raysim.network.tensors import moved
+from raysim.network.tensors import move_tensors
 from raysim.network.view import Net
 from raysim.rule import Rule
 from raysim.rules.averaging import Weighting
@@ -146,16 +146,16 @@ class FedGen(Rule):
         trained = [weights[name].requires_grad_() for name in ("first", "scale", "shift", "last", "bias")]
         adam = torch.optim.Adam(trained, lr, weight_decay=WEIGHT_DECAY)
         for weight, of_weight in zip(trained, copy.deepcopy(moments), strict=False):
-            adam.state[weight] = moved(of_weight, device) | {
+            adam.state[weight] = move_tensors(of_weight, device) | {
                 "step": of_weight["step"]
             }  # torch counts on the CPU
         present_L = count_CK.sum(0).nonzero()[:, 0]
         y_SB = present_L[streams.integers(side.key("labels"), len(present_L), self.steps, self.batch_size)]
         noise_SB = streams.uniform(side.key("noise"), self.steps, self.batch_size, self.noise)
-        y_SB, noise_SB, count_CK = moved((y_SB, noise_SB, count_CK), device)
+        y_SB, noise_SB, count_CK = move_tensors((y_SB, noise_SB, count_CK), device)
         errors = _errors_of(heads, device)
         for y_B, noise_B in zip(y_SB, noise_SB, strict=True):
-            z_BD = generated(weights, y_B, noise_B, training=True)
+            z_BD = generate_features(weights, y_B, noise_B, training=True)
             error_CB = errors(z_BD, y_B)
             share_CB = count_CK[:, y_B] / count_CK[:, y_B].sum(0)
             apart_BB = (noise_B[:, None] - noise_B).square().mean(2) * (z_BD[:, None] - z_BD).abs().mean(2)
@@ -177,7 +177,9 @@ class FedGen(Rule):
         return {"first": first.weight.data, "last": last.weight.data, "bias": last.bias.data} | ones | zeros
 
 
-def generated(weights: dict[str, Tensor], y_B: Tensor, noise_B: Tensor, training: bool = False) -> Tensor:
+def generate_features(
+    weights: dict[str, Tensor], y_B: Tensor, noise_B: Tensor, training: bool = False
+) -> Tensor:
     """Return G(y, ε), [B, D]. Its first layer reads the noise and then the label, one-hot."""
     class_K = torch.arange(weights["first"].shape[1] - noise_B.shape[1], device=y_B.device)
     h_BH = F.linear(torch.cat([noise_B, (y_B[:, None] == class_K).float()], 1), weights["first"])
@@ -198,9 +200,11 @@ def guided_loss(
     noise_B, other_noise_B, draw_B1 = torch.rand(B, 2 * length + 1, device=x_B.device).split(length, 1)
     other_B = (draw_B1[:, 0] * K).long()
     other_loss_B = F.cross_entropy(
-        _by_class(net.head(generated(weights, other_B, other_noise_B))), other_B, reduction="none"
+        _by_class(net.head(generate_features(weights, other_B, other_noise_B))), other_B, reduction="none"
     )
-    target_BK = _by_class(net.head(generated(weights, labels_of(y_B), noise_B))).detach().log_softmax(1)
+    target_BK = (
+        _by_class(net.head(generate_features(weights, labels_of(y_B), noise_B))).detach().log_softmax(1)
+    )
     divergence_B = (target_BK.exp() * (target_BK - logit_BK.log_softmax(1))).sum(1)
     return net.loss(out_B, y_B) + alpha * other_loss_B + beta * divergence_B
 

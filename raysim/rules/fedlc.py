@@ -78,11 +78,11 @@ def calibrated_update(cohort: Cohort, x_P: Tensor, tau: float) -> Tensor:
 
 def _loss_of(cohort: Cohort, tau: float) -> RuleLoss:
     margin_CK = tau * cohort.label_counts().clamp(min=MISSING) ** -0.25
-    return loss(functools.partial(calibrated, tau), Each(margin_CK), per_example=True)
+    return loss(functools.partial(calibrated_loss, tau), Each(margin_CK), per_example=True)
 
 
-def calibrated(tau: float, net: Net, x_B: Tensor, y_B: Tensor, margin_K: Tensor) -> Tensor:
-    """Return the loss of each example, [B]."""
+def calibrated_loss(tau: float, net: Net, x_B: Tensor, y_B: Tensor, margin_K: Tensor) -> Tensor:
+    """Return each example's loss on logits that are shifted by the client's class margins, [B]."""
     if not tau:
         return net.loss(net(x_B), y_B)
     has_K = margin_K < 2 * tau  # that of a single example is τ

@@ -78,7 +78,7 @@ class FedProto(Rule):
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The x_i after local training."""
-        return trained(cohort, begun(server), self.lam, *broadcast(server))
+        return train_models(cohort, begun(server), self.lam, *broadcast(server))
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
         """The personal models x_i."""
@@ -125,8 +125,8 @@ def by_class(net: Net, x_B: Tensor, y_B: Tensor, classes: int) -> Tensor:
     return F.one_hot(labels_of(y_B), classes)[:, :, None] * net.features(x_B)[:, None]
 
 
-def trained(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> Tensor:
-    """Train the clients' own models. They receive the prototypes and which of them exist, or nothing at first."""
+def train_models(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> Tensor:
+    """Train the clients' personal models. They receive the prototypes and which exist, or nothing at first."""
     pulled = loss(near_prototypes, received[0], lam * received[1], per_example=True) if received else None
     return cohort.train(cohort.state.rows("model", start_P), loss=pulled, inplace=True)
 
@@ -134,7 +134,7 @@ def trained(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> T
 def local_prototypes(cohort: Cohort, start_P: Tensor, lam: float, *received: Tensor) -> tuple[Tensor, Tensor]:
     """Train, and return each client's prototypes, [C, K, D], and ones for the classes that it has, [C, K]."""
     count_CK = cohort.label_counts()
-    sum_CKD = cohort.sum(by_class, trained(cohort, start_P, lam, *received), count_CK.shape[1])
+    sum_CKD = cohort.sum(by_class, train_models(cohort, start_P, lam, *received), count_CK.shape[1])
     has_CK = count_CK.clamp(max=1)
     cohort.state.rows("classes", torch.zeros_like(has_CK[0])).copy_(has_CK)
     if cohort.scores is not Scores.LOGITS:

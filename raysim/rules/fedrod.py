@@ -81,8 +81,8 @@ def personal_heads(cohort: Cohort, x_P: Tensor) -> Tensor:
     return cohort.state.rows("head", torch.zeros_like(x_P))
 
 
-def balanced(net: Net, x_B: Tensor, y_B: Tensor, prior_K: Tensor, gamma: float) -> Tensor:
-    """The loss of the shared model."""
+def balanced_loss(net: Net, x_B: Tensor, y_B: Tensor, prior_K: Tensor, gamma: float) -> Tensor:
+    """Return the shared model's loss of each example, on logits shifted by the client's label prior."""
     if not gamma:
         return net.loss(net(x_B), y_B)
     return shifted_loss(net, x_B, y_B, prior_K, prior_K.softmax(0), "FedRoD")
@@ -97,7 +97,7 @@ def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
 def two_heads_update(cohort: Cohort, x_P: Tensor, gamma: float) -> Tensor:
     """Train the shared model and the personal heads; returns the change of the shared model, [C, P]."""
     shared = loss(
-        balanced, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()), gamma, per_example=True
+        balanced_loss, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()), gamma, per_example=True
     )
     personal = loss(of_head, cohort.head_names, per_example=True)
     h_CP = personal_heads(cohort, x_P)

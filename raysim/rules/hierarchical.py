@@ -127,7 +127,7 @@ class Hierarchical(Rule):
         link = Link(self.up, self.down, self.latency)
         if not server.round:
             self._warn_of_compressors(clients.trained_shapes)
-        kept = dict(server.state.rule) or self._begun(server, server.x_P, groups.group_N)
+        kept = dict(server.state.rule) or self._start_state(server, server.x_P, groups.group_N)
         if not np.array_equal(kept["group"].numpy(), groups.group_N):
             raise ConfigError(
                 f"The clients' groups by Hierarchical.groups={self.groups!r} are not those with which this run began. "
@@ -150,10 +150,10 @@ class Hierarchical(Rule):
         gradient_P = vectors.negative(weighted_sum(change_KP, share_G[active_K]))
         after = replace(server, x_P=top_P).step(self.server, gradient_P)
         start_P = groups.send_down(after.x_P, link, self.downlink)
-        begun = self._begun(replace(after, round=after.round + 1), start_P, groups.group_N)
+        begun = self._start_state(replace(after, round=after.round + 1), start_P, groups.group_N)
         return replace(after, state=replace(after.state, rule=begun))
 
-    def _begun(self, server: Server, start_P: Tensor, group_N: np.ndarray) -> dict[str, Tensor]:
+    def _start_state(self, server: Server, start_P: Tensor, group_N: np.ndarray) -> dict[str, Tensor]:
         """Return the state at the start of a period, in which all groups have the model ``start_P``."""
         due = (server.round // self.period + 1) * self.period
         weight_G = torch.zeros(int(group_N.max()) + 1, dtype=torch.float64)

@@ -126,7 +126,7 @@ class Leader(Rule):
         group_N = groups_of(clients.number, self.groups)
         begin(clients, server)
         ids_G, rows_GP, loss_G = clients.best(
-            train_and_score, "model", self, *self._followed(server), groups=group_N[clients.ids]
+            train_and_score, "model", self, *self._last_leaders(server), groups=group_N[clients.ids]
         )
         first = np.lexsort((ids_G, loss_G))[0]
         clients.note("leader", ids_G[first])
@@ -144,9 +144,9 @@ class Leader(Rule):
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' models after their local steps, before the communication."""
         cohort.state.rows("model", server.x_P)  # before the first round
-        return train(cohort, self, *self._followed(server))
+        return train(cohort, self, *self._last_leaders(server))
 
-    def _followed(self, server: Server) -> Leaders:
+    def _last_leaders(self, server: Server) -> Leaders:
         """The leaders of the last communication, for local steps; in the first round all models are equal."""
         if self.pull_at == "communication":
             return None, None
@@ -170,7 +170,9 @@ def train(cohort: Cohort, rule: Leader, leader: Tensor | Table | None, top_P: Te
     near = of_clients(cohort, leader)
     if rule.pull_at == "objective":
         return cohort.train(x_CP, term=attraction(rule, near, top_P), inplace=True)
-    return cohort.train(x_CP, pull=chained([(rule.global_pull, top_P), (rule.pull, near)]), inplace=True)
+    return cohort.train(
+        x_CP, pull=combine_pulls([(rule.global_pull, top_P), (rule.pull, near)]), inplace=True
+    )
 
 
 def train_and_score(
@@ -192,7 +194,7 @@ def pull_to_leaders(cohort: Cohort, rule: Leader, leaders: Table | None, top_P: 
     """Pull the models towards the group's leader, then towards the global one, in one pass over memory."""
     x_CP = own(cohort)
     near = None if leaders is None else of_clients(cohort, leaders)
-    move = chained([(rule.pull, near), (rule.global_pull, top_P)])
+    move = combine_pulls([(rule.pull, near), (rule.global_pull, top_P)])
     if move is not None:
         move.apply(x_CP)
     return x_CP
@@ -212,7 +214,7 @@ def attraction(rule: Leader, near: Tensor, top_P: Tensor | None) -> Term:
     return term if top_P is None else term + proximal(rule.global_pull, top_P)
 
 
-def chained(moves: list[tuple[float, Tensor | None]]) -> Pull | None:
+def combine_pulls(moves: list[tuple[float, Tensor | None]]) -> Pull | None:
     """Combine successive pulls (strength, towards) into one; None if there is none.
 
     (1 - q) ((1 - p) x + p a) + q b = (1 - s) x + s c with 1 - s = (1 - q) (1 - p) and s c = (1 - q) p a + q b.

@@ -63,7 +63,7 @@ class MimeLite(Weighted):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and m, and send their update and their gradient at x."""
-        beta, m_P = self.momentum, frozen(server)
+        beta, m_P = self.momentum, server_momentum(server)
         change_P, gradient_P = self.cohort_mean(clients, mimic, server.x_P, m_P, beta)
         x_P = server.x_P + at_round(self.lr, server.round) * change_P
         return server.at(x_P, momentum=(1 - beta) * gradient_P + beta * m_P)
@@ -71,10 +71,10 @@ class MimeLite(Weighted):
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' trained models y_i."""
         beta = self.momentum
-        return cohort.train(server.x_P, term=_term(frozen(server), beta), lr=(1 - beta) * cohort.lr)
+        return cohort.train(server.x_P, term=_term(server_momentum(server), beta), lr=(1 - beta) * cohort.lr)
 
 
-def frozen(server: Server) -> Tensor:
+def server_momentum(server: Server) -> Tensor:
     """The server's momentum m, which is constant during the round."""
     return server.state.get("momentum", torch.zeros_like(server.x_P))
 

@@ -78,7 +78,7 @@ class Scaffnew(Rule):
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The x_i before communication."""
         s_P = mean_sum(server)
-        return cohort.train(server.x_P, term=_term(cohort, own_sums(cohort, s_P), s_P))
+        return cohort.train(server.x_P, term=_term(cohort, client_sums(cohort, s_P), s_P))
 
 
 def mean_sum(server: Server) -> Tensor:
@@ -86,14 +86,14 @@ def mean_sum(server: Server) -> Tensor:
     return server.state.get("sum", torch.zeros_like(server.x_P))
 
 
-def own_sums(cohort: Cohort, s_P: Tensor) -> Tensor:
+def client_sums(cohort: Cohort, s_P: Tensor) -> Tensor:
     """The clients' s_i, [C, P]."""
     return cohort.state.rows("sum", torch.zeros_like(s_P))
 
 
 def skipping_update(cohort: Cohort, x_P: Tensor, s_P: Tensor) -> Tensor:
     """Return each client's local update, [C, P], and add it to its s_i."""
-    own_CP = own_sums(cohort, s_P)
+    own_CP = client_sums(cohort, s_P)
     change_CP = cohort.update(x_P, term=_term(cohort, own_CP, s_P))
     if np.float32(cohort.lr) != 0:
         # add the change as the server receives it, so that s stays the mean of the s_i

@@ -79,7 +79,7 @@ class Scaffold(Rule):
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' trained models y_i."""
         c_P = control(server)
-        return cohort.train(server.x_P, term=correction(c_P - own(cohort, c_P)))
+        return cohort.train(server.x_P, term=correction(c_P - client_controls(cohort, c_P)))
 
 
 def control(server: Server) -> Tensor:
@@ -87,14 +87,14 @@ def control(server: Server) -> Tensor:
     return server.state.get("control", torch.zeros_like(server.x_P))
 
 
-def own(cohort: Cohort, c_P: Tensor) -> Tensor:
+def client_controls(cohort: Cohort, c_P: Tensor) -> Tensor:
     """The clients' control variates c_i, [C, P]."""
     return cohort.state.rows("control", torch.zeros_like(c_P))
 
 
 def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> tuple[Tensor, Tensor]:
     """Return each client's local update and the change of its c_i, both [C, P]."""
-    own_CP = own(cohort, c_P)
+    own_CP = client_controls(cohort, c_P)
     delta_CP = cohort.update(x_P, term=correction(c_P - own_CP))
     if option == "I":
         renewed_CP = cohort.gradient(x_P) - own_CP

@@ -108,16 +108,16 @@ class StreamingDiLoCo(Rule):
         velocity_P = (
             vectors.copy(server.state["velocity"]) if "velocity" in server.state else vectors.zeros(x_P)
         )
-        for turn, fragment in enumerate(dealt(clients.columns, self.fragments)):
-            x_K = _taken(x_P, fragment)
+        for turn, fragment in enumerate(deal_layers(clients.columns, self.fragments)):
+            x_K = _take_fragment(x_P, fragment)
             known = Message(x_K, bits=0)  # workers have had it since its last turn
-            encoded = self._encoded(clients, fragment)
+            encoded = self._encoding_of(clients, fragment)
             change_K = clients.mean(
                 send, self, turn, fragment, known, uniform=True, wait=not self.delay, encoded=encoded
             )
             if self.delay:
                 clients.run(train_on, self, turn)
-            velocity_K = vectors.add(change_K, _taken(velocity_P, fragment), self.momentum)
+            velocity_K = vectors.add(change_K, _take_fragment(velocity_P, fragment), self.momentum)
             x_K = vectors.add(x_K, vectors.add(change_K, velocity_K, self.momentum), -lr)
             for row_P, value_K in ((x_P, x_K), (velocity_P, velocity_K)):
                 for part, value in zip(fragment, _cut(value_K, fragment), strict=True):
@@ -125,8 +125,8 @@ class StreamingDiLoCo(Rule):
             clients.run(merge, fragment, x_K, self.mix)
         return server.at(x_P, velocity=velocity_P)
 
-    def _encoded(self, clients: Clients, fragment: Fragment) -> Encoded | None:
-        """Return how a fragment is written, which decides how a ring adds it; None without a compressor."""
+    def _encoding_of(self, clients: Clients, fragment: Fragment) -> Encoded | None:
+        """Return a fragment's encoding, which decides how a ring all-reduce adds it; None without a compressor."""
         if self.compressor is None:
             return None
         return Encoded(self.compressor, _shapes(fragment, list(clients.columns), clients.trained_shapes))
@@ -137,7 +137,7 @@ class StreamingDiLoCo(Rule):
         return range(turn * local.steps // self.fragments, (turn + 1) * local.steps // self.fragments)
 
 
-def dealt(columns: Mapping[str, slice], fragments: int) -> list[Fragment]:
+def deal_layers(columns: Mapping[str, slice], fragments: int) -> list[Fragment]:
     """Deal a network's layers to fragments.
 
     Raises:
@@ -168,7 +168,7 @@ def _shapes(fragment: Fragment, names: list[str], shapes: list[torch.Size]) -> l
     return own
 
 
-def _taken(rows: Tensor, fragment: Fragment) -> Tensor:
+def _take_fragment(rows: Tensor, fragment: Fragment) -> Tensor:
     return torch.cat([rows[..., part] for part in fragment], -1)
 
 
@@ -180,7 +180,7 @@ def send(cohort: Cohort, rule: StreamingDiLoCo, turn: int, fragment: Fragment, x
     """Train until the fragment leaves, and return x - y_i on it, [C, K]."""
     steps = rule.steps(turn, cohort.local)
     y_CP = cohort.train(own(cohort), inplace=True, steps=steps[: len(steps) - rule.delay])
-    change_CK = _taken(y_CP, fragment).neg_().add_(x_K)
+    change_CK = _take_fragment(y_CP, fragment).neg_().add_(x_K)
     if rule.compressor is None:
         return change_CK
     own_shapes = _shapes(fragment, cohort.names, cohort.shapes)

@@ -180,7 +180,9 @@ class Conductor:
             elif self._folder:
                 self._folder.record_origin(ready)
             self._gave_up = False
-            self.coordinator = _started(ready, self._log, self._folder, self._telemetry, self._reserved)
+            self.coordinator = _start_coordinator(
+                ready, self._log, self._folder, self._telemetry, self._reserved
+            )
             self._hosts.callback(self.coordinator.fleet.close)
             self._has_hosts = True
         self._hosts.enter_context(self._while_running())
@@ -217,10 +219,10 @@ def coordinator_of(
     """
     log = EventLog(watch)
     with log.warnings_added():
-        return _started(prepare(simulation, found=found), log)
+        return _start_coordinator(prepare(simulation, found=found), log)
 
 
-def _started(
+def _start_coordinator(
     ready: Prepared,
     log: EventLog,
     record: RunRecord | None = None,
@@ -260,12 +262,12 @@ def start_fleet(ready: Prepared, log: EventLog, reserved: Any = None) -> Any:
         return LocalFleet(ready.setup, ready.device)
     from raysim.runtime.actors.ray_fleet import RayFleet  # imports Ray
 
-    def waiting(text: str) -> None:
+    def report_waiting(text: str) -> None:
         if log.stopping:
             raise NoHosts("The run was stopped while it waited for client actors.")
         log.on_event(Waiting(text))
 
-    return RayFleet.start(ready.setup, place, waiting, reserved)
+    return RayFleet.start(ready.setup, place, report_waiting, reserved)
 
 
 def _memory(ready: Prepared, fleet: Any) -> int:

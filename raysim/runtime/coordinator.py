@@ -123,7 +123,7 @@ class Coordinator:
         for listener in self.listeners:
             listener.on_event(event, self)
 
-    def _seeded(self, round: int, purpose: str) -> contextlib.AbstractContextManager[None]:
+    def _seed_generators(self, round: int, purpose: str) -> contextlib.AbstractContextManager[None]:
         """Return a context in which the user's own parts draw the same numbers whenever this round is run."""
         if not self._own_code:
             return contextlib.nullcontext()
@@ -225,7 +225,7 @@ class Coordinator:
             begin = time.perf_counter()
             vectors.release()
             server = before_evaluation(self.server)
-            with self._seeded(server.round, "cohort"):
+            with self._seed_generators(server.round, "cohort"):
                 clients = self.clients(server)
             if not self.is_evaluated(server.round + 1):
                 self.rounds.defer_model(clients)
@@ -233,7 +233,7 @@ class Coordinator:
             loss_C = losses(self.ready, self.fleet, clients.ids, server) if clients.recording else None
             probed = self.probe(clients, after=False)
             # 3. Run the rule: clients train, and the server aggregates.
-            with self._seeded(server.round, "round"):
+            with self._seed_generators(server.round, "round"):
                 after = self.step(server, clients)
             seconds = time.perf_counter() - begin
             self._check_training(clients, server.round)
@@ -282,17 +282,17 @@ class Coordinator:
         server = before_evaluation(server or self.server)
         clients = clients or self.clients(server)
         if isinstance(clients, Clients) and not clients.number:  # a skipped round
-            after = self.rounds.skipped(clients, server, self._run_rule)
+            after = self.rounds.skip_round(clients, server, self._run_rule)
         else:
             after = self._run_rule(clients, server)
-        after = self.rounds.settled(clients, server, after)
-        after = self._guarantee.settled(clients, server, after)
+        after = self.rounds.update_server_state(clients, server, after)
+        after = self._guarantee.update_server_state(clients, server, after)
         return Server(after.x_or_deferred, server.round + 1, after.state, after.statistics)
 
     def _run_rule(self, clients: Clients | Arrivals, server: Server) -> Server:
         begun = Server(server.x_or_deferred, server.round, server.state, self.ready.statistics)
         with self._stepper.in_use():
-            with self._guarantee.watching(clients) as watched:
+            with self._guarantee.watch_clients(clients) as watched:
                 after = self._rule.round(cast("Any", watched), begun)
             _require_server(self._rule, begun, after)
             if self.ready.kinds and isinstance(clients, Clients) and clients.sent_models:
@@ -309,7 +309,7 @@ class Coordinator:
         server = before_evaluation(self.server)
         if isinstance(clients, Arrivals):  # the few that arrived are the fast ones, and cannot be asked again
             clients = self.rounds.clients(self.ready.plan(clients.round), server, recording=False)
-        with self._seeded(clients.round, f"probes {after}"):
+        with self._seed_generators(clients.round, f"probes {after}"):
             return measure(probes, clients, self.simulation.rule, server)
 
     def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> Verdict:
@@ -341,7 +341,7 @@ class Coordinator:
         self._auditor.check(self.server, self.fleet.find_fault)
         if self.is_evaluated(round):
             self._evaluate(clients)
-        measured = clients.measured() | self._spent() | self._guarantee.withdrawn(self.server)
+        measured = clients.measured() | self._server_totals() | self._guarantee.withdrawn(self.server)
         self.tell(RoundDone(round, self.tally.client_updates, self.tally.seconds, measured))
         if round >= sim.rounds or self.ending.reason:  # run() writes the last one
             return
@@ -353,7 +353,7 @@ class Coordinator:
     def diverge(self, clients: Clients | Arrivals) -> Outcome:
         """End the run after a round that produced non-finite numbers, keeping the server from before it."""
         round = self.server.round + 1
-        self.evaluated({"loss": math.nan}, clients, round)
+        self.record_metrics({"loss": math.nan}, clients, round)
         return self._end("diverged", round)
 
     # ---- evaluations and checkpoints -------------------------------------------------------------------------
@@ -367,11 +367,11 @@ class Coordinator:
         self._complete_layers()
         if not self._guarantee.hides_clients:
             self.server = self.evaluator.with_statistics(self.server)
-        with self._seeded(self.server.round, "evaluation"):
+        with self._seed_generators(self.server.round, "evaluation"):
             numbers, table = self.evaluator.measure(self.server, self._ends)
         if table is not None:
             self.tables.append(table)
-        self.evaluated(numbers, clients)
+        self.record_metrics(numbers, clients)
 
     def _complete_layers(self) -> None:
         """Give the server's model values for the layers that clients keep."""
@@ -389,7 +389,7 @@ class Coordinator:
         last = self.server.round == self.simulation.rounds
         return last or self.ending.may_end_after(totals) or self.ending.ends_with({**totals, **numbers})
 
-    def evaluated(
+    def record_metrics(
         self, numbers: Mapping[str, float], clients: Clients | Arrivals | None, round: int | None = None
     ) -> None:
         """Add a row of metrics: the measurements, the clients' reports, and the totals.
@@ -402,7 +402,7 @@ class Coordinator:
         row: dict[str, Any] = {"round": self.server.round if round is None else round, **numbers}
         reported = clients.measured() if clients else self.measured
         require_apart(self.simulation.evaluation, numbers, reported)
-        row |= self._spent() | reported
+        row |= self._server_totals() | reported
         # Programs for earlier releases may report columns of their own under these two names.
         taken = row.keys() & {"examples_seen", "tokens_seen"}
         row |= {name: total for name, total in self.tally.row().items() if name not in taken}
@@ -417,9 +417,9 @@ class Coordinator:
         """Return the run's totals by metric: so far, or as they would be with this server and tally."""
         server = server or self.server
         tally = tally or self.tally
-        return {"round": server.round, **self._spent(server), **tally.row()}
+        return {"round": server.round, **self._server_totals(server), **tally.row()}
 
-    def _spent(self, server: Server | None = None) -> dict[str, float]:
+    def _server_totals(self, server: Server | None = None) -> dict[str, float]:
         """Return the totals that the server's state holds: simulated time, and bits above the groups."""
         ready = self.ready
         state = (server or self.server).state
@@ -429,7 +429,7 @@ class Coordinator:
     def _checkpoint(self, timed: bool = False) -> None:
         self._complete_layers()
         if self.record.needs_checkpoint(self.server):
-            with self._timer.writing():
+            with self._timer.time_checkpoint():
                 self.tell(Saved(self.server.round, timed))
             self._rollbacks = 0
 

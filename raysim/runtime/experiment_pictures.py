@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from raysim.report.notebook_figure import Figure
     from raysim.simulation import Simulation
-    from raysim.stored.outline import Clients
+    from raysim.stored.outline import ClientsOutline
 
 MOST = 20_000  # devices whose availability is sampled
 
@@ -87,7 +87,7 @@ def _partition(simulation: Simulation, *_: object) -> Figure:
     return draw_partition(data, simulation.split(data))
 
 
-def _topology(simulation: Simulation, _: str, recorded: Clients | None) -> Figure:
+def _topology(simulation: Simulation, _: str, recorded: ClientsOutline | None) -> Figure:
     """Draw the topology of the experiment's rule for one round's clients."""
     from raysim.core.interfaces import Topology
     from raysim.report.figures.topology import draw_topology
@@ -110,7 +110,7 @@ def _clock(simulation: Simulation, title: str, _: object) -> Figure:
     return draw_timeline(activity.spans, activity.changes, title)
 
 
-def _devices(simulation: Simulation, title: str, recorded: Clients | None) -> Figure:
+def _devices(simulation: Simulation, title: str, recorded: ClientsOutline | None) -> Figure:
     from raysim.clock.client_times import ClientTimes
     from raysim.clock.kinds import SECOND
     from raysim.engine.roster import Roster

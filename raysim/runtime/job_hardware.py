@@ -28,8 +28,8 @@ from raysim.engine.machine.stack_sizes import ROOM
 from raysim.engine.machine.threads import threads
 from raysim.files.file_systems import reason
 from raysim.report.events import Event, Ready
-from raysim.report.units import counted
-from raysim.runtime.preparation.device import find_obstacle, gpus_around, own_gpu, written_for_gpu
+from raysim.report.units import count_text
+from raysim.runtime.preparation.device import find_obstacle, gpus_around, has_usable_gpu, written_for_gpu
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers, processes
@@ -74,7 +74,7 @@ class _Gpus(NamedTuple):
     cores_each: float = 1.0
 
 
-class _Kind(NamedTuple):
+class _Sample(NamedTuple):
     """An experiment that stands for all of the same sizes and code, and the number of runs in its stack."""
 
     simulation: Simulation
@@ -100,7 +100,7 @@ def choose_hardware(job: Job, tell: Tell) -> Hardware:
     if job.share or not gpus.number:  # Ray may start machines for it, or refuses it
         return _as_asked(job, gpus, tell) if is_asked else AS_PLACED
     stacks = list(job.stacks)
-    kinds, total = _kinds_of(stacks), sum(map(len, stacks))
+    kinds, total = _sample_stacks(stacks), sum(map(len, stacks))
     with Reuse().active():
         if not (is_asked or job.began_on == "cuda" or _is_worth_gpus(kinds, total)):
             tell("The runs train on the CPU: they have too little work for a GPU.")
@@ -126,10 +126,10 @@ def _find_gpus(job: Job) -> _Gpus:
         is_joined = ray is not None and ray.is_initialized()
         # In the user's own task or trial, other GPUs belong to other work.
         is_worker = ray is not None and is_joined and ray.get_runtime_context().worker.mode == ray.WORKER_MODE
-        if job.route == "process" or (job.route == "either" and (is_worker or not own_gpu())):
-            return _Gpus(int(own_gpu()))
+        if job.route == "process" or (job.route == "either" and (is_worker or not has_usable_gpu())):
+            return _Gpus(int(has_usable_gpu()))
         if not is_joined:
-            number = torch.cuda.device_count() if own_gpu() else 0
+            number = torch.cuda.device_count() if has_usable_gpu() else 0
             return _Gpus(number, cores() / number) if number else _Gpus(0)
     from raysim.runtime.cluster import capacity, placement_groups  # import Ray
 
@@ -154,13 +154,13 @@ def _as_asked(job: Job, gpus: _Gpus, tell: Tell) -> Hardware:
     return _on_ray(job, gpus, job.share or 1.0, tell)
 
 
-def _on_gpus(job: Job, gpus: _Gpus, kinds: list[_Kind], stacks: int, tell: Tell) -> Hardware:
+def _on_gpus(job: Job, gpus: _Gpus, kinds: list[_Sample], stacks: int, tell: Tell) -> Hardware:
     """Return the hardware of a job that is worth GPUs, unless one shows that its runs should avoid it."""
     is_asked = job.placement.device == "cuda"
     examine = functools.partial(_examine, kinds, job.seeds)
     if _needs_ray(job) or min(gpus.number, job.runs) > 1:
         try:
-            with processes(job.placement, tell, _sharing(gpus, 1.0), job.folder) as there:
+            with processes(job.placement, tell, _gpu_share(gpus, 1.0), job.folder) as there:
                 [(_, fit)] = there.each([examine])
         except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
             if not _needs_ray(job):
@@ -180,7 +180,7 @@ def _on_gpus(job: Job, gpus: _Gpus, kinds: list[_Kind], stacks: int, tell: Tell)
     return _on_cpus(obstacle, tell) if obstacle else _in_this_process(tell)
 
 
-def _sharing(gpus: _Gpus, share: float) -> Hardware:
+def _gpu_share(gpus: _Gpus, share: float) -> Hardware:
     """Return a share of a GPU with so few CPUs that no GPU is idle for lack of them. Ray counts four decimals."""
     cut = lambda amount: max(1, math.floor(amount * 10_000)) / 10_000
     return Hardware("cuda", cut(share), cut(min(1.0, gpus.cores_each * share)))
@@ -189,10 +189,10 @@ def _sharing(gpus: _Gpus, share: float) -> Hardware:
 def _on_ray(job: Job, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
     sharing = max(1, math.floor(1 / share + 1e-3))
     used = min(gpus.number, math.ceil(job.runs * max(1.0, share) / sharing))
-    where = counted(used, "GPU") if used else "GPUs"
+    where = count_text(used, "GPU") if used else "GPUs"
     where += f" of {gpus.number}" if used < gpus.number else ""
     tell(f"The runs train on {where}, in processes with {share:.2g} GPU each.")
-    return _sharing(gpus, share)
+    return _gpu_share(gpus, share)
 
 
 def _in_this_process(tell: Tell) -> Hardware:
@@ -212,10 +212,10 @@ def _on_cpus(why: str, tell: Tell) -> Hardware:
 # ---- the work ----------------------------------------------------------------------------------------------------
 
 
-def _kinds_of(stacks: Sequence[Sequence[Simulation]]) -> list[_Kind]:
+def _sample_stacks(stacks: Sequence[Sequence[Simulation]]) -> list[_Sample]:
     """Return a stack of each size of work and each set of the user's parts; of very many, an even sample."""
     keys: list[Any] = []
-    kinds: list[_Kind] = []
+    kinds: list[_Sample] = []
     for stack in stacks:
         sim, local = stack[0], stack[0].local
         sizes = len(stack), sim.cohort, local.steps, local.epochs, local.batch_size, local.accumulate
@@ -223,11 +223,11 @@ def _kinds_of(stacks: Sequence[Sequence[Simulation]]) -> list[_Kind]:
         key = sizes, own, type(sim.rule), sim.execution, sim.model, sim.loss, sim.partition, sim.data
         if not any(same(key, other) for other in keys[-MOST_KINDS:]):
             keys.append(key)
-            kinds.append(_Kind(sim, len(stack)))
+            kinds.append(_Sample(sim, len(stack)))
     return kinds[:: math.ceil(len(kinds) / MOST_KINDS)]
 
 
-def _prepare_each(kinds: list[_Kind]) -> Iterator[tuple[Prepared, int]]:
+def _prepare_each(kinds: list[_Sample]) -> Iterator[tuple[Prepared, int]]:
     """Yield each kind that can be prepared, with the runs in its stack. The runs themselves report errors."""
     for simulation, stacked in kinds:
         try:
@@ -238,14 +238,14 @@ def _prepare_each(kinds: list[_Kind]) -> Iterator[tuple[Prepared, int]]:
 
 
 @contextlib.contextmanager
-def _quietly(kinds: list[_Kind]) -> Iterator[None]:
+def _hide_warnings(kinds: list[_Sample]) -> Iterator[None]:
     """The runs give the same warnings again."""
     with warnings.catch_warnings(), threads(kinds[0].simulation.placement.threads):
         warnings.simplefilter("ignore")
         yield
 
 
-def _is_worth_gpus(kinds: list[_Kind], total: int) -> bool:
+def _is_worth_gpus(kinds: list[_Sample], total: int) -> bool:
     """Return whether any stack is worth a GPU, or any runs that would otherwise train side by side on its cores."""
 
     def is_worth(ready: Prepared, stacked: int) -> bool:
@@ -255,16 +255,16 @@ def _is_worth_gpus(kinds: list[_Kind], total: int) -> bool:
             ready.network, ready.setup.dataset, ready.shards, sim.local, clients, sim.execution
         )
 
-    with _quietly(kinds):
+    with _hide_warnings(kinds):
         return any(is_worth(*each) for each in _prepare_each(kinds))
 
 
-def _examine(kinds: list[_Kind], seeds: int) -> _Fit:
+def _examine(kinds: list[_Sample], seeds: int) -> _Fit:
     """Try the runs on the GPU of this process."""
-    if not own_gpu():
+    if not has_usable_gpu():
         return _Fit(gpu_memory.why_none())
     largest = 0.0
-    with _quietly(kinds), Reuse().active():
+    with _hide_warnings(kinds), Reuse().active():
         for ready, stacked in _prepare_each(kinds):
             if obstacle := _obstacle(ready):
                 return _Fit(obstacle)

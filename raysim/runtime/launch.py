@@ -20,7 +20,7 @@ from raysim.engine.rows.personal_layers import whole_model
 from raysim.experiment_file import read_file
 from raysim.files.file_paths import absolute, paths
 from raysim.files.folder_names import command, expanded
-from raysim.report.progress import Progress
+from raysim.report.progress import RunProgress
 from raysim.result import Result
 from raysim.runtime.conduct import conduct
 from raysim.runtime.folder import resuming, run_folder
@@ -86,7 +86,7 @@ def drive(
         on_event: see ``Simulation.run``.
         group: loggers of the study that the run belongs to; None to start the run's own.
     """
-    simulation = placed(simulation)
+    simulation = with_absolute_paths(simulation)
     with _new_folder(simulation, folder) as place:
         listeners = _listeners(simulation, place, progress, watch, on_event, group)
         return _run(simulation, place, False, on_ray, listeners)
@@ -99,14 +99,14 @@ def _new_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[P
         yield None
         return
     text = origin.experiment_text(simulation)
-    place = run_folder.fresh(simulation.name) if folder == "auto" else storage.located(folder)
+    place = run_folder.fresh(simulation.name) if folder == "auto" else storage.as_place(folder)
     created = folder == "auto" or (isinstance(place, Path) and not os.path.lexists(place))
     wrote = run_folder.begin(place, text)
     try:
         yield place
     except BaseException:
         if isinstance(place, Path):
-            if not owner.claimed(place):  # otherwise the run's process has cleaned up
+            if not owner.has_had_owner(place):  # otherwise the run's process has cleaned up
                 owner.withdraw(place, experiment=wrote)
             if created:
                 with contextlib.suppress(OSError):  # the folder is not empty
@@ -114,7 +114,7 @@ def _new_folder(simulation: Simulation, folder: str | Path | None) -> Iterator[P
         raise
 
 
-def placed(simulation: Simulation) -> Simulation:
+def with_absolute_paths(simulation: Simulation) -> Simulation:
     """Return the experiment with absolute paths, or unchanged in a cluster job, which has its own folder of files."""
     return simulation if IN_JOB in os.environ else absolute(simulation)
 
@@ -149,7 +149,7 @@ def resume(
             another network; or the storage denies access.
         CheckpointError: the run is too damaged to continue.
     """
-    place = storage.located(folder)
+    place = storage.as_place(folder)
     status = reading.read_status_or_start(place)
     if storage.content(place, "run.json") is None:
         owner.require_begun(place)
@@ -161,7 +161,9 @@ def resume(
         recorded = same_experiment.experiment(place, None)
         simulation = recorded.from_yaml(origin.experiment_text(recorded), list(overrides))
     _require_unfinished(place, status, simulation)
-    wanted = same_experiment.experiment(place, None if simulation is None else placed(simulation))
+    wanted = same_experiment.experiment(
+        place, None if simulation is None else with_absolute_paths(simulation)
+    )
     if storage.is_url(place):
         storage.Storage(str(place)).check()
     try:
@@ -181,13 +183,13 @@ def run_or_resume(simulation: Simulation, folder: str | Path, *, progress: bool 
     Raises:
         ConfigError: the folder holds another experiment.
     """
-    place = storage.located(folder)
+    place = storage.as_place(folder)
     if storage.content(place, "run.json") is None:
         return drive(simulation, place, progress=progress)
     status = reading.read_status(place)
     complete = status["status"] == "finished" and simulation.rounds <= status["round"]
     if complete or status["status"] == "diverged":
-        simulation = same_experiment.experiment(place, placed(simulation))
+        simulation = same_experiment.experiment(place, with_absolute_paths(simulation))
         resuming.require_same_files(place, simulation, {})
         return None
     return resume(place, simulation, progress=progress)
@@ -240,7 +242,7 @@ def _listeners(
         if watch:
             listeners.add(Watcher(watch))
         if progress or not watch:
-            listeners.add(Progress(simulation.rounds, progress))
+            listeners.add(RunProgress(simulation.rounds, progress))
     return listeners
 
 
@@ -268,10 +270,10 @@ def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
         return bool(placement.actors or on_ray)
     if placement.address is None and IN_JOB not in os.environ:
         return False
-    from raysim.runtime.cluster.seats import own_group  # imports Ray
+    from raysim.runtime.cluster.seats import inherited_group  # imports Ray
 
     # In a user's trial of Ray Tune, this process is the one on the cluster that has CPUs for the run.
-    return not own_group()
+    return not inherited_group()
 
 
 def _result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:

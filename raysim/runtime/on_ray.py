@@ -27,7 +27,7 @@ from raysim.report.events import Event, Saved, Waiting, Warned
 from raysim.runtime.actors import actor_pool, waiting_actors
 from raysim.runtime.actors.coordinator_actor import CoordinatorActor
 from raysim.runtime.actors.local_fleet import HostLost
-from raysim.runtime.actors.transport import carried
+from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.actors.waiting_actors import Started
 from raysim.runtime.cluster import placement_groups, reserving
 from raysim.runtime.cluster.survey import SEEING
@@ -65,13 +65,13 @@ def run(simulation: Simulation, place: Path | str | None, again: bool, watch: Wa
     placement = simulation.placement
     follower = _Follower(simulation, place, again, watch)
     placement_groups.connect(placement)
-    started = waiting_actors.take(placement) or _started(
-        placement, _reserved(placement, place, follower.tell)
+    started = waiting_actors.take(placement) or _start_actors(
+        placement, _reserve_resources(placement, place, follower.tell)
     )
     try:
         while (outcome := follower.attempt(started)) is None:
             started.kill()
-            started = _started(placement, started.reserved)
+            started = _start_actors(placement, started.reserved)
     except BaseException:
         started.end()
         raise
@@ -103,18 +103,20 @@ class _Follower:
             theirs = replace(started.reserved, own=False, again=started.may_wait)
         try:
             self._await_start(started)
-            ray.get(started.coordinator.prepare.remote(carried(self.simulation), folder, self.again, theirs))
-            return self._watched(started.coordinator)
+            ray.get(
+                started.coordinator.prepare.remote(wrap_for_ray(self.simulation), folder, self.again, theirs)
+            )
+            return self._forward_events(started.coordinator)
         except RayError as error:
             if why := placement_groups.start_failure(error):
                 raise ConfigError(f"The coordinator cannot start: {why}") from None
             if not isinstance(error, (RayActorError, OutOfMemoryError)):
                 raise
-            self._lost(error)
+            self._handle_loss(error)
             return None
 
-    def _lost(self, error: RayError) -> None:
-        """Prepare the next attempt, or give up."""
+    def _handle_loss(self, error: RayError) -> None:
+        """Record that the coordinator died, and prepare the next attempt or raise ``CoordinatorLost``."""
         what = f"The coordinator of the run died, possibly with its node ({type(error).__name__})."
         abandoned.record_end(self.place, "stopped" if self.stopping else "failed", what)
         self.losses += 1
@@ -149,7 +151,7 @@ class _Follower:
         except RayTaskError as error:
             raise error.cause from None
 
-    def _watched(self, coordinator: Any) -> Outcome:
+    def _forward_events(self, coordinator: Any) -> Outcome:
         """Forward events until the run ends; return its outcome, or raise its error."""
 
         def stop() -> None:
@@ -166,10 +168,10 @@ class _Follower:
                         stop()
                 return ray.get(ended)
             except RayTaskError as error:
-                raise _own(error, self.place) from None
+                raise _error_of_run(error, self.place) from None
 
 
-def _reserved(
+def _reserve_resources(
     placement: Placement, place: Path | str | None, tell: reserving.Tell
 ) -> placement_groups.Reserved:
     """Reserve a run's resources. This process does so, since they must outlast a coordinator that is killed."""
@@ -178,7 +180,7 @@ def _reserved(
     return placement_groups.Reserved(placement_groups.reserve_process(placement, place, tell))
 
 
-def _started(placement: Placement, reserved: placement_groups.Reserved) -> Started:
+def _start_actors(placement: Placement, reserved: placement_groups.Reserved) -> Started:
     """Start a coordinator and its client actors."""
     begun = time.time()
     try:
@@ -231,7 +233,7 @@ def _events(coordinator: Any, ended: Any) -> Iterator[Event]:
             yield from events
 
 
-def _own(error: RayTaskError, place: Path | str | None) -> BaseException:
+def _error_of_run(error: RayTaskError, place: Path | str | None) -> BaseException:
     """Return the error that the run raised. A Ray error means that other actors failed, not the coordinator."""
     cause = error.cause
     if not isinstance(cause, RayError):

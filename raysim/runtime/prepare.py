@@ -47,7 +47,7 @@ from raysim.runtime.preparation.message_stage import build_channel, build_times
 from raysim.runtime.preparation.network_choice import tell_of_plain_copies
 from raysim.runtime.preparation.network_stage import Networks, build_network
 from raysim.runtime.preparation.resume_choices import ResumeChoices
-from raysim.runtime.preparation.sizes import Sizes, sizes_of, state_width
+from raysim.runtime.preparation.sizes import ByteSizes, sizes_of, state_width
 from raysim.runtime.preparation.statistics_fit import fit_statistics
 from raysim.runtime.privacy.example_privacy import with_example_noise
 from raysim.simulation import Simulation, fit_shards, fit_stop_rules
@@ -126,7 +126,7 @@ class Prepared:
         return self.network.P + state_width(self.simulation.local.optimizer, self.network.initial())
 
     @property
-    def sizes(self) -> Sizes:
+    def sizes(self) -> ByteSizes:
         """Bytes of a client, the server and the data."""
         sizes = sizes_of(self.simulation, self.network, self.setup.dataset)
         return sizes.with_kinds(self.kinds) if self.kinds else sizes
@@ -151,7 +151,7 @@ class Prepared:
     def plan(self, round: int) -> RoundPlan:
         """Return a uniform sample of all clients, in its order and blocks, for measurements and stacks of trials."""
         ids = cohort_ids(self.simulation.seed, round, self.shards.number, self.cohort)
-        return self.planned(ids, round, self.tasks(len(ids), round))
+        return self.plan_for(ids, round, self.tasks(len(ids), round))
 
     def tasks(self, clients: int, round: int) -> Tasks:
         """Return the steps of a round's clients, if the rule draws them."""
@@ -162,7 +162,7 @@ class Prepared:
         steps = sim.rule.drawn_steps(sim.local, streams.key(sim.seed, round, "local steps"))
         return ALIKE if steps is None else Tasks(steps_C=np.full(clients, steps))
 
-    def planned(self, ids: np.ndarray, round: int, tasks: Tasks = ALIKE) -> RoundPlan:
+    def plan_for(self, ids: np.ndarray, round: int, tasks: Tasks = ALIKE) -> RoundPlan:
         """Return the plan of a round with given clients."""
         sim = self.simulation
         own = sim.rule.own_models
@@ -230,7 +230,7 @@ def _prepare_on(
 ) -> Prepared:
     build = functools.partial(build_network, sim, dataset, shards, resumed, found)
     is_usual = found == restarts.NOTHING and not resumed
-    networks = reuse.shared("network", sim, build) if is_usual else build()
+    networks = reuse.get_or_make("network", sim, build) if is_usual else build()
     network = networks.function
     tell_of_plain_copies(sim, network, resumed is not None)
     keep = sim.keep or kept_by_rule(sim.rule, network)
@@ -280,7 +280,7 @@ def _build_setup(
 
 
 def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
-    loader, (dataset, shards) = reuse.shared("data", sim, lambda: (sim, sim.load(read)))
+    loader, (dataset, shards) = reuse.get_or_make("data", sim, lambda: (sim, sim.load(read)))
     if loader is not sim:
         fit_stop_rules(sim, dataset)
         fit_shards(sim, shards)

@@ -93,7 +93,7 @@ def processes(
     from raysim.runtime.cluster import driver_node, placement_groups, workers  # import Ray
 
     placement_groups.connect(placement)
-    with driver_node.serving() as driver:
+    with driver_node.serve_files() as driver:
         there = workers.Workers(
             placement, hardware.bundle(placement), driver, tell or (lambda _: None), folder
         )

@@ -35,4 +35,4 @@ def repeat_attempt(
             return attempt(state)
         except StateChanged as changed:
             give_up(changed)
-            state = state.joined(changed.state)
+            state = state.merged_with(changed.state)

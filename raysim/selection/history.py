@@ -23,7 +23,7 @@ _BEFORE_ANY = {
 _OWN = "own."  # prefix of the entries of ``Pool.state``
 
 
-class Outcome(NamedTuple):
+class CohortOutcome(NamedTuple):
     """What became of the clients that began a round.
 
     Args:
@@ -44,7 +44,9 @@ def column(stored: Mapping[str, Tensor], name: str, clients: int) -> np.ndarray:
     return np.broadcast_to(stored[name].numpy() if name in stored else _BEFORE_ANY[name], clients)
 
 
-def extended(stored: Mapping[str, Tensor], clients: int, round: int, outcome: Outcome) -> dict[str, Tensor]:
+def with_round(
+    stored: Mapping[str, Tensor], clients: int, round: int, outcome: CohortOutcome
+) -> dict[str, Tensor]:
     """Return the history after a round. It is a copy, since the round may yet be undone."""
     after, ids_C = {name: column(stored, name, clients).copy() for name in _BEFORE_ANY}, outcome.ids_C
     after["times"][ids_C] += 1

@@ -86,7 +86,7 @@ class Oort(Selection):
         """Return the clients that are exploited, and those that are explored."""
         tried_N = pool.times_N > 0
         available_N = pool.available_N
-        preferred = self._preferred(pool)
+        preferred = self._update_pacer(pool)
         ids_E = np.flatnonzero(tried_N & available_N)
         share = max(self.exploration * self.decay**pool.round, min(self.least, self.exploration))
         new = int(available_N.sum()) - len(ids_E)
@@ -109,8 +109,8 @@ class Oort(Selection):
         score_E[slow_E] *= (preferred / seconds_E[slow_E]) ** self.penalty
         return np.maximum(score_E, np.finfo(np.float64).tiny)
 
-    def _preferred(self, pool: Pool) -> float:
-        """Let the pacer see the last round, and return T; NaN if no duration is known."""
+    def _update_pacer(self, pool: Pool) -> float:
+        """Update the pacer with the last round. Return the preferred duration T; NaN if no duration is known."""
         if not pool.round:
             return math.nan
         state = pool.state

@@ -49,7 +49,7 @@ class Reach:
     def has(self, ids_C: np.ndarray) -> np.ndarray:
         """Return whether each of these clients can be chosen, [C] bool."""
         there_C = self._next(ids_C) == self.now
-        return there_C if there_C.all() or self._tried is not None else self.available_N[ids_C]
+        return there_C if there_C.all() or self._quick_cohort is not None else self.available_N[ids_C]
 
     def among(self, ids_C: np.ndarray) -> np.ndarray:
         """Return those of these clients that can be chosen."""
@@ -77,7 +77,7 @@ class Reach:
         """Return a cohort in which each available client is equally likely to be, by increasing number."""
         if self.everyone:
             return cohort_ids(self.seed, self.round, self.total, self.cohort)
-        return np.sort(self._first if self._tried is None else self._tried)
+        return np.sort(self._first if self._quick_cohort is None else self._quick_cohort)
 
     def by_size(self, key: Tensor, number: int, repeats: bool) -> np.ndarray:
         """Draw available clients one after the other, each as the owner of a random example.
@@ -115,8 +115,8 @@ class Reach:
         return self._next(np.arange(self.total))
 
     @functools.cached_property
-    def _tried(self) -> np.ndarray | None:
-        """A cohort of clients that are online, if a few tries find one."""
+    def _quick_cohort(self) -> np.ndarray | None:
+        """A cohort of online clients, found by a few random draws; None if these do not find one."""
         if TRIES * self.cohort >= self.total:
             return None
         key = streams.key(self.seed, self.round, "cohort")

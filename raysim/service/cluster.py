@@ -69,7 +69,7 @@ class Job:
 
 
 @dataclass(frozen=True)
-class Node:
+class ClusterNode:
     """A machine of a cluster.
 
     Args:
@@ -108,12 +108,12 @@ class Cluster:
     def __init__(self, address: str | None = None) -> None:
         self.address = connection.address_of(address)
         bearer = connection.headers(self.address)
-        with connection.only_this_address(), self._explained("list its jobs"):
+        with connection.only_this_address(), self._explain_errors("list its jobs"):
             self._ray = _client(self.address, bearer)
 
     def jobs(self) -> list[Job]:
         """Return all jobs submitted by raysim, oldest first."""
-        with self._explained("list its jobs"):
+        with self._explain_errors("list its jobs"):
             jobs = [_job(details) for details in self._ray.list_jobs() if details.submission_id]
         return sorted((job for job in jobs if "raysim" in job.metadata), key=lambda job: job.start or 0.0)
 
@@ -121,7 +121,7 @@ class Cluster:
         """Return the job with this id, or None."""
         if not id.strip("."):  # "." and ".." would change the URL's path
             return None
-        with self._explained(f"show {id}"):
+        with self._explain_errors(f"show {id}"):
             known = quote(id, safe="")
             answer = self._ray._do_request("GET", f"/api/jobs/{known}")
             return None if answer.status_code == 404 else _job(self._ray.get_job_info(known))
@@ -132,7 +132,7 @@ class Cluster:
         Raises:
             ConfigError: the cluster rejects the job.
         """
-        with self._explained("accept the job"):
+        with self._explain_errors("accept the job"):
             try:
                 self._ray.submit_job(
                     entrypoint=entrypoint, submission_id=id, runtime_env=runtime_env, metadata=metadata
@@ -145,7 +145,7 @@ class Cluster:
 
     def stop(self, id: str) -> None:
         """Ask a job to end."""
-        with self._explained(f"stop {id}"):
+        with self._explain_errors(f"stop {id}"):
             self._ray.stop_job(quote(id, safe=""))
 
     def log(self, job: Job, lines: int = -1) -> str:
@@ -153,7 +153,7 @@ class Cluster:
         if job.node is None:
             return ""
         query = {"node_id": job.node, "filename": f"job-driver-{job.id}.log", "lines": lines, "timeout": 60}
-        with self._explained("show its logs"):
+        with self._explain_errors("show its logs"):
             answer = self._ray._do_request("GET", "/api/v0/logs/file", params=query)
         return answer.content.decode(errors="replace") if answer.status_code == 200 else ""
 
@@ -201,7 +201,7 @@ class Cluster:
         """
         query = {"node_id": node, "filename": name, "lines": -1, "timeout": 3600}
         with (
-            self._explained(f"send {name}"),
+            self._explain_errors(f"send {name}"),
             self._ray._do_request("GET", "/api/v0/logs/file", params=query, stream=True) as answer,
         ):
             if answer.status_code != 200:
@@ -210,14 +210,14 @@ class Cluster:
                 for chunk in answer.iter_content(1 << 20):
                     to.write(chunk)
 
-    def nodes(self) -> list[Node]:
+    def nodes(self) -> list[ClusterNode]:
         """Return the cluster's nodes; see ``read_nodes``."""
-        with self._explained("list its nodes"):
+        with self._explain_errors("list its nodes"):
             answer = self._ray._do_request("GET", "/nodes", params={"view": "summary"})
         return read_nodes(answer.text)
 
     @contextmanager
-    def _explained(self, action: str) -> Iterator[None]:
+    def _explain_errors(self, action: str) -> Iterator[None]:
         """Turn errors of Ray's client into a ``ConfigError`` with advice."""
         from ray.exceptions import AuthenticationError
         from requests import RequestException
@@ -299,7 +299,7 @@ def _tail(ray: Any, id: str, skip: int) -> Iterator[str]:
         loop.close()
 
 
-def read_nodes(text: str) -> list[Node]:
+def read_nodes(text: str) -> list[ClusterNode]:
     """Return the nodes in the dashboard's answer: live ones by name, then the latest dead ones.
 
     ``/nodes?view=summary`` is the only endpoint with both totals and usage, whichever autoscaler the cluster has. Usage
@@ -322,7 +322,7 @@ def read_nodes(text: str) -> list[Node]:
     return alive + [node for node in nodes if not node.alive][:LATEST_GONE]
 
 
-def _node(facts: dict[str, Any], usage: str | None) -> Node:
+def _node(facts: dict[str, Any], usage: str | None) -> ClusterNode:
     raylet = facts["raylet"]
     total, alive = raylet.get("resourcesTotal") or {}, raylet["state"] == "ALIVE"
     used = _used(usage) if alive else {}
@@ -330,7 +330,7 @@ def _node(facts: dict[str, Any], usage: str | None) -> Node:
     cpus, gpus = total.get("CPU", 0.0), total.get("GPU", 0.0)
     # All of the host's, including those Ray does not use.
     names = [gpu["name"] for gpu in facts.get("gpus") or []]
-    return Node(
+    return ClusterNode(
         name=raylet.get("nodeManagerHostname") or raylet["nodeManagerAddress"],
         alive=alive,
         cpus=cpus,

@@ -33,7 +33,7 @@ def address_of(given: str | None) -> str:
     Raises:
         ConfigError: there is no address, or it is not an HTTP address.
     """
-    url = given or named()
+    url = given or address_from_env()
     if not url:
         raise ConfigError(f"No cluster given. Use --address http://HOST:8265 or set RAYSIM_ADDRESS. {_HOW}")
     address = (url if "://" in url else f"http://{url}").rstrip("/")
@@ -50,7 +50,7 @@ def address_of(given: str | None) -> str:
     return address
 
 
-def named() -> str | None:
+def address_from_env() -> str | None:
     """Return the dashboard's address from the environment, or None."""
     return next((os.environ[name] for name in VARIABLES if os.environ.get(name)), None)
 

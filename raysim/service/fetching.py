@@ -40,19 +40,19 @@ def fetch(cluster: Cluster | None, folder: str, to: Path, checkpoints: bool) -> 
     """
     with tempfile.TemporaryDirectory(prefix="raysim-") as temporary:
         root = Path(temporary)
-        if not is_url(folder) or not _copied(folder, root, checkpoints, cluster is None):
+        if not is_url(folder) or not _try_copy(folder, root, checkpoints, cluster is None):
             if cluster is None:
                 raise ConfigError(f"{folder} is a path on a cluster: give the cluster's --address.")
             shutil.rmtree(root)  # files copied before the storage failed
             root.mkdir()
             _through_dashboard(cluster, folder, root, checkpoints)
-        if _kind(root) in (None, job_kinds.RUN):
+        if _job_type(root) in (None, job_kinds.RUN):
             _require_run(root, folder)
         _move(root, to)
     return to
 
 
-def _kind(folder: Path) -> job_kinds.Kind | None:
+def _job_type(folder: Path) -> job_kinds.JobType | None:
     return job_kinds.of_folder(storage.entries(folder))
 
 
@@ -63,7 +63,7 @@ def _require_run(root: Path, folder: str) -> None:
         raise ConfigError(str(error).replace(str(root), folder)) from None  # not the temporary copy's path
 
 
-def _copied(url: str, root: Path, checkpoints: bool, only_way: bool) -> bool:
+def _try_copy(url: str, root: Path, checkpoints: bool, only_way: bool) -> bool:
     """Copy the folder from storage. Return False if this machine cannot read it."""
     try:
         pack_folder.copy(url, root, checkpoints)
@@ -71,17 +71,17 @@ def _copied(url: str, root: Path, checkpoints: bool, only_way: bool) -> bool:
         if only_way:
             raise
         return False
-    return _kind(root) is not None or only_way
+    return _job_type(root) is not None or only_way
 
 
 def _through_dashboard(cluster: Cluster, folder: str, root: Path, checkpoints: bool) -> None:
     """Have a small job pack the folder, and download the archive."""
     id = f"raysim-fetch-{secrets.token_hex(4)}"
     request = {"id": id, "folder": folder, "checkpoints": checkpoints}
-    with packing.packed(request, None) as environment:
+    with packing.pack_upload(request, None) as environment:
         cluster.submit(id, packing.entrypoint("pack_folder"), environment, {"raysim-fetch": folder})
     try:
-        job, facts = _packed(cluster, id)
+        job, facts = _wait_for_archive(cluster, id)
         assert job.node is not None, "it has a log"
         file = root / "packed.tar.gz"
         cluster.download(job.node, facts["file"], file)
@@ -93,7 +93,7 @@ def _through_dashboard(cluster: Cluster, folder: str, root: Path, checkpoints: b
         cluster.stop(id)
 
 
-def _packed(cluster: Cluster, id: str) -> tuple[Job, dict[str, Any]]:
+def _wait_for_archive(cluster: Cluster, id: str) -> tuple[Job, dict[str, Any]]:
     """Wait until the job has packed the folder. Return the job and its last log line."""
     end = time.monotonic() + PATIENCE
     while time.monotonic() < end:
@@ -136,7 +136,7 @@ def _extract(tar: tarfile.TarFile, member: tarfile.TarInfo, root: Path) -> None:
 
 def _move(root: Path, to: Path) -> None:
     """Move the download into place, replacing an earlier copy of the same run."""
-    kind = _kind(to)
+    kind = _job_type(to)
     if kind and kind is not job_kinds.RUN:
         _make_room(kind, root, to)
     elif kind:
@@ -161,16 +161,16 @@ def _move(root: Path, to: Path) -> None:
 def _same_run(root: Path, to: Path) -> bool:
     """Return whether two folders hold the same run, which may have got more rounds since."""
     here = storage.text(to, "experiment.yaml")
-    if here is None or _kind(root) is not job_kinds.RUN:
+    if here is None or _job_type(root) is not job_kinds.RUN:
         return False
     origin = reading.read_status(to).get("origin")  # the first release recorded none
     same_origin = origin is not None and origin == reading.read_status(root).get("origin")
     return same_origin or here == storage.text(root, "experiment.yaml")
 
 
-def _make_room(kind: job_kinds.Kind, root: Path, to: Path) -> None:
+def _make_room(kind: job_kinds.JobType, root: Path, to: Path) -> None:
     """Refuse to replace a sweep or probe unless the download has all its results."""
-    if _kind(root) is not kind or not _results(to) <= _results(root):
+    if _job_type(root) is not kind or not _results(to) <= _results(root):
         raise ConfigError(
             f"{to} holds a {kind.word} with results that the download lacks. Choose another folder with --to."
         )

@@ -201,7 +201,7 @@ def _reserve(placement: Placement, folder: str, log: Log) -> None:
     if placement.actors:
         placement_groups.reserve(placement, tell)
     else:
-        placement_groups.reserve_process(placement, storage.located(folder), tell)
+        placement_groups.reserve_process(placement, storage.as_place(folder), tell)
 
 
 def run_experiment(request: dict[str, Any], folder: str, log: Log) -> str:
@@ -233,13 +233,13 @@ def report_failure(error: Exception, log: Log) -> int:
     log(
         "failed",
         error=name,
-        text=_explained(str(error)) or name,
+        text=_explain_paths(str(error)) or name,
         **({"traceback": "\n".join(lines)} if lines else {}),
     )
     return FAILED if code is None else code
 
 
-def _explained(text: str) -> str:
+def _explain_paths(text: str) -> str:
     """Replace paths in the job's working folder, which mean nothing to the user, and say how to upload files."""
     plain = re.sub(rf"{re.escape(str(Path.cwd()))}/|/\S*/_ray_pkg_\w+/", "", text)  # here, and on any node
     if plain == text:

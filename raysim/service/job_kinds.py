@@ -8,8 +8,8 @@ from typing import Any
 
 
 @dataclass(frozen=True)
-class Kind:
-    """A kind of work.
+class JobType:
+    """The type of a job's work: a run, a sweep or a probe of regimes.
 
     Args:
         word: its name in messages.
@@ -24,17 +24,17 @@ class Kind:
     marks: tuple[str, ...]
 
 
-RUN = Kind("run", "", "experiment.yaml", ("run.json",))
-SWEEP = Kind("sweep", "sweep", "sweep.yaml", ("trials.jsonl",))
-REGIMES = Kind("probe", "regimes", "regimes.yaml", ("regimes.json", "tried"))
+RUN = JobType("run", "", "experiment.yaml", ("run.json",))
+SWEEP = JobType("sweep", "sweep", "sweep.yaml", ("trials.jsonl",))
+REGIMES = JobType("probe", "regimes", "regimes.yaml", ("regimes.json", "tried"))
 KINDS = (RUN, SWEEP, REGIMES)
 
 
-def of_tree(tree: Mapping[str, Any]) -> Kind:
+def of_tree(tree: Mapping[str, Any]) -> JobType:
     """Return the kind of a file's content."""
     return next((kind for kind in (SWEEP, REGIMES) if kind.block in tree), RUN)
 
 
-def of_folder(entries: Collection[str]) -> Kind | None:
+def of_folder(entries: Collection[str]) -> JobType | None:
     """Return the kind of work that has begun in a folder with these entries, if any."""
     return next((kind for kind in KINDS if any(mark in entries for mark in kind.marks)), None)

@@ -15,7 +15,7 @@ from raysim.runtime.listeners import log_lines
 _FROM_RAY = re.compile(r"Running entrypoint for job |\S+ \S+\tINFO job_manager\.py")
 
 
-def parsed(line: str) -> dict[str, Any] | None:
+def parse_line(line: str) -> dict[str, Any] | None:
     """Return the fields of a line written by the job, or None for any other line."""
     if not line.startswith("{"):
         return None
@@ -28,7 +28,7 @@ def parsed(line: str) -> dict[str, Any] | None:
 
 def last(text: str) -> dict[str, Any]:
     """Return the job's last line, which holds everything known so far; {} if there is none."""
-    return next((fields for line in reversed(text.splitlines()) if (fields := parsed(line))), {})
+    return next((fields for line in reversed(text.splitlines()) if (fields := parse_line(line))), {})
 
 
 class Reader:
@@ -51,7 +51,7 @@ class Reader:
         return self.read("\n") if self._rest else []
 
     def _line(self, line: str) -> str | None:
-        fields = parsed(line)
+        fields = parse_line(line)
         if self.raw:
             return line if fields else None
         if fields:

@@ -16,7 +16,7 @@ from typing import Any
 from raysim.files.folder_names import command
 from raysim.service import states
 from raysim.service.cluster import Cluster, Job
-from raysim.service.states import Run
+from raysim.service.states import ClusterRun
 
 SHOWN = 200  # number of most recent runs to list
 PATIENCE = 3.0  # seconds for reading logs per refresh
@@ -36,7 +36,7 @@ class _Seen:
         final: True if its state can no longer change.
     """
 
-    run: Run
+    run: ClusterRun
     at: float
     final: bool
 
@@ -97,7 +97,7 @@ class Overview:
 
 
 def _row(job: Job, seen: _Seen | None) -> dict[str, Any]:
-    run = seen.run if seen else Run(job.id, "", job.metadata.get("folder", ""), {}, job)
+    run = seen.run if seen else ClusterRun(job.id, "", job.metadata.get("folder", ""), {}, job)
     facts = {"rounds": job.metadata.get("rounds")} | {k: v for k, v in run.facts.items() if v is not None}
     waits = str(facts.get("text") or "for Ray to start its driver").removeprefix("waiting ")
     return {

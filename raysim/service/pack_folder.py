@@ -71,7 +71,7 @@ def pack(folder: str, file: Path, checkpoints: bool) -> None:
         with tarfile.open(file, "w:gz", compresslevel=1) as tar:
             for path in sorted(root.rglob("*"), key=_order):
                 name = path.relative_to(root)
-                if path.is_file() and wanted(name.as_posix(), checkpoints):
+                if path.is_file() and is_in_download(name.as_posix(), checkpoints):
                     add_file(tar, path, name.as_posix())
 
 
@@ -92,7 +92,7 @@ def add_file(tar: tarfile.TarFile, path: Path, name: str) -> None:
         return
 
 
-def wanted(name: str, checkpoints: bool) -> bool:
+def is_in_download(name: str, checkpoints: bool) -> bool:
     """Return True if a file is part of the download."""
     return (
         not name.endswith(".tmp")
@@ -115,7 +115,7 @@ def copy(url: str, root: Path, checkpoints: bool) -> None:
     source = storage.Storage(url)
     try:
         for name in sorted(source.files(), key=_order):
-            if wanted(name, checkpoints):
+            if is_in_download(name, checkpoints):
                 (root / name).parent.mkdir(parents=True, exist_ok=True)
                 source.get(name, root / name)
     except StorageError as error:

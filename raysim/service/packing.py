@@ -17,7 +17,7 @@ from typing import Any
 from raysim.core.machine import portable
 from raysim.core.plugin import ConfigError
 from raysim.files import installed
-from raysim.files.file_paths import matching
+from raysim.files.file_paths import matching_paths
 from raysim.service import job_kinds
 
 REQUEST, EXPERIMENT = "raysim-job.json", "experiment.yaml"  # files in the job's working folder
@@ -126,10 +126,10 @@ def _leave_out(path: Path, why: str) -> None:
 def warn_of_missing(paths: Sequence[str], code: Path) -> None:
     """Warn of an experiment's relative paths that lead to something in or beside ``code`` that is not uploaded."""
     code = Path(os.path.normpath(code))
-    wanted = [path for path in paths if not Path(path).is_absolute() and matching(code / path)]
+    wanted = [path for path in paths if not Path(path).is_absolute() and matching_paths(code / path)]
     uploaded = {place for file in (files(code) if wanted else ()) for place in (file, *file.parents)}
     for path in wanted:
-        if uploaded.isdisjoint(Path(os.path.normpath(found)) for found in matching(code / path)):
+        if uploaded.isdisjoint(Path(os.path.normpath(found)) for found in matching_paths(code / path)):
             _leave_out(
                 code / path,
                 "the experiment reads it, but hidden files, runs and all that is outside the folder stay here. Move it "
@@ -156,7 +156,9 @@ def entrypoint(module: str) -> str:
 
 
 @contextmanager
-def packed(request: dict[str, Any], text: str | None, code: Path | None = None) -> Iterator[dict[str, Any]]:
+def pack_upload(
+    request: dict[str, Any], text: str | None, code: Path | None = None
+) -> Iterator[dict[str, Any]]:
     """Yield the job's Ray runtime environment; its folders exist only inside the ``with`` block.
 
     Args:

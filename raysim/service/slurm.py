@@ -89,12 +89,12 @@ def _node(head: str | None) -> Iterator[str]:
         num_cpus=cores(),
         num_gpus=int(os.environ.get("SLURM_GPUS_ON_NODE", 0)),
         object_store_memory=local_ray.object_store(),
-        object_spilling_directory=local_ray.own_folder(tempfile.gettempdir()),
-        temp_dir=local_ray.own_folder(),
+        object_spilling_directory=local_ray.make_private_folder(tempfile.gettempdir()),
+        temp_dir=local_ray.make_private_folder(),
         include_dashboard=False,
         dashboard_agent_listen_port=0,  # all other ports are free ones by default
     )
-    with local_ray.shielded(), local_ray.without_api_server():
+    with local_ray.block_batch_signals(), local_ray.without_api_server():
         node = ray_internals.Node(options, head=head is None, shutdown_at_exit=False)
     local_ray.end_by_sigkill(node)
     try:

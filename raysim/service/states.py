@@ -51,7 +51,7 @@ _NOT_STARTED = (
 
 
 @dataclass(frozen=True)
-class Run:
+class ClusterRun:
     """A run as shown by `raysim runs` and `raysim status`.
 
     Args:
@@ -92,11 +92,11 @@ class Run:
             parts = (str(self.facts.get(part) or "").rstrip() for part in ("text", "traceback"))
             return "\n".join(filter(None, parts))
         if self.state == LOST:
-            return self.lost
+            return self.lost_message
         return self.job.message if self.job else self.facts.get("error", "")
 
     @property
-    def lost(self) -> str:
+    def lost_message(self) -> str:
         """Return a message that describes a lost run."""
         if self.job is None:
             work = self.facts.get("work")
@@ -129,15 +129,15 @@ def state_of(job: Job, facts: dict[str, Any]) -> str:
     return FAILED if event == "failed" or job.code in (1, 2) or job.error in _NOT_STARTED else LOST
 
 
-def run_of(cluster: Cluster, job: Job) -> Run:
+def run_of(cluster: Cluster, job: Job) -> ClusterRun:
     """Return a run from its job and the end of the job's log."""
     facts = next((last_line for tail in TAILS if (last_line := log_reader.last(cluster.log(job, tail)))), {})
-    return Run(
+    return ClusterRun(
         job.id, state_of(job, facts), facts.get("folder") or job.metadata.get("folder", ""), facts, job
     )
 
 
-def find(cluster: Cluster, id: str) -> Run:
+def find(cluster: Cluster, id: str) -> ClusterRun:
     """Return a run in its latest attempt, or in the attempt that the id names (ID.1, ID.2).
 
     An attempt that has not completed a round is shown with the progress of the one before.
@@ -162,10 +162,10 @@ def find(cluster: Cluster, id: str) -> Run:
     return run
 
 
-def stored(folder: str, status: dict[str, Any]) -> Run:
+def run_from_status(folder: str, status: dict[str, Any]) -> ClusterRun:
     """Return a run that has no job on this cluster, from its run.json."""
     states = {"finished": FINISHED, "diverged": DIVERGED, "stopped": STOPPED, "failed": FAILED}
-    return Run(folder, states.get(status.get("status", ""), LOST), folder, status)
+    return ClusterRun(folder, states.get(status.get("status", ""), LOST), folder, status)
 
 
 # ---- attempts: a run's first job has its id, later ones ID.2, ID.3, ... ---

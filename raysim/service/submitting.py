@@ -129,7 +129,7 @@ def _submit(
         if job is None and _send(cluster, request, text, facts, code):
             return Submitted(id, folder)
         if not again:
-            return _existing(cluster, base)
+            return _existing_run(cluster, base)
         number += 1
         id = f"{base}-{number}"
 
@@ -172,7 +172,7 @@ def resume(cluster: Cluster, which: str, overrides: list[str], code: Path | None
     request = {"id": f"{base}.{number}", "folder": folder, "resume": True, "overrides": overrides}
     facts = {n: facts[n] for n in ("rounds", "experiment", "code") if n in facts}
     if not _send(cluster, request, facts.get("experiment") or None, facts, code):
-        return _existing(cluster, base)
+        return _existing_run(cluster, base)
     return Submitted(request["id"], folder)
 
 
@@ -287,7 +287,7 @@ def _without_password(folder: str) -> str:
 # ---- jobs ---
 
 
-def _existing(cluster: Cluster, id: str) -> Submitted:
+def _existing_run(cluster: Cluster, id: str) -> Submitted:
     tries = states.attempts(cluster.jobs(), id)
     if not tries:
         raise ConfigError(
@@ -310,7 +310,7 @@ def _base_in(jobs: list[Job], folder: str) -> str:
     Folders named like a submission belong to that run, wherever it is mounted; other folders with equal
     names, such as `run`, are different runs.
     """
-    same = lambda job: _normalised(job.metadata.get("folder", "")) == _normalised(folder)
+    same = lambda job: _normalise_folder(job.metadata.get("folder", "")) == _normalise_folder(folder)
     existing = next((states.base_of(job.id) for job in jobs if same(job)), None)
     if existing is not None:
         return existing
@@ -320,7 +320,7 @@ def _base_in(jobs: list[Job], folder: str) -> str:
     return f"{name}-{hashlib.sha256(folder.encode()).hexdigest()[:8]}"
 
 
-def _normalised(folder: str) -> str:
+def _normalise_folder(folder: str) -> str:
     return re.sub(r"(?<!:)/+", "/", folder.removeprefix("file://")).rstrip("/")
 
 
@@ -328,5 +328,5 @@ def _send(
     cluster: Cluster, request: dict[str, Any], text: str | None, facts: dict[str, str], code: Path | None
 ) -> bool:
     metadata = {"raysim": version("raysim"), "folder": request["folder"], **facts}
-    with packing.packed(request, text, code) as environment:
+    with packing.pack_upload(request, text, code) as environment:
         return cluster.submit(request["id"], packing.entrypoint("job"), environment, metadata)

@@ -43,7 +43,7 @@ def checked(text: str, overrides: list[str], name: str = "") -> tuple[str, str, 
 def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
     """Run or resume a sweep or probe; return "finished", "stopped", "diverged" or "failed"."""
     if job_kinds.of_tree(spec.read(text)) is job_kinds.SWEEP:
-        return _sweep(text, overrides, storage.located(folder), log)
+        return _sweep(text, overrides, storage.as_place(folder), log)
     text, _, _ = checked(text, overrides)
     storage.folder(folder).write(job_kinds.REGIMES.file, text)  # to resume it on another cluster
     try:
@@ -83,7 +83,7 @@ def _event(line: str) -> str:
     return "waiting" if line.startswith("waiting ") else "progress"
 
 
-def stored_status(url: str, kind: job_kinds.Kind) -> dict[str, Any]:
+def stored_status(url: str, kind: job_kinds.JobType) -> dict[str, Any]:
     """Return what the folder of a sweep or probe says of its state, in the fields of a job's log."""
     if kind is job_kinds.REGIMES:
         finished = storage.content(url, "regimes.csv") is not None

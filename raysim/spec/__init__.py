@@ -15,9 +15,17 @@ from raysim import old_names
 
 if TYPE_CHECKING:
     from raysim.spec.differences import Difference, changes_since, defaults
-    from raysim.spec.fields import admits, hint, known, plugins_in
-    from raysim.spec.reading import build, build_experiment, changed, examples, name_it, read, read_value
-    from raysim.spec.registry import classes, kinds
+    from raysim.spec.fields import admits, all_paths, hint, plugins_in
+    from raysim.spec.reading import (
+        apply_changes,
+        build,
+        build_experiment,
+        examples,
+        name_it,
+        read,
+        read_value,
+    )
+    from raysim.spec.registry import classes, part_types
     from raysim.spec.writing import OwnPart, dump, name_of, opaque, own_parts, picture, to_plain
     from raysim.spec.yaml_text import read_yaml, write_yaml
 
@@ -25,21 +33,21 @@ __all__ = [
     "Difference",
     "OwnPart",
     "admits",
+    "all_paths",
+    "apply_changes",
     "build",
     "build_experiment",
-    "changed",
     "changes_since",
     "classes",
     "defaults",
     "dump",
     "examples",
     "hint",
-    "kinds",
-    "known",
     "name_it",
     "name_of",
     "opaque",
     "own_parts",
+    "part_types",
     "picture",
     "plugins_in",
     "read",

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from raysim.core.callable_parts import Called
 from raysim.core.plugin import Plugin, fields_of, rebuilt_by_name, shown
-from raysim.files.file_paths import absolute, moved
+from raysim.files.file_paths import absolute, with_moved_paths
 from raysim.spec.writing import name_of, own_parts
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, same_prints
 
@@ -40,7 +40,7 @@ def changes_since(record: Plugin | dict[str, Any] | None, simulation: Plugin) ->
         simulation: the current experiment.
     """
     now = absolute(simulation)
-    was = absolute(moved(record, now)) if isinstance(record, Plugin) else record
+    was = absolute(with_moved_paths(record, now)) if isinstance(record, Plugin) else record
     own = (part.thing for part in own_parts(now))
     return but_for_module_names(lambda: list(differences(was, now)), own) if was else []
 
@@ -57,7 +57,11 @@ def differences(was: Any, now: Any, path: str = "") -> Iterator[Difference]:
         now: the same part of the current experiment.
         path: dotted path of the part.
     """
-    if isinstance(now, Plugin) and rebuilt_by_name(now) and (recorded := _recorded(was, now)) is not None:
+    if (
+        isinstance(now, Plugin)
+        and rebuilt_by_name(now)
+        and (recorded := _recorded_fields(was, now)) is not None
+    ):
         below = f"{path}." if path else ""
         for name, default in defaults(now).items():
             yield from differences(recorded.pop(name, default), getattr(now, name), f"{below}{name}")
@@ -80,7 +84,7 @@ def defaults(plugin: Plugin) -> dict[str, Any]:
     return {field.name: default(field) for field in fields_of(type(plugin))}
 
 
-def _recorded(was: Any, now: Plugin) -> dict[str, Any] | None:
+def _recorded_fields(was: Any, now: Plugin) -> dict[str, Any] | None:
     """Return the fields of a recorded part, or None if it is another part than the current one."""
     fields = defaults(now)
     if isinstance(was, Plugin):

@@ -3,7 +3,7 @@
 Every change goes through ``_apply``, in one of two modes:
 
 - ``override``, for ``path=value`` on a command line: the value replaces the old one.
-- ``merged``, for variants of a study and values of a sweep: a mapping changes fields of the old part, unless it names
+- ``merge_changes``, for variants and values of a sweep: a mapping changes fields of the old part, unless it names
   another part.
 
 A path that enters a built part collects the new fields in an ``Edit``, which is built like any other mapping.
@@ -61,7 +61,7 @@ def change(tree: dict[str, Any], text: str) -> None:
         raise ConfigError(f"{what}: {error}") from None
 
 
-def merged(tree: Any, changes: dict[str, Any], where: str = "") -> Any:
+def merge_changes(tree: Any, changes: dict[str, Any], where: str = "") -> Any:
     """Return a copy of a mapping with changes merged in.
 
     Args:

@@ -32,7 +32,7 @@ def field_at(part: Plugin, path: str) -> tuple[Any, Any]:
         elif isinstance(value, Plugin) and key in field_types(type(value)):
             annotation, value = field_types(type(value))[key], getattr(value, key)
         else:
-            raise ConfigError(f"This experiment has no field {path!r}.{_nearest(path, known(part))}")
+            raise ConfigError(f"This experiment has no field {path!r}.{_nearest(path, all_paths(part))}")
     return annotation, value
 
 
@@ -50,7 +50,7 @@ def plugins_in(hint: Any) -> list[type[Plugin]]:
     return []
 
 
-def known(part: Plugin, where: str = "") -> list[str]:
+def all_paths(part: Plugin, where: str = "") -> list[str]:
     """Return the paths of all fields, in order."""
     paths = []
     for name in field_types(type(part)):
@@ -58,7 +58,7 @@ def known(part: Plugin, where: str = "") -> list[str]:
         paths.append(path)
         for i, below in enumerate(value) if isinstance(value, tuple) else [(None, value)]:
             if isinstance(below, Plugin):
-                paths += known(below, f"{path}." if i is None else f"{path}.{i}.")
+                paths += all_paths(below, f"{path}." if i is None else f"{path}.{i}.")
     return paths
 
 

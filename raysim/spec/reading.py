@@ -11,7 +11,7 @@ With the override ``local.optimizer.lr=0.5``, a field takes three steps:
 the value of a field, which may be a part again. The registry has the class for each ``name``. Each part checks its
 own values with pydantic (``core/plugin.py``). Errors begin with the line, or with the dotted path of the part.
 
-A sweep starts from a built experiment, and ``changed`` takes it through steps 2 and 3 again.
+A sweep starts from a built experiment, and ``apply_changes`` takes it through steps 2 and 3 again.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from typing import Any, TypeVar
 
 from raysim import old_names
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, fields_of, shown
-from raysim.spec.dotted_paths import Edit, merged, override
+from raysim.spec.dotted_paths import Edit, merge_changes, override
 from raysim.spec.fields import plugins_in
 from raysim.spec.registry import look_up, suggestion
 from raysim.spec.yaml_text import read_yaml
-from raysim.user_code.header import code_folders, missing
-from raysim.user_code.import_paths import imported, is_import_path, looked_for_in, path_of
+from raysim.user_code.header import code_folders, missing_parts
+from raysim.user_code.import_paths import import_by_path, is_import_path, looked_for_in, path_of
 
 __getattr__ = old_names.names(__name__)
 
@@ -76,7 +76,7 @@ def build_experiment(cls: type[P], text: str, tree: dict[str, Any], name: str) -
     Raises:
         ConfigError: parts exist in Python only, or a field is unknown, missing or refuses its value.
     """
-    if python_only := missing(text):
+    if python_only := missing_parts(text):
         raise ConfigError(
             f"This experiment is not complete: {python_only} exists in Python only, and the file has no more than a "
             "digest. Run it from Python, with these parts."
@@ -175,7 +175,7 @@ def _part(hint: Any, value: Any, where: str) -> Any:
 
 
 def _function_or_class(path: str, where: str) -> Any:
-    thing = imported(path, where)
+    thing = import_by_path(path, where)
     if path_of(thing) is None:
         raise ConfigError(
             f"{where}: {path} is {shown(thing)}. Only functions and classes can be named, by the names that def and "
@@ -198,7 +198,7 @@ def _with_default_name(cls: type[Plugin], field: str, value: Any) -> Any:
     return {"name": type(default).__name__, **value} if has_kind else value
 
 
-def changed(part: P, changes: dict[str, Any], where: str = "") -> P:
+def apply_changes(part: P, changes: dict[str, Any], where: str = "") -> P:
     """Return a copy of a built part with changes merged in, checked once all of them are made.
 
     Args:
@@ -209,7 +209,7 @@ def changed(part: P, changes: dict[str, Any], where: str = "") -> P:
     Raises:
         ConfigError: there is no such field, or it refuses the value.
     """
-    return build(type(part), merged(Edit(part), changes, where), where or "experiment", named=False)
+    return build(type(part), merge_changes(Edit(part), changes, where), where or "experiment", named=False)
 
 
 def examples(cls: type[Plugin]) -> list[Any]:

@@ -31,7 +31,7 @@ import raysim.selection
 import raysim.topologies
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.kinds import Availability, Distribution, Waiting
-from raysim.core.callable_parts import called
+from raysim.core.callable_parts import part_class_for
 from raysim.core.common import flower_names
 from raysim.core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim.core.losses import OwnLoss
@@ -49,7 +49,7 @@ from raysim.models.custom import OwnNetwork
 from raysim.rule import Rule
 from raysim.rules.aliases import ALIASES, Alias
 from raysim.selection.selection import OwnSelection, Selection
-from raysim.user_code.import_paths import imported, is_import_path
+from raysim.user_code.import_paths import import_by_path, is_import_path
 
 KINDS = {
     Data: raysim.data,
@@ -95,8 +95,8 @@ _OWN_CODE = {
 """The user's own code that may stand for a part, besides a subclass of its kind."""
 
 
-def kinds() -> list[type[Plugin]]:
-    """Return the kinds of parts, in the order of an experiment's fields."""
+def part_types() -> list[type[Plugin]]:
+    """Return the base classes of parts, in the order of an experiment's fields."""
     return list(KINDS)
 
 
@@ -136,7 +136,7 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
     if is_import_path(name):
         return _own(name, fields, kinds, where)
     aliases = ALIASES if Rule in kinds else {}
-    known = {_normalised(known): known for known in (*aliases, *choices)}.get(_normalised(name))
+    known = {_name_key(known): known for known in (*aliases, *choices)}.get(_name_key(name))
     if known in choices:
         return choices[known], fields
     if known is not None:
@@ -151,8 +151,8 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
     )
 
 
-def _normalised(name: str) -> str:
-    """Drop what people spell differently: ``D-PSGD``, ``dpsgd``."""
+def _name_key(name: str) -> str:
+    """Return a name in lower case without separators, so that ``D-PSGD`` and ``dpsgd`` match."""
     return "".join(c for c in name[:_LONGEST].lower() if c not in "-_ ")
 
 
@@ -177,7 +177,7 @@ def _of_alias(alias: Alias, fields: dict[str, Any], where: str) -> Choice:
             )
         fields = {name: value for name, value in fields.items() if name != "server"} | server
     try:
-        given, server = alias.parted(fields)
+        given, server = alias.split_fields(fields)
     except ConfigError as error:
         raise ConfigError(f"{where}: {error}") from None
     return alias.rule, given | ({"server": {"name": alias.server.__name__} | server} if alias.server else {})
@@ -185,10 +185,10 @@ def _of_alias(alias: Alias, fields: dict[str, Any], where: str) -> Choice:
 
 def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: str) -> Choice:
     """Import a part of the user's own, or a function or network that stands for one."""
-    thing = imported(path, where)
+    thing = import_by_path(path, where)
     if isinstance(thing, type) and issubclass(thing, Plugin):
         if not issubclass(thing, tuple(kinds)):
-            raise _wrong_kind(path, thing, kinds, where)
+            raise _wrong_type_error(path, thing, kinds, where)
         if not dataclasses.is_dataclass(thing) and (fields or _has_required_parameters(thing)):
             raise ConfigError(
                 f"{where}: {path} is not a dataclass, so a file cannot set its fields. Write @dataclass(frozen=True) "
@@ -211,7 +211,7 @@ def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: st
     for kind, caller, fits in callers:
         if kind in kinds and fits:
             try:
-                return called(thing, caller, fields), fields
+                return part_class_for(thing, caller, fields), fields
             except ConfigError as error:
                 raise ConfigError(f"{where}: {error}") from None
     if Loss in kinds and is_function:
@@ -219,7 +219,7 @@ def _own(path: str, fields: dict[str, Any], kinds: list[type[Plugin]], where: st
     if Metric in kinds and is_function:
         column = fields.pop("column", thing.__name__)
         return OwnMetric, {"function": path, "name": column} | fields
-    raise _wrong_kind(path, thing, kinds, where)
+    raise _wrong_type_error(path, thing, kinds, where)
 
 
 def _has_required_parameters(cls: type[Plugin]) -> bool:
@@ -227,7 +227,7 @@ def _has_required_parameters(cls: type[Plugin]) -> bool:
     return any(p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD) for p in parameters)
 
 
-def _wrong_kind(path: str, thing: Any, kinds: list[type[Plugin]], where: str) -> ConfigError:
+def _wrong_type_error(path: str, thing: Any, kinds: list[type[Plugin]], where: str) -> ConfigError:
     is_class = isinstance(thing, type)
     what = f"a subclass of {thing.__bases__[0].__name__}" if is_class else f"of type {type(thing).__name__}"
     names = " or ".join(f"raysim.parts.{kind.__name__}" for kind in kinds)

@@ -12,7 +12,7 @@ from raysim.core.losses import OwnLoss
 from raysim.core.own_code import NoOptimizer, OwnCode
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, rebuilt_by_name
 from raysim.metrics import OwnMetric
-from raysim.spec.registry import classes, kinds
+from raysim.spec.registry import classes, part_types
 from raysim.spec.yaml_text import write_yaml
 from raysim.user_code.import_paths import path_of
 
@@ -62,12 +62,12 @@ def to_plain(value: Any, named: bool = True) -> Any:
 
 def name_of(cls: type[Plugin]) -> str:
     """Return the name of a part in a file: its class, or the import path of the user's own."""
-    return cls.__name__ if cls in _known() else path_of(code_of(cls)) or cls.__name__
+    return cls.__name__ if cls in _builtin_parts() else path_of(code_of(cls)) or cls.__name__
 
 
 @functools.cache
-def _known() -> frozenset[type[Plugin]]:
-    return frozenset(cls for kind in kinds() for cls in classes(kind).values())
+def _builtin_parts() -> frozenset[type[Plugin]]:
+    return frozenset(cls for kind in part_types() for cls in classes(kind).values())
 
 
 # ---- the user's own parts --------------------------------------------------------------------------------------------
@@ -102,8 +102,12 @@ def own_parts(plugin: Plugin, where: str = "") -> Iterator[OwnPart]:
         plugin: an experiment, or a part of one.
         where: its dotted path.
     """
-    foreign = type(plugin) not in _known() and not isinstance(plugin, NoOptimizer)
-    if where and foreign and (isinstance(plugin, (OwnCode, *kinds())) or _extends_settings(type(plugin))):
+    foreign = type(plugin) not in _builtin_parts() and not isinstance(plugin, NoOptimizer)
+    if (
+        where
+        and foreign
+        and (isinstance(plugin, (OwnCode, *part_types())) or _extends_settings(type(plugin)))
+    ):
         yield OwnPart(where, code_of(type(plugin)), is_class=True, by_name=rebuilt_by_name(plugin))
     for name, hint in field_types(type(plugin)).items():
         value, path = getattr(plugin, name), f"{where}.{name}" if where else name

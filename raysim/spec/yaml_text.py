@@ -20,7 +20,7 @@ import yaml
 from yaml.constructor import SafeConstructor
 
 from raysim.core.plugin import ConfigError, shown
-from raysim.files.text_files import decoded
+from raysim.files.text_files import decode_text
 
 LENGTH = 5_000_000  # characters of a text
 DEPTH = 50  # of mappings and lists inside each other
@@ -100,7 +100,7 @@ def read_yaml(text: str, what: str = "The experiment", loader: Any = LOADERS[0])
 
 def read_documents(text: str, what: str, loader: Any = LOADERS[0]) -> list[Any]:
     """Return the value of each document; arguments and errors as for ``read_yaml``."""
-    text = _checked(text, what)
+    text = _check_text(text, what)
     values = _Values(what)
     try:
         return [values.of(node) for node in yaml.compose_all(text, loader)]
@@ -146,7 +146,7 @@ def read_text(path: Path, what: str) -> str:
         raise ConfigError(f"{what} {path} cannot be read: {reason}.") from None
     cut = len(content) > most
     try:
-        text = "" if cut else decoded(content)
+        text = "" if cut else decode_text(content)
     except ValueError as error:
         raise ConfigError(f"{what} {path} cannot be read: {error}") from None
     if cut or len(text) > LENGTH:
@@ -168,11 +168,11 @@ class _Values:
         """Return the value of a node."""
         self._number += 1
         if depth > DEPTH:
-            raise self._refused(
+            raise self._error_at(
                 node, f"nested deeper than {DEPTH} levels, or an alias inside its own anchor."
             )
         if self._number > VALUES:
-            raise self._refused(node, f"more than {VALUES:,} values, with aliases written out.")
+            raise self._error_at(node, f"more than {VALUES:,} values, with aliases written out.")
         if node.tag not in _KNOWN_TAGS:
             raise self._unknown_tag(node)
         if isinstance(node, yaml.ScalarNode):
@@ -189,13 +189,13 @@ class _Values:
         for key, entry in node.value:
             if not isinstance(key, yaml.ScalarNode):
                 kind = "a list" if isinstance(key, yaml.SequenceNode) else "a mapping"
-                raise self._refused(key, f"a key must be a word, got {kind}.")
+                raise self._error_at(key, f"a key must be a word, got {kind}.")
             if key.tag not in _KNOWN_TAGS:
                 raise self._unknown_tag(key)
             name, merges = key.value, key.tag == f"{_TAG}merge"
             if name in lines:
                 first = f"first in line {lines[name]}"
-                raise self._refused(key, f"{shown(name)} is written twice, {first}. Keep one.")
+                raise self._error_at(key, f"{shown(name)} is written twice, {first}. Keep one.")
             lines[name] = key.start_mark.line + 1
             value = self.of(entry, depth + 1)
             if not merges:
@@ -203,7 +203,7 @@ class _Values:
                 continue
             parts = value if isinstance(value, list) else [value]
             if not all(isinstance(part, dict) for part in parts):
-                raise self._refused(key, f"<< merges a mapping or a list of mappings, got {shown(value)}.")
+                raise self._error_at(key, f"<< merges a mapping or a list of mappings, got {shown(value)}.")
             merged = {field: part[field] for part in reversed(parts) for field in part}
         return {**merged, **own}
 
@@ -211,40 +211,40 @@ class _Values:
         text = node.value
         if node.tag in _WORDS:
             if not text.isascii() and _HALF.search(text):  # from an escape, by the Python parser
-                raise self._refused(node, f"{shown(text)} has half of a surrogate pair.")
+                raise self._error_at(node, f"{shown(text)} has half of a surrogate pair.")
             return text
         kind = node.tag.removeprefix(_TAG)
         if kind not in _KINDS:  # a list or mapping
             raise self._unknown_tag(node)
         if len(text) > DIGITS:
-            raise self._refused(node, f"a number of {len(text):,} digits; the limit is {DIGITS}.")
+            raise self._error_at(node, f"a number of {len(text):,} digits; the limit is {DIGITS}.")
         try:
             value = SafeConstructor.yaml_constructors[node.tag](_CONSTRUCTOR, node)
             if kind == "null" and text not in ("", "~", "null", "Null", "NULL"):
                 raise ValueError
         except (ValueError, LookupError, OverflowError):
-            raise self._refused(node, f"{shown(text)} is not {_KINDS[kind]}.") from None
+            raise self._error_at(node, f"{shown(text)} is not {_KINDS[kind]}.") from None
         if ":" in text or (kind == "int" and _OCTAL.fullmatch(text)):
-            raise self._refused(
+            raise self._error_at(
                 node,
                 f"{text} is {value} in YAML 1.1 (octal after a leading zero, base 60 between colons) and not in YAML "
                 "1.2. Write the number in decimal, or a word in quotes.",
             )
         if kind == "float" and math.isinf(value) and "inf" not in text.lower():
-            raise self._refused(node, f"{text} is too large for a floating-point number.")
+            raise self._error_at(node, f"{text} is too large for a floating-point number.")
         return value
 
     def _unknown_tag(self, node: yaml.Node) -> ConfigError:
-        return self._refused(node, f"the tag {shown(node.tag)} is not supported. Leave it out.")
+        return self._error_at(node, f"the tag {shown(node.tag)} is not supported. Leave it out.")
 
-    def _refused(self, node: yaml.Node, reason: str) -> ConfigError:
+    def _error_at(self, node: yaml.Node, reason: str) -> ConfigError:
         return ConfigError(f"{self._what}: {_place(node.start_mark)}: {reason}")
 
 
 _CONSTRUCTOR = SafeConstructor()
 
 
-def _checked(text: str, what: str) -> str:
+def _check_text(text: str, what: str) -> str:
     """Return the text without its byte order mark; refuse one that is too long or has control characters."""
     text = text.removeprefix("\ufeff")
     if len(text) > LENGTH:

@@ -44,8 +44,8 @@ from raysim.stored.manifest import (
     file_digest,
     parse_checkpoint,
     parse_json,
-    sealed,
     verify,
+    with_digest,
 )
 
 Keep = int | Literal["all"]
@@ -152,7 +152,7 @@ def _write_files(
     written = sorted(folder.iterdir())
     facts["files"] = {file.name: file.stat().st_size for file in written}
     facts["digests"] = {file.name: file_digest(file) for file in written}
-    manifest = sealed(facts)
+    manifest = with_digest(facts)
     (folder / "manifest.json").write_text(json.dumps(manifest, indent=1))
     for path in [*folder.iterdir(), folder]:
         storage.flush(path)
@@ -429,14 +429,14 @@ def _complete_manifest(root: storage.Folder, name: str) -> dict[str, Any]:
 def rows_packed(store: RowStore) -> bytes:
     """Return all rows of a host as the content of a file; b"" if it has none."""
     content = io.BytesIO()
-    if len(store.keeping()):
+    if len(store.ids_with_rows()):
         row_files.write(store, content)
     return content.getvalue()
 
 
 def save_rows(store: RowStore, file: Path) -> int:
     """Write all rows of a host into a file, and return the number of files written: 0 if it has no rows."""
-    if not len(store.keeping()):
+    if not len(store.ids_with_rows()):
         return 0
     with open(file, "wb") as content:
         row_files.write(store, content)
@@ -464,7 +464,7 @@ def load_rows(store: RowStore, files: Sequence[Path | bytes | memoryview], clien
             raise CheckpointError(f"The clients' rows in {name} cannot be read: {error}.") from None
         ids = tensors.get("ids", np.empty(0))
         seen = np.concatenate([seen, ids.reshape(-1).astype(np.int64)])
-        kept = _kept(tensors, ids)
+        kept = _kept_rows(tensors, ids)
         paired = all(name.replace("holds.", "row.", 1) in tensors for name in tensors)
         if not (
             paired and _valid(ids, seen, clients) and all(_fit(*both, len(ids)) for both in kept.values())
@@ -484,8 +484,8 @@ def _valid(ids: np.ndarray, seen: np.ndarray, clients: int) -> bool:
     return not len(ids) or (ids.min() >= 0 and ids.max() < clients)
 
 
-def _kept(tensors: dict[str, np.ndarray], ids: np.ndarray) -> Kept:
-    """Return the rows in a file. The first release wrote no masks: every client holds every row."""
+def _kept_rows(tensors: dict[str, np.ndarray], ids: np.ndarray) -> Kept:
+    """Return the clients' kept rows from a file's tensors. The first release wrote no masks: all hold every row."""
     every, names = np.ones(ids.shape, np.uint8), [n for n in tensors if n.startswith("row.")]
     arrays = {n.removeprefix("row."): tensors[n] for n in names}
     return {n: (tensors.get(f"holds.{n}", every).astype(bool), rows) for n, rows in arrays.items()}

@@ -50,8 +50,8 @@ class _Alone:
 
 
 @contextlib.contextmanager
-def opened(place: Path | str, round: int) -> Iterator[tuple[Path, checkpoint.Checkpoint]]:
-    """Yield the checkpoint of a round, after its folder on this machine."""
+def open_checkpoint(place: Path | str, round: int) -> Iterator[tuple[Path, checkpoint.Checkpoint]]:
+    """Yield the local folder of a round's checkpoint, downloaded if need be, and the checkpoint."""
     with tempfile.TemporaryDirectory(prefix="raysim-") as downloads:
         folder = next(checkpoint.folders(storage.folder(place), Path(downloads), round), None)
         if folder is None:
@@ -61,7 +61,7 @@ def opened(place: Path | str, round: int) -> Iterator[tuple[Path, checkpoint.Che
 
 def read_server_models(place: Path | str, round: int, name: str) -> list[Tensor]:
     """Return the whole models in an entry of the server's state: a row, rows, or a list of rows."""
-    with opened(place, round) as (_, found):
+    with open_checkpoint(place, round) as (_, found):
         server = found.server()
     models = {}
     for entry, value in server.state.rule.items():
@@ -78,7 +78,7 @@ def read_states(
     place: Path | str, round: int, client: int, kinds: Kinds | None = None
 ) -> tuple[Server, dict[str, Tensor]]:
     """Return the server after a round as a client's kind sees it, and the client's rows by name."""
-    with opened(place, round) as (_, found):
+    with open_checkpoint(place, round) as (_, found):
         kept = {name: row for file in found.rows() for name, row in _rows(file, client).items()}
         server = found.server()
     if kinds is None:

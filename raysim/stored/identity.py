@@ -26,7 +26,7 @@ from raysim.stored.digests import READ_BY, Digests
 from raysim.stored.effects import NO_NUMBER, Effect, fields_without, has_effect
 from raysim.stored.moved_files import is_there
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, same_prints
-from raysim.user_code.header import missing, recorded_code
+from raysim.user_code.header import missing_parts, recorded_code
 
 DIGESTED = "(by its digest)"
 """Recorded in place of the path of a file whose content is recorded."""
@@ -86,7 +86,7 @@ class ExperimentRecord:
             place: the run's folder.
             digested: whether the run has digests of its data.
         """
-        if missing(text):
+        if missing_parts(text):
             return cls.from_tree(spec.read_yaml(text, "experiment.yaml"), digested=digested)
         return cls(origin.parse_experiment(text, place), digested=digested)
 
@@ -148,10 +148,10 @@ class ExperimentRecord:
 
 
 class ManifestRecord(ExperimentRecord):
-    """The record in a run's manifests, whose ``fields`` are what ``origin.described`` returned, code included."""
+    """The record in a run's manifests, whose ``fields`` are what ``origin.as_plain_data`` returned, code included."""
 
     def _changes(self, simulation: Simulation) -> Iterator[Difference]:
-        return _described_changes(self.fields, origin.described(simulation), "")
+        return _described_changes(self.fields, origin.as_plain_data(simulation), "")
 
 
 def changed_fields(
@@ -204,7 +204,7 @@ class _Writer:
         }
 
     def _is_digested(self, value: Any, hint: Any) -> bool:
-        return isinstance(value, str) and value in self._files and file_paths.located(hint)
+        return isinstance(value, str) and value in self._files and file_paths.is_path_hint(hint)
 
     def _write(self, value: Any, hint: Any) -> Any:
         if self._is_digested(value, hint):

@@ -252,16 +252,16 @@ def parse_json(text: str | bytes) -> dict[str, Any]:
     except ValueError as error:  # also for numbers of thousands of digits
         raise Damaged(f"it is not JSON: {error}") from None
     if not isinstance(value, dict):
-        raise Damaged(f"it holds {_kind(value)}, not an object")
+        raise Damaged(f"it holds {_json_type(value)}, not an object")
     return value
 
 
-def _kind(value: Any) -> str:
+def _json_type(value: Any) -> str:
     names = {list: "a list", str: "a string", type(None): "null", bool: "a boolean"}
     return names.get(type(value), "a number")
 
 
-def _validated(adapter: TypeAdapter[Any], facts: dict[str, Any]) -> dict[str, Any]:
+def _validate_facts(adapter: TypeAdapter[Any], facts: dict[str, Any]) -> dict[str, Any]:
     try:
         return adapter.validate_python(facts)
     except ValidationError as error:
@@ -287,10 +287,10 @@ def parse_status(text: str | bytes) -> dict[str, Any]:
     """
     facts = parse_json(text)
     verify_json(facts, "status")
-    return _validated(_STATUS, facts)
+    return _validate_facts(_STATUS, facts)
 
 
-def sealed(facts: Mapping[str, Any]) -> dict[str, Any]:
+def with_digest(facts: Mapping[str, Any]) -> dict[str, Any]:
     """Return a checkpoint's manifest with its format and digest."""
     facts = {"format": FORMAT, **facts}
     return facts | {"digest": digest(facts)}
@@ -303,7 +303,7 @@ def parse_checkpoint(text: str | bytes) -> dict[str, Any]:
         Damaged: it is not one, was changed, or is of a later version of raysim.
     """
     facts = parse_json(text)
-    manifest = _validated(_MANIFEST, facts)
+    manifest = _validate_facts(_MANIFEST, facts)
     if manifest.get("format", 0) > FORMAT:
         raise Damaged("a later version of raysim wrote it, which is needed to read it")
     verify_json(facts)

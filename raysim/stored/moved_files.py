@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from raysim.core.plugin import ConfigError, Plugin
-from raysim.files.file_paths import matching, with_paths
+from raysim.files.file_paths import matching_paths, with_paths
 from raysim.user_code.header import code_folders, without_folders
 from raysim.user_code.import_paths import looked_for_in
 
@@ -23,7 +23,7 @@ P = TypeVar("P", bound=Plugin)
 T = TypeVar("T")
 
 
-def followed(plugin: P, place: Path | str) -> P:
+def with_moved_paths(plugin: P, place: Path | str) -> P:
     """Return an experiment, or a part of one, with the new places of its files; ``place`` is the result's folder."""
     return with_paths(plugin, lambda path: new_place(path, place))
 
@@ -47,7 +47,7 @@ def new_place(path: str, place: Path | str) -> str:
 def is_there(path: str) -> bool:
     """Return whether a path names a file or folder, or matches some."""
     with contextlib.suppress(OSError):  # such as another user's home folder
-        return bool(matching(os.path.expanduser(path)))
+        return bool(matching_paths(os.path.expanduser(path)))
     return False
 
 

@@ -33,7 +33,7 @@ from raysim.stored import origin, same_experiment
 from raysim.stored.earlier import inferred_outline as earlier_outline
 from raysim.stored.manifest import Origin
 from raysim.stored.moved_files import new_place
-from raysim.stored.outline import Examples, Outline, examples_of, made_up, read_outline
+from raysim.stored.outline import ExampleForm, Outline, examples_of, made_up, read_outline
 from raysim.stored.single_parts import stored_part
 
 ADVICE = (
@@ -94,9 +94,9 @@ class NetworkSource:
         self.part("model")
         model = self.base_model()
         if isinstance(model, (Custom, OwnNetwork)):  # these take no data
-            module = self._built(self._made_up(self._examples or earlier_outline.ANY))
+            module = self._build_network(self._made_up(self._examples or earlier_outline.ANY))
         elif _is_built_in(model) and self._examples is not None:
-            module = self._built(self._made_up(self._examples))
+            module = self._build_network(self._made_up(self._examples))
         else:
             module = self._from_data()
         self._warn_of_frozen(module)
@@ -109,14 +109,14 @@ class NetworkSource:
             each = tuple(self.part("model").kinds(data, module))
         return Kinds(each, (), kind_N, np.ones(len(each)), self._P)
 
-    def _built(self, data: Dataset) -> nn.Module:
+    def _build_network(self, data: Dataset) -> nn.Module:
         with _quiet():
             return copy_network(seeded_network(self.part("model"), self.part("seed"), data)).cpu()
 
     def _from_data(self) -> nn.Module:
         """The network of a model that may read the data's values, or of a run that recorded no shapes."""
         try:
-            data = self._loaded()
+            data = self._load_data()
         except (ConfigError, DataError) as error:
             module = self._if_values_are_unused()
             if module is None:
@@ -125,7 +125,7 @@ class NetworkSource:
                     "raysim.Result.read(folder, network=Net())."
                 ) from None
             return module
-        return self._built(data)
+        return self._build_network(data)
 
     def _if_values_are_unused(self) -> nn.Module | None:
         """The network, if two sets of made-up examples give the same one, apart from what is trained."""
@@ -133,7 +133,7 @@ class NetworkSource:
             return None
         sets = [self._made_up(self._examples, rows) for rows in (5, 8)]
         try:
-            first, second = map(self._built, sets)
+            first, second = map(self._build_network, sets)
             with torch.no_grad():
                 for ours, theirs in zip(row_of(first).values(), row_of(second).values(), strict=True):
                     theirs.copy_(ours)
@@ -172,7 +172,7 @@ class NetworkSource:
         if form is not None and ((exact and _is_built_in(self.base_model())) or "features" in self._notes):
             return self._made_up(form)
         try:
-            return self._loaded()
+            return self._load_data()
         except (ConfigError, DataError) as error:
             if form is None:
                 raise type(error)(
@@ -180,7 +180,7 @@ class NetworkSource:
                 ) from None
         return self._made_up(form)
 
-    def _loaded(self) -> Dataset:
+    def _load_data(self) -> Dataset:
         if self._simulation is None:
             raise ConfigError("The data of this run exist in memory only.")
         with _quiet():
@@ -189,7 +189,7 @@ class NetworkSource:
             raise DataError("The data have other shapes or classes than in the run. Restore them.")
         return data
 
-    def _made_up(self, examples: Examples, rows: int = 5) -> Dataset:
+    def _made_up(self, examples: ExampleForm, rows: int = 5) -> Dataset:
         notes = self._notes
         source = notes.get("texts", {}).get("pretrained")
         if source and os.path.isabs(source):  # the folder of a pretrained network, which may have moved
@@ -199,7 +199,7 @@ class NetworkSource:
         return made_up(examples, notes, rows)
 
     @functools.cached_property
-    def _examples(self) -> Examples | None:
+    def _examples(self) -> ExampleForm | None:
         """The form of the run's examples; None if only the data have it."""
         data = self.part_if_there("data")
         # New texts may be longer than the run's. A subclass may encode its rows in another way.
@@ -223,7 +223,9 @@ class NetworkSource:
 
     def _vocabulary(self, text: Text) -> int:
         """The number of tokens, from the number of parameters, to which each token adds the same."""
-        networks = (self._built(made_up(earlier_outline.of_text(text, tokens), {})) for tokens in (1, 2))
+        networks = (
+            self._build_network(made_up(earlier_outline.of_text(text, tokens), {})) for tokens in (1, 2)
+        )
         one, two = (sum(t.numel() for t in row_of(network).values()) for network in networks)
         return max(1, 1 + (self._P - one) // (two - one))
 
@@ -251,7 +253,7 @@ class NetworkSource:
     @functools.cached_property
     def _origin(self) -> Origin | None:
         with contextlib.suppress(ConfigError):  # the folder is gone
-            began = None if self._place is None else same_experiment.beginning(self._place)
+            began = None if self._place is None else same_experiment.read_beginning(self._place)
             return None if began is None else began.origin
         return None
 
@@ -261,7 +263,7 @@ def _is_built_in(model: Model | None) -> bool:
     return model is not None and not is_users(model)
 
 
-def _sizes(examples: Examples) -> list[Any]:
+def _sizes(examples: ExampleForm) -> list[Any]:
     shapes = [each["shape"] for each in examples["inputs"]]
     return [shapes, examples["outputs"], examples["categories"]]
 

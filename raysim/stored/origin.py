@@ -59,7 +59,7 @@ from raysim.spec.yaml_text import read_yaml, write_yaml
 from raysim.stopping import written
 from raysim.stored.effects import NO_NUMBER, has_effect
 from raysim.stored.manifest import Fingerprint, Origin
-from raysim.stored.moved_files import followed, with_moved_code
+from raysim.stored.moved_files import with_moved_code, with_moved_paths
 from raysim.user_code.fingerprint import fingerprint, module_of
 from raysim.user_code.header import code_lines
 from raysim.user_code.import_paths import folder_of, is_own, path_of
@@ -91,10 +91,12 @@ def origin_of(simulation: Simulation, setup: Setup, first: Simulation | None = N
         first: the experiment with the rounds and stop rules that the run began with, if it continues with others.
     """
     end = {
-        name: value for name, value in described(first or simulation).items() if name in ("rounds", "stop")
+        name: value
+        for name, value in as_plain_data(first or simulation).items()
+        if name in ("rounds", "stop")
     }
     return {
-        "experiment": described(simulation) | end,
+        "experiment": as_plain_data(simulation) | end,
         "data": of_data(setup.dataset, setup.shards) | of_device_files(simulation.devices),
         "network": of_network(setup.module),
         "weights": of_weights(setup.module),
@@ -152,11 +154,11 @@ def comparable_yaml(value: Any) -> str:
     Args:
         value: an experiment, or plain data with parts of experiments in it.
     """
-    return write_yaml(_fingerprinted(value, Plugin))
+    return write_yaml(_with_fingerprints(value, Plugin))
 
 
-def _fingerprinted(value: Any, hint: Any) -> Any:
-    """Return plain data, with fingerprints of what no file can hold."""
+def _with_fingerprints(value: Any, hint: Any) -> Any:
+    """Return a value as plain data, with a fingerprint in place of each object that YAML cannot hold."""
     if Opaque in getattr(hint, "__metadata__", ()) and value is not None:
         return fingerprint(value)
     if isinstance(value, Plugin) and not rebuilt_by_name(value):
@@ -166,11 +168,11 @@ def _fingerprinted(value: Any, hint: Any) -> Any:
         name = fingerprint(type(value).thing) if isinstance(value, Called) else type(value).__name__
         if isinstance(value, Loaders):  # the fingerprint of a DataLoader leaves out torch's own data sets
             name += f" {of_loaders(value)}"
-        return {"name": name} | {n: _fingerprinted(getattr(value, n), h) for n, h in hints.items()}
+        return {"name": name} | {n: _with_fingerprints(getattr(value, n), h) for n, h in hints.items()}
     if isinstance(value, (tuple, list)):
-        return [_fingerprinted(part, Plugin) for part in value]
+        return [_with_fingerprints(part, Plugin) for part in value]
     if isinstance(value, dict):
-        return {str(key): _fingerprinted(part, Plugin) for key, part in value.items()}
+        return {str(key): _with_fingerprints(part, Plugin) for key, part in value.items()}
     return value if value is None or isinstance(value, (bool, int, float, str)) else fingerprint(value)
 
 
@@ -185,7 +187,7 @@ def parse_experiment(text: str, place: Any) -> Simulation:
         ConfigError: the text is not an experiment, or one of a version of raysim with other parts.
     """
     try:
-        return followed(with_moved_code(Simulation.from_yaml, text, place), place)
+        return with_moved_paths(with_moved_code(Simulation.from_yaml, text, place), place)
     except ConfigError as error:
         wrote, here = re.match(r"# raysim (\S+),", text), version("raysim")
         other = f" raysim {wrote[1]} wrote it, and this is {here}." if wrote and wrote[1] != here else ""
@@ -212,7 +214,7 @@ def network_folder(simulation: Simulation) -> str | None:
 # ---- the experiment in the manifests ---------------------------------------------------------------------------------
 
 
-def described(simulation: Simulation) -> dict[str, Any]:
+def as_plain_data(simulation: Simulation) -> dict[str, Any]:
     """Return an experiment as plain data, even if some of its parts exist in Python only."""
     tree = cast("dict[str, Any]", describe_part(simulation)) | {"stop": written(simulation.stop)}
     return {
@@ -221,7 +223,7 @@ def described(simulation: Simulation) -> dict[str, Any]:
 
 
 def describe_part(value: Any) -> Any:
-    """Return the value of a field as ``described`` has it."""
+    """Return the value of a field as ``as_plain_data`` has it."""
     if isinstance(value, np.generic):
         value = value.item()
     if isinstance(value, Plugin):
@@ -232,7 +234,7 @@ def describe_part(value: Any) -> Any:
             value, (Data, Model, Partition, TestSet, Public)
         )  # what they make is compared, not their code
         plain = {
-            n: _hidden(v, digested) if n in hidden and v is not None else describe_part(v)
+            n: _describe_opaque(v, digested) if n in hidden and v is not None else describe_part(v)
             for n, v in parts.items()
         }
         thing = code_of(type(value)) if rebuilt_by_name(value) else value
@@ -244,8 +246,8 @@ def describe_part(value: Any) -> Any:
     return value if value is None or isinstance(value, (str, bool, int, float)) else HIDDEN
 
 
-def _hidden(value: Any, digested: bool) -> Any:
-    """Describe what no file can hold by its import path, if it has one, and its code."""
+def _describe_opaque(value: Any, digested: bool) -> Any:
+    """Describe an object that YAML cannot hold by its import path, if it has one, and its code's fingerprint."""
     if names := names_of(value):  # digests of the data leave them out
         return {"class": HIDDEN, "names": fingerprint(names)}
     path = _path(value)
@@ -270,7 +272,7 @@ def _code(thing: Any) -> dict[str, str]:
 
 
 def has_code(recorded: Any) -> bool:
-    """Return whether a part, as ``described`` recorded it, has a user's class or function in it."""
+    """Return whether a part, as ``as_plain_data`` recorded it, has a user's class or function in it."""
     if isinstance(recorded, dict):
         return any(name.startswith("code ") or has_code(value) for name, value in recorded.items())
     return isinstance(recorded, list) and any(map(has_code, recorded))

@@ -37,7 +37,7 @@ class Array(TypedDict):
     below: int
 
 
-class Examples(TypedDict):
+class ExampleForm(TypedDict):
     """The form of the examples; the fields are those of ``Dataset``."""
 
     inputs: list[Array]
@@ -47,7 +47,7 @@ class Examples(TypedDict):
     standardized: bool
 
 
-class Clients(TypedDict):
+class ClientsOutline(TypedDict):
     """The clients that train.
 
     Attributes:
@@ -70,8 +70,8 @@ class Clients(TypedDict):
 class Outline(TypedDict):
     """data_outline.json."""
 
-    examples: Examples
-    clients: Clients
+    examples: ExampleForm
+    clients: ClientsOutline
 
 
 def outline_text(dataset: Dataset, shards: Shards, simulation: Experiment) -> str:
@@ -94,14 +94,14 @@ def read_outline(place: Path | str) -> Outline | None:
     return None if content is None else json.loads(content)
 
 
-def clients_of(dataset: Dataset, shards: Shards, simulation: Experiment) -> Clients:
+def clients_of(dataset: Dataset, shards: Shards, simulation: Experiment) -> ClientsOutline:
     """Return the outline of the clients of data that are sorted by client."""
     names_N = client_names(dataset, shards)
     roster = roster_of(dataset, shards, who_trains(simulation.evaluation, shards, simulation.seed))
     counts = None
     if isinstance(dataset.y_train, np.ndarray):  # other labels would have to be read one by one
         counts = label_counts(dataset, shards.number, lambda c: slice(*shards.start_N[c : c + 2]))
-    return Clients(
+    return ClientsOutline(
         sizes=shards.sizes_N.tolist(),
         names=[] if names_N is None else [str(name) for name in names_N],
         named=names_N is not None,
@@ -111,7 +111,7 @@ def clients_of(dataset: Dataset, shards: Shards, simulation: Experiment) -> Clie
     )
 
 
-def examples_of(dataset: Dataset) -> Examples:
+def examples_of(dataset: Dataset) -> ExampleForm:
     """Return the form of a data set's examples."""
     x = dataset.x_test
     y = dataset.y_test
@@ -126,7 +126,7 @@ def examples_of(dataset: Dataset) -> Examples:
         for given, at in zip(inputs, columns(inputs).values(), strict=True)
     ]
     outputs = int(dataset.outputs)
-    return Examples(
+    return ExampleForm(
         inputs=arrays,
         targets=Array(name="", shape=list(map(int, y.shape[1:])), dtype=y.dtype.name, below=outputs),
         outputs=outputs,
@@ -146,14 +146,14 @@ def _bound(dataset: Dataset, given: Input, at: slice) -> int:
     return max(1, int(choose(highest, default=0)) + 1)
 
 
-def made_up(examples: Examples, notes: Mapping[str, Any], rows: int = 5) -> Dataset:
+def made_up(examples: ExampleForm, notes: Mapping[str, Any], rows: int = 5) -> Dataset:
     """Return random examples of this form, to build and try a network with. Their values depend on ``rows``."""
-    arrays = {each["name"]: _drawn(each, rows) for each in examples["inputs"]}
+    arrays = {each["name"]: _random_array(each, rows) for each in examples["inputs"]}
     for name in arrays.keys() & {"", "input_ids"} if "padding" in notes.get("texts", ()) else ():
         padding = notes["texts"]["padding"]
         arrays[name][arrays[name] == padding] = 0 if padding else 1
     x, inputs = (arrays[""], ()) if list(arrays) == [""] else pack(arrays)
-    y = _drawn(examples["targets"], rows)
+    y = _random_array(examples["targets"], rows)
     loss: Loss = SquaredError() if y.dtype.kind == "f" else CrossEntropy()
     if examples["standardized"]:
         unit = notes.get("y", {})
@@ -162,7 +162,7 @@ def made_up(examples: Examples, notes: Mapping[str, Any], rows: int = 5) -> Data
     return Dataset(x, y, x, y, loss, examples["outputs"], inputs=inputs, categories=categories, notes=notes)
 
 
-def _drawn(array: Array, rows: int) -> np.ndarray:
+def _random_array(array: Array, rows: int) -> np.ndarray:
     shape = (rows, *array["shape"])
     if array["name"].endswith("attention_mask"):
         mask = np.ones(shape, array["dtype"])

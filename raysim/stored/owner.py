@@ -130,7 +130,7 @@ class FolderOwner:
         )
 
 
-def claimed(place: Path | str) -> bool:
+def has_had_owner(place: Path | str) -> bool:
     """Return whether a process has ever owned the folder."""
     return "token" in _json(place, FILE)
 
@@ -194,7 +194,7 @@ def require_begun(place: Path | str) -> None:
     text = storage.text(place, "experiment.yaml") or ""
     foreign = list(_conflicts(place, text))
     # With an owner, metrics and checkpoints may be there too: only run.json was deleted.
-    if not text.startswith("# raysim ") or (foreign and not claimed(place)):
+    if not text.startswith("# raysim ") or (foreign and not has_had_owner(place)):
         raise ConfigError(
             f"{place} is not a run's folder: it has no run.json, and raysim may not have written its "
             f"{', '.join(foreign or ['experiment.yaml'])}. Start a run with: raysim run EXPERIMENT.yaml"
@@ -265,13 +265,13 @@ def _left_over(place: Path | str, name: str, text: str) -> bool:
         return False
     if name == "experiment.yaml":
         existing = storage.text(place, name) or ""
-        return existing == text or (claimed(place) and existing.startswith("# raysim "))
+        return existing == text or (has_had_owner(place) and existing.startswith("# raysim "))
     if name == "metrics.jsonl":
         return not storage.content(place, name)
     if name == "data_notes.json":  # a user's notes may look the same
-        return claimed(place) and "notes" in _json(place, name)
+        return has_had_owner(place) and "notes" in _json(place, name)
     if name == "data_outline.json":
-        return claimed(place) and "examples" in _json(place, name)
+        return has_had_owner(place) and "examples" in _json(place, name)
     fields = {"owner.json": "token", "model.json": "parameters"}
     return name in fields and fields[name] in _json(place, name)
 

@@ -25,7 +25,7 @@ TYPES = {"BOOL": np.dtype(bool)} | {
 
 def write(store: RowStore, file: BinaryIO) -> None:
     """Write the ids of clients with rows and, for each kind of row, the rows and a mask of who holds one."""
-    ids = store.keeping()
+    ids = store.ids_with_rows()
     holders = {name: held for name in store.tensors if (held := store.holds(ids, name)).any()}
     whole = {"ids": ids} | {f"holds.{name}": held.astype(np.uint8) for name, held in holders.items()}
     arrays: dict[str, tuple[np.dtype, tuple[int, ...]]] = {n: (a.dtype, a.shape) for n, a in whole.items()}

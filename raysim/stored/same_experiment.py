@@ -21,7 +21,7 @@ from raysim.stored import checkpoint, origin, reading
 from raysim.stored.effects import NO_NUMBER, Effect, field_of
 from raysim.stored.identity import ExperimentRecord, ManifestRecord
 from raysim.stored.manifest import Origin
-from raysim.user_code.header import missing
+from raysim.user_code.header import missing_parts
 
 
 def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
@@ -42,13 +42,13 @@ def experiment(place: Path | str, simulation: Simulation | None) -> Simulation:
     wanted = simulation or stored
     if wanted is None:
         raise ConfigError(
-            f"{place}/experiment.yaml is not complete ({missing(text)} exists in Python only). Resume it from Python: "
-            "raysim.resume(folder, simulation)."
+            f"{place}/experiment.yaml is not complete ({missing_parts(text)} exists in Python only). "
+            "Resume it from Python: raysim.resume(folder, simulation)."
         )
-    began = beginning(place)
+    began = read_beginning(place)
     if began is None:
         if stored is not None:
-            _require_same_origin(place, origin.described(stored), wanted, form=True, digested=False)
+            _require_same_origin(place, origin.as_plain_data(stored), wanted, form=True, digested=False)
         return wanted
     _require_same_origin(place, began.origin["experiment"], wanted, form=began.form)
     if simulation is None:
@@ -94,7 +94,7 @@ def recorded_simulation(
 
 def stored_experiment(text: str, place: Path | str) -> Simulation | None:
     """Parse experiment.yaml; return None if parts of the experiment exist in Python only."""
-    return None if missing(text) else origin.parse_experiment(text, place)
+    return None if missing_parts(text) else origin.parse_experiment(text, place)
 
 
 def require_same_experiment(
@@ -111,7 +111,7 @@ def require_same_experiment(
     Raises:
         ConfigError: the fields that differ.
     """
-    record = ExperimentRecord.from_yaml(text, place, digested=beginning(place) is not None)
+    record = ExperimentRecord.from_yaml(text, place, digested=read_beginning(place) is not None)
     changes = record.differences(simulation, NO_NUMBER | ignore)
     if changes:
         fields = ", ".join(dict.fromkeys(field_of(change.path) for change in changes))
@@ -131,7 +131,7 @@ def require_unchanged(place: Path | str, simulation: Simulation, *, end: bool = 
     Raises:
         ConfigError: the field that differs, and both values.
     """
-    began = beginning(place)
+    began = read_beginning(place)
     if began is not None:
         _require_same_origin(place, began.origin["experiment"], simulation, form=began.form)
         if end:
@@ -153,8 +153,8 @@ class Beginning:
     form: bool
 
 
-def beginning(place: Path | str) -> Beginning | None:
-    """Return the start of a run; None if the release that began it did not record one."""
+def read_beginning(place: Path | str) -> Beginning | None:
+    """Return what a run began with, from its manifests; None if the release that began it did not record that."""
     status, newest = reading.read_status_or_start(place), next(checkpoint.manifests(place), None)
     known = [facts for facts in (status, newest or {}) if facts]
     recorded = next((facts["origin"] for facts in known if "origin" in facts), None)
@@ -202,7 +202,7 @@ def _require_same_origin(
 
 def _require_network(place: Path | str, network: nn.Module) -> None:
     """Refuse a network that differs from the one that a run trained, other than by its weights."""
-    began = beginning(place)
+    began = read_beginning(place)
     if began is not None and not origin.is_same_network(began.origin, network):
         raise ConfigError(
             f"The run in {place} trained another network than this {type(network).__name__}: layers, their settings, "

@@ -12,8 +12,8 @@ from raysim.core.interfaces import Data, Model
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.rule import Rule
 from raysim.stored import identity, origin, reading, same_experiment
-from raysim.stored.moved_files import followed, with_moved_code
-from raysim.user_code.header import code_folders, missing
+from raysim.stored.moved_files import with_moved_code, with_moved_paths
+from raysim.user_code.header import code_folders, missing_parts
 from raysim.user_code.import_paths import looked_for_in
 
 _FRAMES = {"data.path.frame": ("path", "rows.csv"), "data.test.frame": ("test", 0.2)}
@@ -36,21 +36,21 @@ def stored_part(place: Path | str, name: str) -> Any:
     """
     text = reading.read_experiment(place)
     tree = spec.read_yaml(text, "experiment.yaml")
-    hidden = [field for field in missing(text).split(", ") if re.match(rf"{name}\b", field)]
-    began = same_experiment.beginning(place)
+    hidden = [field for field in missing_parts(text).split(", ") if re.match(rf"{name}\b", field)]
+    began = same_experiment.read_beginning(place)
     recorded = None if began is None else began.origin["experiment"].get(name)
     # An incomplete file names a user's class without its module.
-    unnamed = bool(missing(text)) and origin.has_code(recorded) and not hidden
+    unnamed = bool(missing_parts(text)) and origin.has_code(recorded) and not hidden
     if not isinstance(tree, dict) or name not in tree or unnamed or set(hidden) - _FRAMES.keys():
         raise ConfigError(f"The {name} of the run in {place} exists in Python only.")
     stand_ins = dict(_FRAMES[field] for field in hidden)
     fields = tree[name] | stand_ins if stand_ins else tree[name]
 
-    def built(header: str) -> _Parts:
+    def build_part(header: str) -> _Parts:
         with looked_for_in(*code_folders(header)):
             return spec.build(_Parts, {name: fields}, "experiment", named=False)
 
-    part = getattr(followed(with_moved_code(built, text, place), place), name)
+    part = getattr(with_moved_paths(with_moved_code(build_part, text, place), place), name)
     if isinstance(recorded, dict):
         recorded = {field: value for field, value in recorded.items() if field not in stand_ins}
     if recorded is not None and not identity.is_same_part(recorded, part, name):

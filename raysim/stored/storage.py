@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim.core.plugin import ConfigError
 from raysim.files import file_systems
-from raysim.files.file_systems import EXTRAS, StorageError, advice, opened, tried
+from raysim.files.file_systems import EXTRAS, StorageError, advice, open_file_system, with_retries
 from raysim.files.folder_names import expanded
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ def is_url(folder: Any) -> bool:
     return "://" in str(folder)
 
 
-def located(folder: str | Path) -> Path | str:
+def as_place(folder: str | Path) -> Path | str:
     """Return a folder's path with ``~`` expanded, or its URL without a trailing slash.
 
     Raises:
@@ -153,7 +153,7 @@ class Storage:
 
     def __init__(self, url: str) -> None:
         self.url = str(url).rstrip("/")
-        self.fs, self.root = opened(self.url)
+        self.fs, self.root = open_file_system(self.url)
         self.directories = self.url.split("://")[0] not in EXTRAS
         self.local = "file" in self.fs.protocol
         self._suffix = f".{secrets.token_hex(4)}.tmp"  # of files that are being written
@@ -172,7 +172,7 @@ class Storage:
         ]
         for what, step in steps:
             try:
-                tried(step, file_systems.PAUSES[:1])
+                with_retries(step, file_systems.PAUSES[:1])
             except StorageError as error:
                 raise ConfigError(f"{self.url} {what}: {error}. {advice(error)}") from None
 
@@ -182,11 +182,11 @@ class Storage:
 
     def put(self, file: Path, name: str, pauses: tuple[float, ...] | None = None) -> None:
         """Store a local file, completely or not at all."""
-        tried(lambda: self._put(file, name), pauses)
+        with_retries(lambda: self._put(file, name), pauses)
 
     def write(self, name: str, content: str | bytes) -> None:
         """Store a small file, completely or not at all."""
-        tried(lambda: self._pipe(name, content.encode() if isinstance(content, str) else content))
+        with_retries(lambda: self._pipe(name, content.encode() if isinstance(content, str) else content))
 
     def _put(self, file: Path, name: str) -> None:
         with self._target(name) as path:
@@ -208,12 +208,12 @@ class Storage:
 
     def read(self, name: str) -> bytes | None:
         """Return a file's content, or None if there is no such file."""
-        return tried(lambda: self._or_none(lambda: self.fs.cat_file(self._path(name))))
+        return with_retries(lambda: self._or_none(lambda: self.fs.cat_file(self._path(name))))
 
     def get(self, name: str, file: Path) -> bool:
         """Download a file; return False if there is no such file."""
         fetch = lambda: (self.fs.get_file(self._path(name), str(file)), True)
-        exists = bool(tried(lambda: self._or_none(fetch)))
+        exists = bool(with_retries(lambda: self._or_none(fetch)))
         if not exists:
             file.unlink(missing_ok=True)  # some file systems create it before they look
         return exists
@@ -229,7 +229,7 @@ class Storage:
             For each file its size and a text that changes when the file is written again ("" if the storage has none);
             None for folders.
         """
-        listed = tried(lambda: self._or_none(lambda: self.fs.ls(self._path(name), detail=True))) or []
+        listed = with_retries(lambda: self._or_none(lambda: self.fs.ls(self._path(name), detail=True))) or []
         written = lambda entry: next((str(entry[key]) for key in _WRITTEN if entry.get(key)), "")
         return {
             base: None if entry.get("type") == "directory" else (entry.get("size") or 0, written(entry))
@@ -240,7 +240,7 @@ class Storage:
     def remove(self, name: str) -> None:
         """Delete a file, if it exists."""
         # Not fs.rm, which takes [, * and ? in a path for a pattern, and so deletes the files of other runs.
-        tried(lambda: self._or_none(lambda: self.fs.rm_file(self._path(name))))
+        with_retries(lambda: self._or_none(lambda: self.fs.rm_file(self._path(name))))
 
     def remove_empty(self, name: str) -> None:
         """Delete an empty folder. Object stores have none."""
@@ -250,7 +250,7 @@ class Storage:
 
     def files(self, name: str = "") -> list[str]:
         """Return all files at or below a name, as paths from this folder."""
-        found = tried(lambda: self._or_none(lambda: self.fs.find(self._path(name)))) or []
+        found = with_retries(lambda: self._or_none(lambda: self.fs.find(self._path(name)))) or []
         names = (path.removeprefix(self.root).lstrip("/") for path in found)
         # Object stores allow any name, also one that would lead out of a folder on a disk.
         return [name for name in names if not {"..", ""} & set(name.split("/"))]

@@ -20,12 +20,12 @@ FILE = "study_variant.json"
 def record(place: Path | str, study: str, variant: int) -> None:
     """Write into a run's folder which of a study's variants it is, unless the folder may only be read."""
     with contextlib.suppress(OSError, ConfigError):
-        known = _recorded(place)
+        known = _read_variant(place)
         if known != (study, variant) and (known or storage.content(place, FILE) is None):  # not a user's file
             storage.folder(place).write(FILE, json.dumps({"study": study, "variant": variant}))
 
 
-def _recorded(place: Path | str) -> tuple[str, int] | None:
+def _read_variant(place: Path | str) -> tuple[str, int] | None:
     try:
         facts = manifest.parse_json(storage.content(place, FILE) or b"{}")
     except ValueError:
@@ -40,7 +40,7 @@ def looks(places: Sequence[Path | str | None]) -> list[dict[str, Any]]:
     The variants of the first study among them have their colours, and their seeds differ by dashes. Other runs get the
     colours that are left, in order.
     """
-    recorded = [_recorded(place) if place else None for place in places]
+    recorded = [_read_variant(place) if place else None for place in places]
     first = next((known[0] for known in recorded if known), None)
     variants = [known[1] if known and known[0] == first else None for known in recorded]
     free, repeats = (i for i in itertools.count() if i not in variants), Counter[int]()

@@ -9,7 +9,7 @@ from statistics import fmean
 
 import pandas as pd
 
-from raysim.report.paired import Difference, equal, paired
+from raysim.report.paired import MeanDifference, equal, paired_difference
 from raysim.report.tables import Runs, counted_value
 from raysim.report.units import direction, label, scale
 from raysim.report.written_table import WrittenTable
@@ -45,7 +45,7 @@ class Comparison:
             rows, columns=["variant", "baseline", "metric", "difference", "low", "high", "seeds", "clear"]
         )
 
-    def written(self, title: str, ranked: Sequence[str]) -> WrittenTable:
+    def difference_table(self, title: str, ranked: Sequence[str]) -> WrittenTable:
         """Return the differences with units, and below them the best variant by each column in ``ranked``."""
         found = {column: self._differences(column) for column in self.columns}
         # Costs are often the same for all variants.
@@ -65,10 +65,10 @@ class Comparison:
             for variant, tables in self.runs.items()
         }
 
-    def _differences(self, column: str) -> dict[str, Difference]:
+    def _differences(self, column: str) -> dict[str, MeanDifference]:
         values = self._values(column)
         return {
-            variant: paired(values[variant], values.get(baseline, {}))
+            variant: paired_difference(values[variant], values.get(baseline, {}))
             for variant, baseline in self.baselines.items()
             if variant != baseline
         }
@@ -83,16 +83,16 @@ def verdict(column: str, values: Values) -> str:
         return ""
     best = max(means.values()) if mode == "max" else min(means.values())
     tied = [variant for variant in means if equal(means[variant], best)]
-    close = [v for v in means if v not in tied and not paired(values[v], values[tied[0]]).clear]
-    text = f"Best by {label(column)}: {'a tie of ' * (len(tied) > 1)}{_listed(tied)}."
-    return f"{text} These seeds cannot tell that from {_listed(close)}." if close else text
+    close = [v for v in means if v not in tied and not paired_difference(values[v], values[tied[0]]).clear]
+    text = f"Best by {label(column)}: {'a tie of ' * (len(tied) > 1)}{_quote_names(tied)}."
+    return f"{text} These seeds cannot tell that from {_quote_names(close)}." if close else text
 
 
-def _listed(variants: Sequence[str]) -> str:
+def _quote_names(variants: Sequence[str]) -> str:
     return ", ".join(f'"{variant}"' for variant in variants)
 
 
-def _cell(column: str, found: Difference) -> str:
+def _cell(column: str, found: MeanDifference) -> str:
     """Format a difference and its interval in one unit, with three digits of the largest number."""
     if not math.isfinite(found.difference):
         return "–" if found.seeds else "no common seed"

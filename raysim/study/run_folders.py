@@ -22,7 +22,7 @@ from raysim.simulation import Simulation
 from raysim.stopping import written
 from raysim.stored import checkpoint, identity, origin, owner, reading, same_experiment, storage
 from raysim.stored.owner import gone
-from raysim.user_code.header import missing
+from raysim.user_code.header import missing_parts
 
 ENDED = ("finished", "diverged")
 _CURE = (
@@ -54,14 +54,14 @@ def slugs(labels: list[str]) -> dict[str, str]:
     return slugs
 
 
-def begun(place: Path | str) -> bool:
+def has_run(place: Path | str) -> bool:
     """Return whether a folder holds a run."""
     return storage.text(place, "run.json") is not None
 
 
 def state(place: Path | str) -> str:
     """Return the status of a run, even if it has not started or its process has died."""
-    if not begun(place):
+    if not has_run(place):
         return "not begun"
     status = reading.read_status(place)["status"]
     return "running, but its process has died" if status == "running" and gone(place) else status
@@ -79,11 +79,11 @@ def require_room(root: Path | str, runs: dict[str, Simulation]) -> None:
     """
     if storage.is_url(root):
         return
-    new = {name: run for name, run in runs.items() if not begun(inside(root, name))}
+    new = {name: run for name, run in runs.items() if not has_run(inside(root, name))}
     if len(new) == len(runs):  # notes and figures may be added later
         owner.require_root(root)
     for name, run in new.items():  # a killed start may have left its experiment
-        text = origin.with_versions(origin.experiment_text(launch.placed(run)))
+        text = origin.with_versions(origin.experiment_text(launch.with_absolute_paths(run)))
         owner.require_vacant(inside(root, name), text)
 
 
@@ -96,12 +96,14 @@ def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bo
     """
     for _, name, simulation in experiments:
         place = inside(root, name)
-        if begun(place):
+        if has_run(place):
             return not identity.changed_fields(reading.read_experiment(place), simulation, place)
     return False
 
 
-def ended(simulation: Simulation, place: Path | str, known: resuming.FingerprintCache) -> pd.DataFrame:
+def read_ended_run(
+    simulation: Simulation, place: Path | str, known: resuming.FingerprintCache
+) -> pd.DataFrame:
     """Return the metrics of a finished run, with a warning if its data have changed."""
     require_same(simulation, place)
     try:
@@ -111,7 +113,7 @@ def ended(simulation: Simulation, place: Path | str, known: resuming.Fingerprint
     return metrics_table(reading.read_metrics(place), is_personal(simulation))
 
 
-def _reused(simulation: Simulation, place: Path | str, known: resuming.FingerprintCache) -> pd.DataFrame:
+def _reuse_run(simulation: Simulation, place: Path | str, known: resuming.FingerprintCache) -> pd.DataFrame:
     """Return the metrics of a finished run in place of running it, which needs the same data."""
     require_same(simulation, place)
     try:
@@ -148,14 +150,14 @@ def metrics(
     """Return the metrics of a run: read them if it has finished, else resume or start it."""
     if place is None:
         return launch.drive(simulation, None, watch=watch, group=loggers).uninterrupted().metrics
-    if fresh and begun(place):  # other files stay
+    if fresh and has_run(place):  # other files stay
         _remove(place)
-    if not begun(place):
+    if not has_run(place):
         result = launch.drive(simulation, place, watch=watch, group=loggers)
     else:
         status = reading.read_status(place)["status"]
         if status in ENDED:
-            return _reused(simulation, place, known)
+            return _reuse_run(simulation, place, known)
         require_same(simulation, place)
         if status == "running" and isinstance(place, str):
             raise ConfigError(
@@ -163,23 +165,23 @@ def metrics(
                 f"otherwise resume it first: {command('resume', place)}"
             )
         result = launch.resume(
-            place, simulation if _needed(simulation, place) else None, watch=watch, group=loggers
+            place, simulation if _needs_experiment(simulation, place) else None, watch=watch, group=loggers
         )
     return result.uninterrupted().metrics
 
 
-def _needed(simulation: Simulation, place: Path | str) -> bool:
+def _needs_experiment(simulation: Simulation, place: Path | str) -> bool:
     """Return True if resuming needs the given experiment, because its file is incomplete or its data have moved.
 
     So it does if the study had chosen the device, which this machine may lack, or had kept the loggers to itself.
     """
     text = reading.read_experiment(place)
-    if missing(text):
+    if missing_parts(text):
         return True
     stored = origin.parse_experiment(text, place)
     if stored.placement.device != simulation.placement.device or not same(stored.loggers, simulation.loggers):
         return True
-    return file_paths.paths(stored) != file_paths.paths(launch.placed(simulation))
+    return file_paths.paths(stored) != file_paths.paths(launch.with_absolute_paths(simulation))
 
 
 def _remove(place: Path | str) -> None:

@@ -15,21 +15,21 @@ from typing_extensions import Unpack
 from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
-from raysim.files.file_paths import anchored
+from raysim.files.file_paths import anchor_paths
 from raysim.files.folder_names import require_folder_name
 from raysim.report.bandwidth import tables_of_times
 from raysim.report.figures.plots import literal
-from raysim.report.headline import caution, headline, headlines, meant, notes
+from raysim.report.headline import caution, headline, headlines, intended_column, notes
 from raysim.report.notebook import image
-from raysim.report.tables import all_tables, final_values, shown_columns, summarised
+from raysim.report.tables import all_tables, final_values, shown_columns, summarise_runs
 from raysim.report.units import is_cost, is_total
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
 from raysim.runtime.listeners.events import like_ctrl_c
-from raysim.runtime.listeners.logged_runs import grouped
+from raysim.runtime.listeners.logged_runs import open_loggers
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.simulation import Simulation
-from raysim.stored.storage import located
+from raysim.stored.storage import as_place
 from raysim.study import colours, run_folders, shipped, study_runs, summary, variants as written
 from raysim.study.differences import Comparison
 from raysim.study.study_runs import StudyRun
@@ -164,7 +164,7 @@ class Study:
         Raises:
             ConfigError: the current folder has another file of that name.
         """
-        made = {label: anchored(simulation, folder) for label, simulation in self.variants.items()}
+        made = {label: anchor_paths(simulation, folder) for label, simulation in self.variants.items()}
         return Study(
             self.name, made, self.seeds, self.panels, self.columns, self.grid, self.target, self.baseline
         )
@@ -224,7 +224,7 @@ class Study:
         with (
             like_ctrl_c(),
             each_warning_once(),
-            grouped(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers,
+            open_loggers(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers,
             contextlib.closing(study_runs.run_each(runs, root, fresh, hardware, loggers, say)) as ending,
         ):
             tables = {}
@@ -268,7 +268,9 @@ class Study:
         for label, name, simulation in self.experiments():
             state = run_folders.state(place := run_folders.inside(root, name))
             if state in run_folders.ENDED:
-                runs.setdefault(label, []).append(table := run_folders.ended(simulation, place, known))
+                runs.setdefault(label, []).append(
+                    table := run_folders.read_ended_run(simulation, place, known)
+                )
                 table.attrs["seed"] = simulation.seed
                 state = summary.ending(table, simulation)
             else:
@@ -288,7 +290,7 @@ class Study:
         experiments = self.variants.values()
         cautions = [caution("study.target", column, experiments) for column in self.target or ()]
         if any(panel.metric is None for panel in self.panels):
-            cautions.append(caution("The study", meant("loss", experiments), experiments))
+            cautions.append(caution("The study", intended_column("loss", experiments), experiments))
         for text in filter(None, cautions):
             warnings.warn(text, stacklevel=2)
 
@@ -315,12 +317,12 @@ class Study:
         ]
 
     def _root(self, folder: str | Path | None) -> Path | str | None:
-        return Path("runs") / self.name if folder == "auto" else None if folder is None else located(folder)
+        return Path("runs") / self.name if folder == "auto" else None if folder is None else as_place(folder)
 
     @property
     def headline(self) -> str:
         """The column that table and figure show by default: "loss", or "client_loss" for clients' own models."""
-        return headline(all_tables(self._ended()))
+        return headline(all_tables(self._require_runs()))
 
     @overload
     def table(self) -> pd.DataFrame: ...
@@ -344,9 +346,9 @@ class Study:
         if format == "latex":
             return write(self._final_values(self.panels), format)
         if format is not None:
-            return write(self._written(), format)
+            return write(self._written_tables(), format)
         rounds = ("round",) if self.target else self._rounds
-        return summarised(self._ended(), (*rounds, *self.columns), self.target)
+        return summarise_runs(self._require_runs(), (*rounds, *self.columns), self.target)
 
     @overload
     def differences(self) -> pd.DataFrame: ...
@@ -372,9 +374,9 @@ class Study:
         return write([self._differences(self.panels)], format)
 
     def _comparison(self, panels: tuple[Panel, ...]) -> Comparison:
-        runs = self._ended()
+        runs = self._require_runs()
         if self.grid is None:
-            columns = shown_columns(self.table(), all_tables(runs), self._named(panels))
+            columns = shown_columns(self.table(), all_tables(runs), self._named_columns(panels))
             columns = [name for name in columns if name != "seconds"]
             return Comparison(runs, dict.fromkeys(runs, self.baseline), columns, self.target)
         labels = {(condition, variant): label for label, condition, variant in self.grid.cells()}
@@ -385,16 +387,16 @@ class Study:
         comparison = self._comparison(panels)
         title = f'{self.name}: difference to "{self.baseline}", paired by seed (95 % interval)'
         if self.grid is not None:
-            return comparison.written(title, ())
+            return comparison.difference_table(title, ())
         if not self.target:
-            return comparison.written(title, headlines(all_tables(self.runs)))
+            return comparison.difference_table(title, headlines(all_tables(self.runs)))
         costs = [name for name in comparison.columns if is_total(name)]
-        return replace(comparison, columns=costs).written(title, costs)
+        return replace(comparison, columns=costs).difference_table(title, costs)
 
     def _metrics(self, panels: tuple[Panel, ...]) -> list[str]:
         return [panel.metric or self.headline for panel in panels]
 
-    def _named(self, panels: tuple[Panel, ...]) -> list[str]:
+    def _named_columns(self, panels: tuple[Panel, ...]) -> list[str]:
         """The columns that the study names anywhere."""
         return [*self.columns, *self._metrics(panels), *(self.target or ())]
 
@@ -410,9 +412,9 @@ class Study:
         """
         from rich.console import Group
 
-        return Group(*self._written(panels))
+        return Group(*self._written_tables(panels))
 
-    def _written(self, panels: tuple[Panel, ...] | None = None) -> list[WrittenTable]:
+    def _written_tables(self, panels: tuple[Panel, ...] | None = None) -> list[WrittenTable]:
         panels = panels or self.panels
         *tables, last = [*self._final_values(panels), *tables_of_times(self.runs, self.target, self.name)]
         if len(self.grid.variants if self.grid else self.runs) < 2:
@@ -422,10 +424,12 @@ class Study:
         return [*tables, replace(last, notes=(*last.notes, "One seed cannot tell a difference from chance."))]
 
     def _final_values(self, panels: tuple[Panel, ...]) -> list[WrittenTable]:
-        runs = all_tables(self._ended())
+        runs = all_tables(self._require_runs())
         if self.grid is None:
             return [
-                final_values(self.table(), self.name, self.target, tables=runs, named=self._named(panels))
+                final_values(
+                    self.table(), self.name, self.target, tables=runs, named=self._named_columns(panels)
+                )
             ]
         *tables, last = summary.tables(
             self.runs, self.grid, [*self._metrics(panels), *self._rounds], self.name
@@ -441,14 +445,14 @@ class Study:
         """
         if self.grid is None:
             pairs = [(p.metric or self.headline, x) for p in panels or self.panels for x in p.against]
-            return summary.figure(self._ended(), pairs, list(self.variants), self.target, **options)
+            return summary.figure(self._require_runs(), pairs, list(self.variants), self.target, **options)
         view = View.of(options)
         if view != View(title=view.title):
             raise ConfigError(
                 "A study with conditions is drawn as heat maps, which take a title but no scales, limits or labels. "
                 "For curves, give the folders of its runs to raysim plot."
             )
-        figure = summary.heat_maps(self._ended(), self.grid, self._metrics(panels or self.panels))
+        figure = summary.heat_maps(self._require_runs(), self.grid, self._metrics(panels or self.panels))
         if view.title:
             figure.suptitle(literal(str(view.title)), fontsize="large")
         return figure
@@ -474,7 +478,7 @@ class Study:
         panel = Panel(metric, (against,) if isinstance(against, str) else tuple(against))
         return self.figure((panel,), **options)
 
-    def _ended(self) -> dict[str, list[pd.DataFrame]]:
+    def _require_runs(self) -> dict[str, list[pd.DataFrame]]:
         if not self.runs:
             raise ConfigError("This study has not run yet. Call its run() first.")
         return self.runs

@@ -13,7 +13,7 @@ import pandas as pd
 from raysim.core.plugin import ConfigError
 from raysim.loggers.logger import RunInfo
 from raysim.report.events import STOP, Event, Warned
-from raysim.report.tables import diverged
+from raysim.report.tables import has_diverged
 from raysim.result import run_name
 from raysim.runtime.folder import resuming
 from raysim.runtime.job_hardware import Job, choose_hardware
@@ -89,7 +89,7 @@ def _metrics(
     watch: Watch | None = None,
 ) -> pd.DataFrame:
     # An interrupted run stays on the kind of device that it began on.
-    is_new = fresh or run.place is None or not run_folders.begun(run.place)
+    is_new = fresh or run.place is None or not run_folders.has_run(run.place)
     simulation = hardware.placed(run.simulation) if is_new else run.simulation
     try:
         return run_folders.metrics(simulation, run.place, fresh, known, loggers, watch)
@@ -128,4 +128,4 @@ def _log(run: StudyRun, table: pd.DataFrame, loggers: Loggers) -> None:
     logged.log(
         [{name: value for name, value in row.items() if pd.notna(value)} for row in table.to_dict("records")]
     )
-    logged.end("diverged" if diverged(table) else "finished")
+    logged.end("diverged" if has_diverged(table) else "finished")

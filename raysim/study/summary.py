@@ -17,7 +17,7 @@ from raysim.report.figures import plots
 from raysim.report.figures.plots import literal
 from raysim.report.headline import headlines
 from raysim.report.paired import equal
-from raysim.report.tables import Runs, diverged, require_column, summarised
+from raysim.report.tables import Runs, has_diverged, require_column, summarise_runs
 from raysim.report.units import axis_label, direction, duration, scale, shown
 from raysim.report.view import Options, View
 from raysim.report.written_table import WrittenTable
@@ -32,9 +32,9 @@ def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
     """Describe how a run ended in one line, with its stop rule if the experiment is given."""
     last = table.iloc[-1]
     values = [f"{name.replace('_', ' ')} {shown(name, float(last[name]))}" for name in headlines([table])]
-    outcome = "diverged" if diverged(table) else ", ".join(values) or "finished"
+    outcome = "diverged" if has_diverged(table) else ", ".join(values) or "finished"
     rows: list[Any] = table.to_dict("records")
-    why = why_over(simulation, rows) if simulation and not diverged(table) else ""
+    why = why_over(simulation, rows) if simulation and not has_diverged(table) else ""
     return f"{outcome}, {duration(float(last['seconds']))}" + (f" ({why})" if why else "")
 
 
@@ -94,18 +94,18 @@ def figure(
         plots.finish_panel(panel, means, against, [metric], view)
     # Use the legend of the panel with the most lines.
     panels.sort(key=lambda panel: -len(panel.get_legend_handles_labels()[0]))
-    plots.add_titles(out, panels, names, view.title, _explained(runs))
+    plots.add_titles(out, panels, names, view.title, _band_caption(runs))
     return out
 
 
-def _explained(runs: Runs) -> str:
-    """Say what lines and bands are; nothing if there is no band."""
+def _band_caption(runs: Runs) -> str:
+    """Return a caption that explains the figure's lines and bands; "" if there is no band."""
     fewest, most = (pick(map(len, runs.values())) for pick in (min, max))
     seeds = most if fewest == most else f"{fewest} to {most}"
     return f"line: mean of {seeds} seeds; band: minimum to maximum" if most > 1 else ""
 
 
-def drawn(runs: Runs, columns: Sequence[str]) -> pd.DataFrame:
+def curve_data(runs: Runs, columns: Sequence[str]) -> pd.DataFrame:
     """Return the figure's data: a row for each line and evaluated round, with mean, min and max over seeds.
 
     Args:
@@ -180,7 +180,7 @@ def final(runs: Runs, grid: Grid, metric: str) -> tuple[pd.DataFrame, pd.DataFra
     Raises:
         ConfigError: no run has such a column.
     """
-    table = summarised(runs, [metric]).loc[[name for name, _, _ in grid.cells()]]
+    table = summarise_runs(runs, [metric]).loc[[name for name, _, _ in grid.cells()]]
     shape = (len(grid.conditions), len(grid.variants))
     table = table.reindex(columns=[metric, f"{metric}_sd", "diverged"])  # wall time has no deviation
     parts = (table[name].to_numpy().reshape(shape) for name in table)
@@ -241,13 +241,13 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
     for panel, metric in zip(out.subplots(1, len(metrics), squeeze=False)[0], metrics, strict=True):
         mean = final(runs, grid, metric)[0]
         divisor, unit = _scale(mean, metric)
-        image = _drawn(panel, mean / divisor, direction(metric) != "min")
+        image = _draw_cells(panel, mean / divisor, direction(metric) != "min")
         bar = out.colorbar(image, ax=panel, shrink=0.8)
         bar.set_label(literal(f"final {axis_label(metric, unit)}"))
     return out
 
 
-def _drawn(panel: Any, mean: pd.DataFrame, high: bool) -> Any:
+def _draw_cells(panel: Any, mean: pd.DataFrame, high: bool) -> Any:
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
     low, top = (float(values.min()), float(values.max())) if values.count() else (0.0, 1.0)
     from matplotlib.colors import LogNorm

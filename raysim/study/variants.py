@@ -31,7 +31,7 @@ from raysim import spec
 from raysim.core.plugin import ConfigError, Count, Plugin, shown
 from raysim.report.targets import require_target
 from raysim.simulation import Simulation
-from raysim.spec.dotted_paths import merged
+from raysim.spec.dotted_paths import merge_changes
 
 EXPERIMENTS = 10_000  # maximum experiments in a study, sweep or probe
 RUNS = 100_000  # maximum runs, counting all seeds
@@ -155,7 +155,7 @@ def variant(tree: dict[str, Any], label: str, *changes: dict[str, Any]) -> Simul
     """
     try:
         simulation = spec.build(
-            Simulation, functools.reduce(merged, changes, tree), "experiment", named=False
+            Simulation, functools.reduce(merge_changes, changes, tree), "experiment", named=False
         )
     except ConfigError as error:
         raise ConfigError(f"Variant {label!r}: {error}") from None

@@ -62,7 +62,7 @@ def _grid(clients: int) -> csr_array:
     id_RC = np.arange(clients).reshape(sides(clients))
     a = [id_RC[:, :-1], id_RC[:-1]]
     b = [id_RC[:, 1:], id_RC[1:]]
-    return metropolis(clients, _joined(a), _joined(b))
+    return metropolis(clients, _concat_flat(a), _concat_flat(b))
 
 
 @kept(8)
@@ -70,8 +70,8 @@ def _torus(clients: int) -> csr_array:
     id_RC = np.arange(clients).reshape(sides(clients))
     beside = np.roll(id_RC, -1, axis=1)
     below = np.roll(id_RC, -1, axis=0)
-    return metropolis(clients, _joined([id_RC, id_RC]), _joined([beside, below]))
+    return metropolis(clients, _concat_flat([id_RC, id_RC]), _concat_flat([beside, below]))
 
 
-def _joined(parts: list[np.ndarray]) -> np.ndarray:
+def _concat_flat(parts: list[np.ndarray]) -> np.ndarray:
     return np.concatenate([part.ravel() for part in parts])

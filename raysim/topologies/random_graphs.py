@@ -111,7 +111,7 @@ def regular_mixing(topology: RandomRegular, clients: int) -> csr_array:
     import networkx as nx
 
     draw = lambda seed: np.array(nx.random_regular_graph(topology.degree, clients, seed).edges, np.int64)
-    return _connected(
+    return _draw_connected(
         topology, clients, draw, "Use a degree of at least 3, another seed, or Ring for degree 2."
     )
 
@@ -123,7 +123,7 @@ def erdos_renyi_mixing(topology: ErdosRenyi, clients: int) -> csr_array:
     advice = f"Use a larger probability, such as {min(1.0, 2 * np.log(max(clients, 2)) / clients):.2g}."
     if clients * math.exp((clients - 1) * math.log1p(-min(p, 0.999))) > LONELY:
         raise ConfigError(f"{topology} leaves some of {clients:,} clients without a neighbour. {advice}")
-    return _connected(topology, clients, lambda seed: _independent_edges(clients, p, seed), advice)
+    return _draw_connected(topology, clients, lambda seed: _independent_edges(clients, p, seed), advice)
 
 
 def _independent_edges(clients: int, probability: float, seed: int) -> np.ndarray:
@@ -156,7 +156,7 @@ def _require_few(topology: Topology, clients: int, edges: float, most: str) -> N
         )
 
 
-def _connected(
+def _draw_connected(
     topology: RandomRegular | ErdosRenyi, clients: int, draw: Callable[[int], np.ndarray], advice: str
 ) -> csr_array:
     """Return Metropolis weights of the first connected graph among ``draw(seed)`` for fixed seeds."""

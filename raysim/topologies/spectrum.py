@@ -33,7 +33,7 @@ def beta(topology: Topology, clients: int, round: int = 0) -> float:
     """
     topology.fit(clients)
     matrices = [topology.mixing(clients, round + k) for k in range(period(topology, clients))]
-    return min(1.0, _dense(matrices, clients) if clients <= DENSE else _iterated(matrices, clients))
+    return min(1.0, _dense(matrices, clients) if clients <= DENSE else _lanczos(matrices, clients))
 
 
 def spectral_gap(topology: Topology, clients: int, round: int = 0) -> float:
@@ -61,7 +61,7 @@ def _dense(matrices: list[csr_array], n: int) -> float:
     return float(np.linalg.norm(product - 1 / n, 2))
 
 
-def _iterated(matrices: list[csr_array], n: int) -> float:
+def _lanczos(matrices: list[csr_array], n: int) -> float:
     """Return the largest singular value of W - 11ᵀ/n by Lanczos iteration on AᵀA, from a fixed start."""
 
     def gram(x: np.ndarray) -> np.ndarray:

@@ -24,15 +24,15 @@ def kept(number: int) -> Callable[[Maker], Maker]:
         number: number of matrices to cache.
     """
 
-    def decorated(make: Maker) -> Maker:
+    def decorate(make: Maker) -> Maker:
         @functools.lru_cache(maxsize=number)
         @functools.wraps(make)
-        def made(*arguments: Any) -> csr_array:
+        def make_read_only(*arguments: Any) -> csr_array:
             return read_only(make(*arguments))
 
-        return made
+        return make_read_only
 
-    return decorated
+    return decorate
 
 
 def read_only(matrix: csr_array) -> csr_array:

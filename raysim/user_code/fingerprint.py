@@ -122,13 +122,13 @@ def but_for_module_names(compare: Callable[[], list[T]], things: Iterable[Any]) 
     modules = {getattr(thing, "__module__", None) or "" for thing in things}
     script = Path(getattr(sys.modules["__main__"], "__file__", None) or "__main__").stem
     for module in sorted(filter(is_own, modules)) if differences else ():
-        with _renamed({module: "__main__"} if module != "__main__" else {module: script}):
+        with _rename_modules({module: "__main__"} if module != "__main__" else {module: script}):
             differences = min(differences, compare(), key=len)
     return differences
 
 
 @contextlib.contextmanager
-def _renamed(names: Mapping[str, str]) -> Iterator[None]:
+def _rename_modules(names: Mapping[str, str]) -> Iterator[None]:
     token = _NAMES.set(names)
     try:
         yield

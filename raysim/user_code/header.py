@@ -15,7 +15,7 @@ from collections.abc import Iterable
 _OWN_CODE, _FOLDER = "# Own code: ", "# Imported from: "
 
 
-def missing(text: str) -> str:
+def missing_parts(text: str) -> str:
     """Return the parts that a stored experiment lacks because they exist in Python only; "" if it is complete."""
     return next(
         (line.partition(" exists in Python only")[0] for line in _comments(text, "# Not complete: ")), ""

@@ -63,7 +63,7 @@ def imports_refused(reason: str) -> Iterator[None]:
         _REFUSAL.reset(token)
 
 
-def imported(path: str, where: str) -> Any:
+def import_by_path(path: str, where: str) -> Any:
     """Return the function or class at an import path.
 
     Args:

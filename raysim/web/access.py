@@ -64,7 +64,7 @@ async def add_headers(_: web.Request, response: web.StreamResponse) -> None:
 
 def _require_host(request: web.Request, site: Site) -> None:
     name = _host_in(f"//{request.host}")
-    if not (_is_address(name) or name in _own_names() | site.hosts):
+    if not (_is_address(name) or name in _local_host_names() | site.hosts):
         raise web.HTTPMisdirectedRequest(
             text=f"{name!a} is not a name of this server. If it should be, start the server with --name {name!a}."
         )
@@ -87,7 +87,7 @@ def _is_address(name: str) -> bool:
     return True
 
 
-def _own_names() -> set[str]:
+def _local_host_names() -> set[str]:
     host = socket.gethostname().lower()
     return {"localhost", host, host.partition(".")[0]}
 

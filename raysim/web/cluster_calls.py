@@ -24,21 +24,21 @@ download would overwrite them."""
 def look(address: str) -> dict[str, Any]:
     """Return the cluster's runs and nodes; see ``Overview.look``."""
     try:
-        return watched(address).look()
+        return cached_overview(address).look()
     except ConfigError:
-        watched.cache_clear()  # reconnect next time: a restarted head has another token
+        cached_overview.cache_clear()  # reconnect next time: a restarted head has another token
         raise
 
 
 @functools.lru_cache(1)
-def watched(address: str) -> Overview:
+def cached_overview(address: str) -> Overview:
     """Return a cluster's overview, which caches the logs that it has read."""
     from raysim.service.overview import Overview
 
-    return Overview(connected(address))
+    return Overview(cluster_at(address))
 
 
-def connected(address: str) -> Cluster:
+def cluster_at(address: str) -> Cluster:
     """Return the cluster at a dashboard's address."""
     from raysim.service.cluster import Cluster
 
@@ -60,7 +60,7 @@ def submit(address: str, text: str) -> dict[str, str]:
             f"The experiment needs {files[0]}, and a browser cannot upload files to the cluster. Submit it in a "
             f"terminal, with their folder: {command('submit', 'EXPERIMENT.yaml', '--code', 'FOLDER')}"
         )
-    done = submitting.submit(connected(address), simulation)
+    done = submitting.submit(cluster_at(address), simulation)
     return {"message": done.already or f"Submitted {done.id}.", "id": done.id, "folder": done.folder}
 
 
@@ -68,14 +68,14 @@ def stop(address: str, id: str) -> dict[str, str]:
     """Stop a run after its current round."""
     from raysim.service import submitting
 
-    return {"message": submitting.stop(connected(address), id)}
+    return {"message": submitting.stop(cluster_at(address), id)}
 
 
 def resume(address: str, id: str) -> dict[str, str]:
     """Resume a run that was stopped, failed or lost."""
     from raysim.service import submitting
 
-    done = submitting.resume(connected(address), id, [])
+    done = submitting.resume(cluster_at(address), id, [])
     return {"message": done.already or f"Resumed {id} as {done.id}.", "id": done.id}
 
 
@@ -92,9 +92,9 @@ def fetch(address: str, id: str, root: str) -> dict[str, str]:
     """
     from raysim.service import fetching, states
 
-    cluster = connected(address)
+    cluster = cluster_at(address)
     run = states.find(cluster, id)
-    if served_path := _served(run.folder, Path(root)):
+    if served_path := _path_below_root(run.folder, Path(root)):
         return {"message": f"{run.base} is in this folder already: {served_path}", "path": served_path}
     path = f"{FETCHED}/{run.base}"
     fetching.fetch(cluster, run.folder, Path(inside(Path(root), path)), checkpoints=False)
@@ -102,7 +102,7 @@ def fetch(address: str, id: str, root: str) -> dict[str, str]:
     return {"message": f"Downloaded {run.base} to {path}. For its models, run: {models}", "path": path}
 
 
-def _served(folder: str, root: Path) -> str | None:
+def _path_below_root(folder: str, root: Path) -> str | None:
     """Return the path of a run's folder relative to the served one, if the cluster writes into it."""
     place = Path(folder.removeprefix("file://")).expanduser().resolve()
     if place.is_relative_to(root) and place.is_dir() and job_kinds.of_folder(os.listdir(place)):

@@ -47,7 +47,7 @@ async def submit(site: Site, text: str) -> dict[str, Any]:
     return await site.dashboard.call("submit", text)
 
 
-class Chosen(BaseModel):
+class RunId(BaseModel):
     """The id of a run on the cluster."""
 
     model_config = ConfigDict(strict=True, extra="forbid")
@@ -73,21 +73,21 @@ async def act(request: web.Request) -> web.Response:
     """Stop, resume or download a run."""
     cluster, root, name = _dashboard(request), request.app[SITE].root, request.match_info["name"]
     try:
-        chosen = Chosen.model_validate_json(await request.read())
+        chosen = RunId.model_validate_json(await request.read())
     except ValidationError:
-        return _refused("Send the id of a run.", 400)
+        return _error_response("Send the id of a run.", 400)
     if name == "fetch" and is_url(root):
-        return _refused(
+        return _error_response(
             "Runs can be downloaded only to a folder on a disk, but this server shows a URL.", 409
         )
     try:
         done = await cluster.call(name, chosen.id, *([str(root)] if name == "fetch" else []))
     except ConfigError as error:
-        return _refused(str(error), 409)
+        return _error_response(str(error), 409)
     return web.json_response(done)
 
 
-def _refused(message: str, status: int) -> web.Response:
+def _error_response(message: str, status: int) -> web.Response:
     return web.json_response({"message": message}, status=status)
 
 

@@ -19,7 +19,7 @@ from raysim.web import access, cluster_routes, picture_routes, run_routes
 from raysim.web.index.run_index import RunIndex
 from raysim.web.queue import queue_routes
 from raysim.web.queue.run_queue import RunQueue
-from raysim.web.root_paths import served
+from raysim.web.root_paths import resolve_root
 from raysim.web.site import ASSETS, SITE, Site
 
 _LOG = logging.getLogger("raysim.web")
@@ -57,7 +57,7 @@ class Server:
     ) -> None:
         if folder == "runs":  # the default folder of runs
             Path(folder).mkdir(exist_ok=True)
-        root = served(folder)
+        root = resolve_root(folder)
         index = RunIndex(root)
         queue = RunQueue(root) if isinstance(root, Path) else None
         index.queued = queue.entries if queue else index.queued

@@ -81,7 +81,7 @@ def sweep_table(place: str, most: int) -> dict[str, Any]:
     from raysim.tuning import sweep_outline, table, verdict
 
     runs, outline = sweep_outline.read_sweep(Path(place))
-    printed = table.printed(table.summarised(runs, outline).head(most), outline)
+    printed = table.table_with_units(table.summary_table(runs, outline).head(most), outline)
     lines = [outline.choice(runs), *verdict.Verdict(runs, outline).sentences()]
     return {"table": [printed.columns, *printed.rows], "text": "\n".join(filter(None, lines))}
 
@@ -97,7 +97,7 @@ def _of_experiment(kind: str, place: str, title: str) -> Figure:
     from raysim.core.interfaces import DataError
     from raysim.report import notebook_figure  # noqa: F401  # matplotlib makes folders when it is imported
     from raysim.runtime.experiment_pictures import draw_run
-    from raysim.stored.moved_files import followed
+    from raysim.stored.moved_files import with_moved_paths
     from raysim.stored.reading import read_experiment
     from raysim.user_code.import_paths import imports_refused
 
@@ -108,7 +108,7 @@ def _of_experiment(kind: str, place: str, title: str) -> Figure:
         side_effects_refused(f"This figure would need to write or download files.{how}"),
     ):
         try:
-            return draw_run(kind, place, lambda: followed(_experiment(text, kind), place), title)
+            return draw_run(kind, place, lambda: with_moved_paths(_experiment(text, kind), place), title)
         except DataError as error:
             raise ConfigError(str(error)) from None
 
@@ -117,24 +117,26 @@ def _experiment(text: str, kind: str) -> Simulation:
     """The experiment, with default values for fields that the figure does not show."""
     from raysim import spec
     from raysim.simulation import Simulation
-    from raysim.user_code.header import missing
+    from raysim.user_code.header import missing_parts
 
     if kind not in _NEEDED:
         return Simulation.from_yaml(text)
-    hidden = set(re.findall(r"(?:^|, )(\w+)", missing(text)))
+    hidden = set(re.findall(r"(?:^|, )(\w+)", missing_parts(text)))
     if lacks := hidden.intersection(_NEEDED[kind]):
         raise ConfigError(
             f"This cannot be drawn: {', '.join(sorted(lacks))} of this run exists in Python only."
         )
     fields = {name: value for name, value in spec.read(text, []).items() if name in _NEEDED[kind]}
     if hidden:  # such a text also names classes that files omit
-        fields = {n: _unnamed(v) if n in ("local", "evaluation", "devices") else v for n, v in fields.items()}
+        fields = {
+            n: _without_name(v) if n in ("local", "evaluation", "devices") else v for n, v in fields.items()
+        }
     built = spec.build(Simulation, _OTHERS | fields, "experiment", named=False)
     assert isinstance(built, Simulation)
     return built
 
 
-def _unnamed(part: Any) -> Any:
+def _without_name(part: Any) -> Any:
     return {name: value for name, value in part.items() if name != "name"} if isinstance(part, dict) else part
 
 
@@ -148,16 +150,16 @@ def _clients(place: str) -> pd.DataFrame:
 
 
 def _svg(figure: Figure) -> str:
-    text = _rendered(figure)
+    text = _render_svg(figure)
     if len(text) > LARGEST:  # such as a dot for each of 20,000 clients, which is slow in a browser
         for axes in figure.axes:
             for artist in (*axes.lines, *axes.collections, *axes.patches):
                 artist.set_rasterized(True)
-        text = _rendered(figure)
+        text = _render_svg(figure)
     return text
 
 
-def _rendered(figure: Figure) -> str:
+def _render_svg(figure: Figure) -> str:
     """Render the figure with text as paths, which look the same everywhere."""
     import matplotlib as mpl
 

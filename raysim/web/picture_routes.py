@@ -70,8 +70,8 @@ def stamps(place: Path | str) -> Stamps:
     return by_name
 
 
-def kinds(scan: Scan, path: str, files: Stamps) -> dict[str, Stamps]:
-    """Return the kinds of figures that a folder has, each with the files that it shows.
+def figure_types(scan: Scan, path: str, files: Stamps) -> dict[str, Stamps]:
+    """Return the types of figures that a folder has, each with the files that it shows.
 
     Args:
         scan: reads files of the served folder.
@@ -184,8 +184,8 @@ async def draw(app: web.Application) -> AsyncIterator[None]:
 # ---- routes ---
 
 
-async def show_kinds(request: web.Request) -> web.Response:
-    """Return the kinds of figures of a folder."""
+async def show_figure_types(request: web.Request) -> web.Response:
+    """Return the types of figures that a folder has."""
     _, _, available = await _folder(request)
     return web.json_response([{"kind": kind, "title": TITLES[kind]} for kind in available])
 
@@ -202,7 +202,7 @@ async def show_picture(request: web.Request) -> web.Response:
         content = await asyncio.to_thread(request.app[SITE].index.scan.read, path, "regimes.png")
         return web.Response(body=content, content_type="image/png")
     metric = request.query.get("metric", "loss") if kind == "clients" else ""
-    text = await _drawn(request, available[kind], picture_calls.draw, kind, str(place), metric)
+    text = await _ask_helper(request, available[kind], picture_calls.draw, kind, str(place), metric)
     return web.Response(text=text, content_type="image/svg+xml", headers={"Content-Security-Policy": ALLOWED})
 
 
@@ -211,7 +211,7 @@ async def show_table(request: web.Request) -> web.Response:
     path, place, available = await _folder(request)
     read = request.app[SITE].index.scan.read
     if "sweep" in available:
-        table = await _drawn(request, available["sweep"], picture_calls.sweep_table, str(place), ROWS)
+        table = await _ask_helper(request, available["sweep"], picture_calls.sweep_table, str(place), ROWS)
         best = await asyncio.to_thread(read, path, "best.yaml")
         return web.json_response({"kind": "sweep", **table, "best": best.decode(errors="replace") or None})
     if "regimes" in available:
@@ -230,7 +230,7 @@ async def _folder(request: web.Request) -> tuple[str, Path | str, dict[str, Stam
 
     def look() -> tuple[Path | str, dict[str, Stamps]]:
         place = inside(site.root, path)
-        return place, kinds(site.index.scan, path, stamps(place))
+        return place, figure_types(site.index.scan, path, stamps(place))
 
     try:
         return path, *await asyncio.to_thread(look)
@@ -238,7 +238,9 @@ async def _folder(request: web.Request) -> tuple[str, Path | str, dict[str, Stam
         raise web.HTTPBadRequest(text=str(error)) from None
 
 
-async def _drawn(request: web.Request, files: Stamps, function: Callable[..., Any], *arguments: Any) -> Any:
+async def _ask_helper(
+    request: web.Request, files: Stamps, function: Callable[..., Any], *arguments: Any
+) -> Any:
     wanted = lambda: request.transport is not None and not request.transport.is_closing()
     try:
         return await request.app[DRAWINGS].ask(function, *arguments, files=files, wanted=wanted)
@@ -247,7 +249,7 @@ async def _drawn(request: web.Request, files: Stamps, function: Callable[..., An
 
 
 ROUTES = [
-    web.get("/api/pictures", show_kinds),
+    web.get("/api/pictures", show_figure_types),
     web.get("/api/picture", show_picture),
     web.get("/api/folder", show_table),
 ]

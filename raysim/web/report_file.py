@@ -15,7 +15,7 @@ import numpy as np
 from raysim.core.plugin import ConfigError
 from raysim.web import picture_calls, picture_routes
 from raysim.web.index.run_index import RunIndex
-from raysim.web.root_paths import inside, served
+from raysim.web.root_paths import inside, resolve_root
 from raysim.web.run_routes import News
 from raysim.web.site import ASSETS, Site
 
@@ -52,7 +52,7 @@ def write(folder: Path | str, file: Path) -> None:
     Raises:
         ConfigError: the folder has no runs, or the file cannot be written.
     """
-    root = served(folder)
+    root = resolve_root(folder)
     text = page(Site(root, RunIndex(root), name=str(folder)))
     try:
         file.write_text(text, encoding="utf-8")
@@ -88,7 +88,7 @@ def page(site: Site) -> str:
         title=html.escape(site.name),
         style=style,
         modules=json.dumps({"imports": _modules()}),
-        content=_embedded(content),
+        content=_script_json(content),
     )
 
 
@@ -126,7 +126,7 @@ def _or_error(make: Callable[[], Any], otherwise: Any) -> Any:
 
 def _pictures(site: Site, path: str) -> Iterator[dict[str, str]]:
     place = inside(site.root, path)
-    for kind in picture_routes.kinds(site.index.scan, path, picture_routes.stamps(place)):
+    for kind in picture_routes.figure_types(site.index.scan, path, picture_routes.stamps(place)):
         if kind == "regimes":
             form, content = "png", site.index.scan.read(path, "regimes.png")
         else:
@@ -154,6 +154,6 @@ def _modules() -> dict[str, str]:
     return modules
 
 
-def _embedded(content: Any) -> str:
+def _script_json(content: Any) -> str:
     """Return JSON for a script element, escaped so that it cannot close the element."""
     return json.dumps(content, separators=(",", ":"), allow_nan=False).replace("<", "\\u003c")

@@ -6,14 +6,14 @@ import re
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError, shown
-from raysim.stored.storage import located
+from raysim.stored.storage import as_place
 
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 
 
-def served(folder: Path | str) -> Path | str:
+def resolve_root(folder: Path | str) -> Path | str:
     """Return the folder to serve, as a path without symbolic links or as a URL."""
-    root = located(folder)
+    root = as_place(folder)
     if isinstance(root, str) and root.partition("://")[0] in ("file", "local"):
         root = Path(root.partition("://")[2])
     return root.resolve() if isinstance(root, Path) else root
@@ -36,27 +36,29 @@ def inside(root: Path | str, path: str) -> Path | str:
         return root
     names = path.split("/")
     if _UNPRINTABLE.search(path) or any(name in ("", ".", "..") for name in names):
-        raise _refused(path, "is not a path below the served folder, such as study/a-0")
+        raise _path_error(path, "is not a path below the served folder, such as study/a-0")
     if isinstance(root, Path):
-        return _resolved(root, path)
+        return _resolve_below(root, path)
     protocol, _, place = root.partition("://")
     if protocol in ("file", "local"):
-        _resolved(Path(place).resolve(), path)
+        _resolve_below(Path(place).resolve(), path)
     # To fsspec "::" begins another URL.
     elif "::" in path or (protocol in ("http", "https") and re.search(r"[%?#\\]", path)):
-        raise _refused(path, "has characters with a special meaning in URLs")
+        raise _path_error(path, "has characters with a special meaning in URLs")
     return f"{root}/{path}"
 
 
-def _resolved(root: Path, path: str) -> Path:
+def _resolve_below(root: Path, path: str) -> Path:
     try:
         resolved = (root / path).resolve()
     except (OSError, RuntimeError):  # a cycle of links
-        raise _refused(path, "has symbolic links that form a cycle") from None
+        raise _path_error(path, "has symbolic links that form a cycle") from None
     if not resolved.is_relative_to(root):
-        raise _refused(path, "leaves the served folder by a symbolic link. Serve the folder that it leads to")
+        raise _path_error(
+            path, "leaves the served folder by a symbolic link. Serve the folder that it leads to"
+        )
     return resolved
 
 
-def _refused(path: str, why: str) -> ConfigError:
+def _path_error(path: str, why: str) -> ConfigError:
     return ConfigError(f"{shown(path)} {why}.")

@@ -95,7 +95,7 @@ class News:
         if entries:
             message["rows"] = [entry.row(base) for entry in entries]
         if new := names - self._metrics:
-            message["metrics"] = {name: described(name) for name in sorted(new)}
+            message["metrics"] = {name: describe_metric(name) for name in sorted(new)}
             self._metrics |= new
         if gone:
             message["gone"] = gone
@@ -104,7 +104,7 @@ class News:
         return message, upto
 
 
-def described(metric: str) -> dict[str, Any]:
+def describe_metric(metric: str) -> dict[str, Any]:
     """Return the information that the page needs to show a metric."""
     return {
         "label": label(metric),
@@ -150,11 +150,11 @@ async def curves(request: web.Request) -> web.Response:
         wanted = Curves.model_validate_json(await request.read())
     except ValidationError as error:
         raise web.HTTPBadRequest(text=f"Invalid request for curves: {error.errors()[0]['msg']}.") from None
-    body = await asyncio.to_thread(packed, request.app[SITE].index, wanted)
+    body = await asyncio.to_thread(pack_curves, request.app[SITE].index, wanted)
     return web.Response(body=body, content_type="application/octet-stream")
 
 
-def packed(index: RunIndex, wanted: Curves) -> bytes:
+def pack_curves(index: RunIndex, wanted: Curves) -> bytes:
     """Return the requested rows in binary form.
 
     First comes the length of a header, in four bytes, then the header: JSON ``[[path, version, first row, rows],

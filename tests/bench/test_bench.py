@@ -20,7 +20,7 @@ SMALL = Workload(mlp(8), (784,), 12, 6, 3, 4, 2, momentum=0.9)
 def test_reference_loop_and_raysim_agree(monkeypatch):
     """The hand-written loop is the same computation: one round from the same start ends in the same model."""
     sim = simulation(SMALL, 0, "auto", None, 0)
-    loop = reference.Loop(SMALL)
+    loop = reference.ReferenceLoop(SMALL)
     flat = lambda module: torch.cat([p.detach().reshape(-1) for p in module.parameters()])
     assert torch.equal(flat(loop.model), flat(sim.initial_model()))
     everyone = sim.replaced(cohort=None, rounds=2, evaluate_every=2)
@@ -82,7 +82,7 @@ def test_failures_are_shown():
     with pytest.raises(RuntimeError, match="invalid choice"):
         suite.one("nonsense")
     with pytest.raises(ConfigError, match="no workload 'mpl'"):
-        suite.known(["mpl"])
+        suite.workload_names(["mpl"])
 
 
 def test_memory_of_a_process_tree_is_seen():
@@ -131,7 +131,7 @@ def test_the_gpu_script_survives_a_part_that_fails(monkeypatch, capsys, tmp_path
 
 
 def test_a_stack_by_hand_reaches_the_weights_of_the_loop():
-    alone, stacked = reference.Loop(SMALL), reference.Stacked(SMALL)
+    alone, stacked = reference.ReferenceLoop(SMALL), reference.ReferenceStack(SMALL)
     for _ in range(2):
         for loop in (alone, stacked):
             loop.round(list(range(12)))

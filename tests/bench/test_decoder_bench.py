@@ -18,7 +18,7 @@ def test_both_end_in_the_same_weights(case, tmp_path, monkeypatch):
     )  # so that batches are alike, wherever they are drawn
     sim = decoder.simulation(case, tmp_path, rounds=2)
     with torch.random.fork_rng(devices=[]):
-        loop = decoder.ByHand(case, tmp_path)
+        loop = decoder.DecoderLoop(case, tmp_path)
         initial = list(sim.initial_model().parameters())
         for p, start in (
             *zip(loop.parameters, initial, strict=True),

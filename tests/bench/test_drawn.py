@@ -10,16 +10,16 @@ from torch import nn
 from raysim import ConfigError
 from raysim.bench import layers, reference, suite
 from raysim.bench.blocks import UNUSUAL
-from raysim.bench.drawn import drawn
+from raysim.bench.drawn import draw_workload
 from raysim.bench.workloads import WORKLOADS, simulation
 from tests.commands import call
 
 
 def test_a_seed_gives_one_workload_without_the_global_generator():
     before = torch.get_rng_state()
-    described = [drawn(seed).description for seed in range(50)]
+    described = [draw_workload(seed).description for seed in range(50)]
     assert torch.equal(before, torch.get_rng_state())
-    assert described == [drawn(seed).description for seed in range(50)]
+    assert described == [draw_workload(seed).description for seed in range(50)]
     assert len(set(described)) == 50
     assert not any("\n" in line for line in described)
 
@@ -27,7 +27,7 @@ def test_a_seed_gives_one_workload_without_the_global_generator():
 @pytest.mark.parametrize("small", [False, True])
 def test_networks_fit_their_data(small):
     for seed in range(60):
-        w = drawn(seed, small, unusual=seed % 2 == 1, graph=seed % 3 == 0)
+        w = draw_workload(seed, small, unusual=seed % 2 == 1, graph=seed % 3 == 0)
         with torch.device("meta"):
             assert w.network()(torch.zeros(2, *w.shape)).shape == (2, w.classes), w.description
         assert w.per_client % w.batch != 1  # batch normalisation needs two examples
@@ -35,7 +35,7 @@ def test_networks_fit_their_data(small):
 
 
 def test_every_layer_and_setting_is_drawn():
-    workloads = [drawn(seed, unusual=seed % 2 == 1, graph=seed % 3 == 0) for seed in range(200)]
+    workloads = [draw_workload(seed, unusual=seed % 2 == 1, graph=seed % 3 == 0) for seed in range(200)]
     words = {word.partition("(")[0].strip(";") for w in workloads for word in w.description.split()}
     assert words >= {*layers.MODULES, "frozen", "SGD", "Adam", "Sequential:", "forward:"}
     assert {len(w.shape) for w in workloads} == {1, 3}
@@ -44,7 +44,7 @@ def test_every_layer_and_setting_is_drawn():
 
 def test_both_ways_of_writing_compute_the_same():
     listed = [
-        layers.Layer(kind, arguments)
+        layers.LayerSpec(kind, arguments)
         for kind, *arguments in [
             ("conv", 1, 4, 3), ("dropout2d", 0.5), ("leaky", 0.2), ("maxpool", 3, 2), ("gelu",), ("avgpool", 2),
             ("view", 16), ("tanh",), ("linear", 16, 5), ("dropout", 0.2), ("sigmoid",), ("flatten",), ("relu",),
@@ -61,7 +61,7 @@ def test_both_ways_of_writing_compute_the_same():
 
 
 def test_layers_may_be_registered_out_of_order():
-    listed = [layers.Layer("linear", (3, 4)), layers.Layer("layernorm", (4,))]
+    listed = [layers.LayerSpec("linear", (3, 4)), layers.LayerSpec("layernorm", (4,))]
     assert [type(m) for m in layers.OwnForward(listed, (), True).children()] == [nn.LayerNorm, nn.Linear]
 
 
@@ -70,10 +70,10 @@ def comparable(w):
     return "dropout" not in w.description and not ("Adam" in w.description and "norm" in w.description)
 
 
-@pytest.mark.parametrize("seed", [seed for seed in range(30) if comparable(drawn(seed, True))])
+@pytest.mark.parametrize("seed", [seed for seed in range(30) if comparable(draw_workload(seed, True))])
 def test_the_loop_by_hand_and_raysim_train_alike(seed):
-    w = drawn(seed, small=True, unusual=seed % 2 == 1)
-    loop = reference.Loop(w)
+    w = draw_workload(seed, small=True, unusual=seed % 2 == 1)
+    loop = reference.ReferenceLoop(w)
     for _ in range(w.rounds):
         loop.round(list(range(w.clients)))
     by_hand_P = torch.cat([t.detach().reshape(-1) for t in loop.state])
@@ -88,11 +88,11 @@ def test_the_loop_by_hand_refuses_other_optimisers():
 
 
 def small(seed, unusual, graph=False):
-    return dataclasses.replace(drawn(seed, True, unusual, graph), rounds=1)
+    return dataclasses.replace(draw_workload(seed, True, unusual, graph), rounds=1)
 
 
 def test_the_command_prints_each_network_the_lowest_and_the_median(monkeypatch, capsys, tmp_path):
-    monkeypatch.setattr(suite, "drawn", small)
+    monkeypatch.setattr(suite, "draw_workload", small)
     file = tmp_path / "drawn.json"
     assert call("bench", "drawn", "3", "7-8", "--unusual", "--form", "loop", "--json", str(file)) == 0
     rows, table = json.loads(file.read_text()), capsys.readouterr().out

@@ -99,7 +99,7 @@ def test_a_benchmark_has_its_own_options(name, capsys):
 def in_this_process(module, monkeypatch):
     def called(name, function, *arguments):
         assert name == module.__name__
-        return getattr(module, function)(*arguments), measuring.Memory(2 * 10**9)
+        return getattr(module, function)(*arguments), measuring.ProcessMemory(2 * 10**9)
 
     monkeypatch.setattr(module, "call_in_process", called)
 

@@ -149,7 +149,7 @@ def test_doctor_exits_1_on_a_problem(tiny, capsys, monkeypatch):
     from raysim import doctor
 
     for level, code in (("warning", 0), ("problem", 1)):
-        finding = doctor.Finding(level, "ray", "is away", "Call it back.")
+        finding = doctor.Diagnosis(level, "ray", "is away", "Call it back.")
         monkeypatch.setattr(doctor, "examine", lambda *_, finding=finding: [finding])
         assert call("doctor") == code
         assert "Call it back." in capsys.readouterr().out

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from raysim.report.events import RoundDone, Warned
-from raysim.report.output import Tolerant, lasting
-from raysim.report.progress import Progress
+from raysim.report.output import Tolerant, tolerate_closing
+from raysim.report.progress import RunProgress
 from raysim.runtime.listeners import events
 from tests.cli.small import THREE_CLIENTS
 from tests.commands import call
@@ -134,7 +134,7 @@ class Broken(io.StringIO):
 def test_progress_continues_without_a_reader(monkeypatch):
     stream = Broken()
     monkeypatch.setattr(sys, "stdout", stream)
-    bar = Progress(20, shown=True)
+    bar = RunProgress(20, shown=True)
     for round in range(1, 21):
         bar.on_event(RoundDone(round, client_updates=round, seconds=float(round)))
     bar.on_event(Warned("careful"))
@@ -145,7 +145,7 @@ def test_streams_are_restored_even_if_closed(monkeypatch):
     stream = io.StringIO()
     monkeypatch.setattr(sys, "stdout", stream)
     monkeypatch.setattr(sys, "stderr", None)
-    with lasting():
+    with tolerate_closing():
         assert isinstance(sys.stdout, Tolerant)
         print("a")
         stream.close()

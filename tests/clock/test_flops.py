@@ -8,7 +8,7 @@ from torch.nn import functional as F
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
 import raysim as rs
-from raysim.engine.machine.gpu_choice import _counting
+from raysim.engine.machine.gpu_choice import _count_operations
 
 GENERATOR = torch.Generator().manual_seed(0)
 RING = (torch.eye(8) + torch.eye(8).roll(1, 0)).to_sparse()  # 16 entries
@@ -63,7 +63,7 @@ PRODUCTS = {
 @pytest.mark.parametrize("name", PRODUCTS)
 def test_a_product_counts_twice_its_multiplications(name):
     compute, multiplications = PRODUCTS[name]
-    with _counting(as_released=False) as counter:
+    with _count_operations(as_released=False) as counter:
         compute()
     assert counter.flops == 2 * multiplications
 

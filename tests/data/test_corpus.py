@@ -201,10 +201,10 @@ def test_fields_that_do_not_fit(tmp_path):
 
 def test_lists_of_paths_are_beside_the_experiments_file(tmp_path):
     paths = [raw(tmp_path / name, tokens()) for name in ("a.bin", "b.bin")]
-    data = file_paths.anchored(corpus(["a.bin", "b.bin"]), tmp_path)
+    data = file_paths.anchor_paths(corpus(["a.bin", "b.bin"]), tmp_path)
     assert data == corpus(paths)
     assert file_paths.paths(data) == list(map(str, paths))
-    assert file_paths.moved(corpus([tmp_path / "gone" / "a.bin", paths[1]]), data) == data
+    assert file_paths.with_moved_paths(corpus([tmp_path / "gone" / "a.bin", paths[1]]), data) == data
 
 
 def test_a_compressed_text(tmp_path):

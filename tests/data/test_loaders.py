@@ -84,7 +84,7 @@ def experiment(data, **fields):
 
 
 def opened(sim, part, client):
-    with Host(prepare(sim).setup).loaders.opened(part, client, KEY) as loader:
+    with Host(prepare(sim).setup).loaders.open_loader(part, client, KEY) as loader:
         return loader
 
 

@@ -21,7 +21,7 @@ def check(namespace, folder):
     text = (DOCS / "papers.md").read_text(encoding="utf-8")
     for source in paper_files.FOLDER, paper_files.PUBLISHED:
         assert results_page.file_for(source) == results_page.MANUAL
-        for name, file in paper_files.found(folder=ROOT / source).items():
+        for name, file in paper_files.find_papers(folder=ROOT / source).items():
             paper, written = paper_files.read(file), section(name)
             assert f"| [{name}](#{name}) | {paper.summary}" in text
             for paragraph in paper.about.strip().split("\n\n"):

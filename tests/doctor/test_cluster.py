@@ -133,7 +133,7 @@ def test_a_cluster_that_cannot_be_joined_is_one_finding(monkeypatch, examine, er
 )
 def test_storage(at, level, what):
     at = {"where": "s3://b", "errors": {}, "unseen": {}, "left behind": []} | at
-    finding = cluster.shared(found(node(), node("10.0.0.2"), storage=at))
+    finding = cluster.check_storage(found(node(), node("10.0.0.2"), storage=at))
     assert (finding.level, what in finding.what) == (level, True), finding
 
 

@@ -53,7 +53,7 @@ def test_missing_data_is_a_problem_only_where_the_experiment_runs(tmp_path):
 
 def test_the_command_needs_no_cluster(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(machine, "CHECKS", [])
-    monkeypatch.setattr(machine, "ray_runs", lambda: form.Finding("ok", "ray", "starts"))
+    monkeypatch.setattr(machine, "ray_runs", lambda: form.Diagnosis("ok", "ray", "starts"))
     (tmp_path / "sim.yaml").write_text(digits().to_yaml())
     with pytest.raises(SystemExit, match="0"):
         main(["doctor", "--experiment", str(tmp_path / "sim.yaml")])

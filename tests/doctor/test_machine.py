@@ -103,7 +103,7 @@ def test_ray_starts_here():
 def test_without_an_address_only_this_machine_is_checked(monkeypatch):
     asked = []
     monkeypatch.setattr(machine, "CHECKS", [])
-    runs = doctor.Finding("ok", "ray", "yes")
+    runs = doctor.Diagnosis("ok", "ray", "yes")
     monkeypatch.setattr(machine, "ray_runs", lambda: asked.append("here") or runs)
     monkeypatch.setattr(doctor.cluster, "examine", lambda *given: asked.append(given) or [])
     assert [f.what for f in doctor.examine()] == ["yes"]

@@ -9,7 +9,7 @@ from hypothesis import given, settings, strategies as st
 
 from raysim.core import streams
 from raysim.core.local import Local
-from raysim.engine.batches import Batches, Examples, whole
+from raysim.engine.batches import Batches, ShardedSet, whole
 from raysim.engine.round_plan import Shards, blocks_by_actor, cohort_ids, plan_round
 from raysim.optimizers import SGD
 
@@ -18,7 +18,7 @@ def stack(sizes, local, width=None, seed=0):
     """Batches of clients with those sizes; example e of the training set is the number e."""
     shards = Shards(np.concatenate([[0], np.cumsum(sizes)]))
     n = int(shards.start_N[-1])
-    examples = Examples(torch.arange(n, dtype=torch.float32)[:, None], torch.arange(n), shards)
+    examples = ShardedSet(torch.arange(n, dtype=torch.float32)[:, None], torch.arange(n), shards)
     ids = plan_round(local, shards, np.arange(len(sizes)), 0, 100).ids_C
     key_C = streams.key(seed, 0, "client", torch.from_numpy(ids))
     return Batches(local, examples, ids, key_C, width), ids, shards

@@ -9,7 +9,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
-from raysim.engine.batches import Batches, Examples
+from raysim.engine.batches import Batches, ShardedSet
 from raysim.engine.examples.stored_order import order_keys
 from raysim.engine.round_plan import Shards
 from raysim.runtime.audit.schedule import Auditor
@@ -43,7 +43,7 @@ def numbered(**fields):
 @pytest.fixture
 def taken(monkeypatch):
     """The examples that are gathered for training, in their order. The form ``loop`` gathers no padding."""
-    seen, take, measure = [], Examples.take, FirstMessage.of
+    seen, take, measure = [], ShardedSet.take, FirstMessage.of
 
     def watched(examples, index, *args, **kwargs):
         seen.extend(index.tolist() if len(examples.y) == len(OWNER) else ())
@@ -55,7 +55,7 @@ def taken(monkeypatch):
         del seen[before:]
         return message
 
-    monkeypatch.setattr(Examples, "take", watched)
+    monkeypatch.setattr(ShardedSet, "take", watched)
     monkeypatch.setattr(FirstMessage, "of", unwatched)
     monkeypatch.setattr(Auditor, "check", lambda *_, **__: None)  # it takes batches too
     return seen
@@ -183,7 +183,7 @@ def test_a_corpus_is_seen_once_across_a_resume(tmp_path):
 
 def test_memory_does_not_grow_with_a_clients_examples():
     shards, ids_C = Shards(np.array([0, 10**12])), np.array([0])
-    batches = Batches(across(), Examples(torch.empty(0), torch.empty(0), shards), ids_C, torch.tensor([0]))
+    batches = Batches(across(), ShardedSet(torch.empty(0), torch.empty(0), shards), ids_C, torch.tensor([0]))
     last = batches.from_batch(across(), ids_C, np.array([10**12 // 4 - 1]), order_keys(0, ids_C, ""))
     assert len(last.index_KCB.unique()) == 8
     assert last.index_KCB.max() < 10**12

@@ -43,7 +43,7 @@ def of_clients():
             evaluation=rs.Evaluation(test=0.5),
         )
     )
-    host, x_P, plan = run.fleet.host, run.server.x_P, run.ready.planned(np.arange(1000), 0)
+    host, x_P, plan = run.fleet.host, run.server.x_P, run.ready.plan_for(np.arange(1000), 0)
     network, (x, y) = host.network, host.measured.of(CLIENTS_TEST)
     own_CP = x_P.repeat(int(np.diff(plan.bounds).max()), 1)
 
@@ -53,7 +53,7 @@ def of_clients():
             own_models.scores(cohort, own_CP[: len(cohort)], CLIENTS_TEST, ())
 
     forward, server, theirs = shortest(
-        lambda: network.judged(network.predicted(x_P, x), y),
+        lambda: network.loss_and_hits(network.eval_outputs(x_P, x), y),
         lambda: run.evaluator.on_clients(x_P, CLIENTS_TEST),
         own,
     )

@@ -183,7 +183,7 @@ def test_label_skew_by_hand():
 
 def test_a_diverged_client_counts_with_accuracy_zero():
     """The other clients' metrics do not change."""
-    from raysim.evaluation.client_numbers import diverged, of_model
+    from raysim.evaluation.client_numbers import count_diverged, of_model
 
     found = {"loss": np.array([0.5, np.nan, np.inf, np.nan]), "accuracy": np.array([0.9, 0.1, 0.1, np.nan])}
     loss, accuracy = of_model("own", CLIENTS_TEST, found, np.array([10, 10, 20, 0]))
@@ -191,7 +191,7 @@ def test_a_diverged_client_counts_with_accuracy_zero():
     assert accuracy.summary("max", spread=True)["own_accuracy_min"] == 0
     assert loss.summary("min", spread=True)["own_loss"] == np.inf
     assert loss.summary("min", spread=True)["own_loss_median"] == np.inf
-    assert diverged([loss, accuracy]) == {"own": 2}
+    assert count_diverged([loss, accuracy]) == {"own": 2}
 
 
 def test_diverged_models_are_reported():

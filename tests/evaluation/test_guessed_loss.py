@@ -92,7 +92,7 @@ def test_runs_that_stored_the_guess(tmp_path, monkeypatch):
     study = rs.Study("s", {"a": yes_or_no(rounds=1)})
     with monkeypatch.context() as earlier:
         earlier.setattr(manifest, "FORMAT", 4)
-        earlier.setattr(evaluating, "doubt", lambda ready: Doubt())
+        earlier.setattr(evaluating, "check_guessed_loss", lambda ready: Doubt())
         study.run(tmp_path)
     with pytest.warns(UserWarning, match="reuses runs .* loss was a guess"):
         study.read(tmp_path)

@@ -14,7 +14,7 @@ from raysim.doctor.experiment import need
 from raysim.engine.examples.measured_sets import CLIENTS_TEST
 from raysim.models import MLP, ByClient, Widths
 from raysim.planning.measuring import calibrate
-from raysim.report.columns import explaining
+from raysim.report.columns import descriptions_of
 
 DIGITS = rs.data.Digits().load()
 X = torch.tensor(DIGITS.x_test[:40])
@@ -81,7 +81,7 @@ def test_the_result_has_the_measured_networks(model, rule, settings, tmp_path):
     table = result.clients.query("round == 2").set_index("client")
     tuned = "tuned_loss" in table
     assert result.kinds == table["kind"].tolist() == KINDS
-    assert all(map(explaining, result.metrics.columns))
+    assert all(map(descriptions_of, result.metrics.columns))
     server = result.model(client="server")
     assert last["loss"] == loss_of(server)
     for client in (0, 1):

@@ -6,7 +6,7 @@ import pytest
 from fsspec import AbstractFileSystem
 from fsspec.config import conf
 
-from raysim.files.file_systems import StorageError, advice, opened, tried
+from raysim.files.file_systems import StorageError, advice, open_file_system, with_retries
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ def test_a_403_of_google_is_blamed_on_the_account_at_once(text, attempts, advise
         raise OSError(text)
 
     with pytest.raises(StorageError) as raised:
-        tried(request, (0, 0))
+        with_retries(request, (0, 0))
     assert len(made) == attempts
     assert advised in advice(raised.value)
 
@@ -37,10 +37,10 @@ class Azure(AbstractFileSystem):
 def test_azure_signs_in_unless_the_user_has_decided(monkeypatch):
     monkeypatch.setitem(importlib.import_module("fsspec.registry")._registry, "abfs", Azure)
     monkeypatch.delenv("AZURE_STORAGE_ANON", raising=False)
-    assert opened("abfs://runs/a")[0].storage_options == {"anon": False}
-    assert opened("memory://runs/a")[0].storage_options == {}
+    assert open_file_system("abfs://runs/a")[0].storage_options == {"anon": False}
+    assert open_file_system("memory://runs/a")[0].storage_options == {}
     with monkeypatch.context() as patch:
         patch.setitem(conf, "abfs", {"anon": True})
-        assert opened("abfs://runs/a")[0].storage_options == {"anon": True}
+        assert open_file_system("abfs://runs/a")[0].storage_options == {"anon": True}
     monkeypatch.setenv("AZURE_STORAGE_ANON", "true")
-    assert opened("abfs://runs/a")[0].storage_options == {}
+    assert open_file_system("abfs://runs/a")[0].storage_options == {}

@@ -13,7 +13,7 @@ from torch.nn import functional as F
 import raysim as rs
 from raysim import spec
 from raysim.bench import reference
-from raysim.bench.networks import Characters
+from raysim.bench.networks import CharRNN
 from raysim.bench.workloads import Workload
 from raysim.core import streams
 from raysim.core.interfaces import Model
@@ -312,8 +312,8 @@ def test_a_network_that_names_the_gpu():
 
 @pytest.mark.parametrize("kind", [nn.LSTM, nn.GRU])
 def test_the_benchmarks_stack_by_hand_reaches_the_weights_of_its_loop(kind):
-    w = Workload(lambda: Characters(kind, 6, 2), (5,), 3, 4, 2, 3, 1, tokens=20, classes=20, sequence=True)
-    alone, stacked = reference.Loop(w, "cuda"), reference.Stacked(w, "cuda")
+    w = Workload(lambda: CharRNN(kind, 6, 2), (5,), 3, 4, 2, 3, 1, tokens=20, classes=20, sequence=True)
+    alone, stacked = reference.ReferenceLoop(w, "cuda"), reference.ReferenceStack(w, "cuda")
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         for loop in (alone, stacked):

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.models.transformer import rotated
+from raysim.models.transformer import apply_rotary
 
 TOKENS, LENGTH, WIDTH, LAYERS, HEADS = 11, 7, 12, 2, 3
 
@@ -56,7 +56,9 @@ def test_rotations_are_products_with_complex_numbers():
     pairs = torch.complex(x[..., :4], x[..., 4:])
     angle = torch.arange(5)[:, None] * torch.tensor([10_000 ** (-i / 4) for i in range(4)])
     turned = pairs * torch.exp(1j * angle.double())
-    torch.testing.assert_close(rotated(x), torch.cat([turned.real, turned.imag], -1), rtol=1e-6, atol=1e-6)
+    torch.testing.assert_close(
+        apply_rotary(x), torch.cat([turned.real, turned.imag], -1), rtol=1e-6, atol=1e-6
+    )
 
 
 def test_attention_is_causal():

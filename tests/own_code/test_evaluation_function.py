@@ -199,7 +199,7 @@ def test_a_run_without_a_loss_is_shown_by_its_number(tmp_path):
 def test_a_number_without_a_direction_is_shown_too():
     result = judged(functools.partial(named, column="elbo"), test=0.2).run(None)
     assert "elbo" in dict(tables._closing_rows(result))
-    assert "elbo" in tables.summarised({"run": [result.metrics]})
+    assert "elbo" in tables.summarise_runs({"run": [result.metrics]})
     assert shown_first([result.metrics]) == ["elbo", "train_loss"]
 
 

@@ -7,9 +7,9 @@ import pytest
 import raysim as rs
 from raysim.core.plugin import ConfigError
 from raysim.planning import check, h200, measuring
-from raysim.planning.machines import Cluster, Machine
-from raysim.planning.measuring import Calibration, Calls, Round, Stored, calibrate
-from raysim.planning.predicting import predicted
+from raysim.planning.machines import ClusterSpec, Machine
+from raysim.planning.measuring import Calibration, CallCosts, Round, Stored, calibrate
+from raysim.planning.predicting import predict_run
 from tests.experiments import digits
 
 WORKER = Machine("worker", cpus=4, gpus=0, gbits=8.0, memory_gb=16)  # 1 GB/s
@@ -18,7 +18,7 @@ FACTS = Calibration(
     "", "a processor", "cpu", cores=2, clients=100, cohort=100, parameters=1000, row_floats=1000, steps=1, largest=1.0,
     round=Round(work_s=10.0, coordinator_s=0.5, exchanges=1, sent_bytes=4000, sum_bytes=4000, client_bytes=4),
     evaluation_s=1.0, chunks=4, memory=Stored(data_client=100.0, data=1000, row=0, server=4000),
-    calls=Calls(True, call_s=1e-3, actor_s=2e-3, start_s=5.0, slowdown=(1.0, 1.25), process_bytes=2e8),
+    calls=CallCosts(True, call_s=1e-3, actor_s=2e-3, start_s=5.0, slowdown=(1.0, 1.25), process_bytes=2e8),
 )  # fmt: skip
 LOCAL = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=1, batch_size=8)
 SIM = digits(local=LOCAL, cohort=None, rounds=10, evaluate_every=5, execution=rs.Execution(block=5))
@@ -26,7 +26,7 @@ RING = rs.rules.Gossip(topology=rs.topologies.Ring())
 
 
 def on(nodes, per_node, sim=SIM, facts=FACTS, head=HEAD, worker=WORKER, **options):
-    return predicted(sim, facts, Cluster(worker, head, nodes), per_node=per_node, **options)
+    return predict_run(sim, facts, ClusterSpec(worker, head, nodes), per_node=per_node, **options)
 
 
 def test_training_is_divided_among_actors_and_cores():
@@ -179,7 +179,7 @@ def test_the_memory_of_real_actors_is_predicted():
     facts = calibrate(sim, actors=2, seconds=0)
     assert facts.calls.measured
     assert len(facts.calls.slowdown) == 2
-    seconds, memory = check.measured(sim, 1)
+    seconds, memory = check.measure_on_actors(sim, 1)
     assert seconds > 0
     if memory:  # Linux tells
         assert 1 / check.BETWEEN < on(1, 1, sim, facts, head=None).memory.actor_bytes / memory < check.BETWEEN

@@ -161,7 +161,7 @@ def test_an_earlier_run_names_its_fault_and_keeps_only_a_true_epsilon(
     faults = " ".join(wrong_privacy_in_format_4(prepare(sim)))
     assert fault in faults if fault else not faults
     with monkeypatch.context() as patch:  # those releases stored no verdict
-        patch.setattr(Guarantee, "settled", lambda self, clients, before, after: after)
+        patch.setattr(Guarantee, "update_server_state", lambda self, clients, before, after: after)
         sim.replaced(rounds=1).run(tmp_path / "run")
     last = rs.resume(tmp_path / "run", sim.replaced(rounds=3)).metrics.iloc[-1]
     assert np.isfinite(last["example_epsilon" if sim.local.privacy else "epsilon"]) == holds

@@ -50,7 +50,7 @@ def test_the_warning_names_the_fault(changes, fault, tmp_path):
     simulation.run(tmp_path)
     assert not said(2)
     for file in tmp_path.glob("checkpoints/*/manifest.json"):
-        file.write_text(json.dumps(manifest.sealed(json.loads(file.read_text()) | {"format": 4})))
+        file.write_text(json.dumps(manifest.with_digest(json.loads(file.read_text()) | {"format": 4})))
     text = said(3)
     assert fault in text
     assert bool(text) == bool(fault)

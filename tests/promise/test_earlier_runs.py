@@ -102,7 +102,7 @@ def test_a_cache_warns_once_until_it_is_fresh(tmp_path):
 )
 def test_rules_that_moved_the_statistics(rule, no_data):
     with pytest.warns(UserWarning, match=f"{type(rule).__name__} moved"):
-        EarlierRuns("It").reused(experiment(rule=rule, model=rs.models.CNN(norm="batch")))
+        EarlierRuns("It").warn_if_wrong(experiment(rule=rule, model=rs.models.CNN(norm="batch")))
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ def test_rules_that_moved_the_statistics(rule, no_data):
 )
 def test_others_neither_warn_nor_load_data(changes, no_data):
     earlier = EarlierRuns("It")
-    earlier.reused(experiment(**changes))
+    earlier.warn_if_wrong(experiment(**changes))
     assert not earlier.warned
 
 
@@ -129,19 +129,21 @@ def test_a_users_network_is_built_once(monkeypatch):
     load, loaded, earlier = rs.Simulation.load, [], EarlierRuns("It")
     monkeypatch.setattr(rs.Simulation, "load", lambda self: loaded.append(self) or load(self))
     for seed in range(3):
-        earlier.reused(experiment(model=rs.models.Custom(plain), seed=seed))
+        earlier.warn_if_wrong(experiment(model=rs.models.Custom(plain), seed=seed))
     assert (len(loaded), earlier.warned) == (1, False)
 
 
 def test_what_was_wrong_in_single_runs_warns_too(no_data):
     rule = r.AsyncEASGD(alpha=0.1)
     with pytest.warns(UserWarning, match="towards the centre.*--fresh"):
-        EarlierRuns("It").reused(experiment(rule=rule, model=rs.models.Linear()))
+        EarlierRuns("It").warn_if_wrong(experiment(rule=rule, model=rs.models.Linear()))
 
 
 def test_patience_on_reports_and_single_steps_from_a_table_warn(no_data):
     linear, one_step = rs.models.Linear(), rs.Local(rs.optimizers.SGD(0.1), steps=1)
     with pytest.warns(UserWarning, match="used up twice"):
-        EarlierRuns("It").reused(experiment(model=linear, stop=[rs.Stop(patience=3, metric="train_loss")]))
+        EarlierRuns("It").warn_if_wrong(
+            experiment(model=linear, stop=[rs.Stop(patience=3, metric="train_loss")])
+        )
     with pytest.warns(UserWarning, match="wrong row of a Table"):
-        EarlierRuns("It").reused(experiment(model=linear, rule=FromTable(True), local=one_step))
+        EarlierRuns("It").warn_if_wrong(experiment(model=linear, rule=FromTable(True), local=one_step))

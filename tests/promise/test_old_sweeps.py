@@ -105,7 +105,9 @@ def test_a_sweep_of_an_experiment_in_python(old, ran, recwarn):
 def test_the_runs_of_a_probe_are_found(old, name, monkeypatch):
     """With the evaluations that they had. The search begins as it did, and may then need other runs."""
     monkeypatch.setattr(probe, "with_every_evaluation", lambda block, simulation: simulation)
-    monkeypatch.setattr(run_cache.RunCache, "_reused", lambda _, file, __: found.append(file) or read(file))
+    monkeypatch.setattr(
+        run_cache.RunCache, "_read_cached", lambda _, file, __: found.append(file) or read(file)
+    )
     found, read, kept = [], run_cache._metrics, set(Path(name).glob("tried/*.parquet"))
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", ".*reported other costs")

@@ -119,7 +119,7 @@ def seen():
 
 
 def descriptions(table, name):
-    return [column for group, column in columns.explaining(name, ("low",)) if group.table == table]
+    return [column for group, column in columns.descriptions_of(name, ("low",)) if group.table == table]
 
 
 def test_every_column_has_one_description_and_every_description_a_column(seen):

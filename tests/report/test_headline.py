@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 import raysim as rs
-from raysim.report.headline import meant, ranks_clients
+from raysim.report.headline import intended_column, ranks_clients
 from raysim.result import was_personal
 from raysim.runtime.earlier.format_4_training import wrong_metrics_in_format_4
 from raysim.runtime.prepare import prepare
@@ -28,7 +28,7 @@ DITTO = rs.rules.Ditto(lam=1)
     ],
 )
 def test_the_measured_models_choose_the_headline(sim, models, column):
-    assert meant("loss", [sim.replaced({"evaluation.models": models})]) == column
+    assert intended_column("loss", [sim.replaced({"evaluation.models": models})]) == column
 
 
 def test_without_held_out_examples_everything_says_so():

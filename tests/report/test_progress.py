@@ -11,7 +11,7 @@ import torch
 from rich.console import Console
 
 from raysim.report.events import Ended, Evaluated, Ready, Resumed, RoundDone, Saved, Timed, Warned
-from raysim.report.progress import Progress
+from raysim.report.progress import RunProgress
 from raysim.result import Result
 from tests.experiments import digits
 
@@ -30,7 +30,7 @@ def events(rounds):
 def printed(events, rounds=10, result=None, **terminal):
     """Everything that is printed of some events and a result."""
     file = io.StringIO()
-    progress = Progress(rounds, True, Console(file=file, **({"width": 100} | terminal)))
+    progress = RunProgress(rounds, True, Console(file=file, **({"width": 100} | terminal)))
     for event in events:
         progress.on_event(event)
     if result:
@@ -70,7 +70,7 @@ def test_a_thousand_short_rounds_take_less_than_a_second():
 
 def test_a_warning_is_shown_once_and_unchanged(capsys):
     assert printed([Warned("block [2] was lost")] * 3) == "warning: block [2] was lost\n"
-    hidden = Progress(3, shown=False)
+    hidden = RunProgress(3, shown=False)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         for event in (*events(3), *map(Warned, ("one", "two", "one"))):

@@ -14,7 +14,7 @@ from torch import nn
 import raysim as rs
 from raysim.channel.exchange import Tree
 from raysim.parts import DataError, Rule, Table, local_update
-from raysim.report.tables import closing
+from raysim.report.tables import closing_table
 from tests.experiments import arrays, same
 from tests.rules.flat import ByHand, average, sampled
 
@@ -272,7 +272,7 @@ def test_links_without_a_clock_are_warned_of():
 def test_the_closing_table_has_the_bits_to_the_top_and_the_privacy_spent():
     sim = small(H(2, 2)).replaced({"local.privacy": rs.privacy.DPSGD(clip=1.0, epsilon=4.0)})
     console = Console(record=True, width=120)
-    console.print(closing(sim.run(None)))
+    console.print(closing_table(sim.run(None)))
     text = console.export_text()
     assert re.search(r"uplink to the top +288 bytes", text)
     assert re.search(r"example epsilon +(3\.99|4\.00)", text)

@@ -6,7 +6,7 @@ import torch
 
 import raysim as rs
 from raysim.engine.terms import Pull
-from raysim.rules.leader import chained, groups_of
+from raysim.rules.leader import combine_pulls, groups_of
 from tests.workers import Stepwise, few, played, wells, wells_gradient, workers_of
 
 N = 7
@@ -176,10 +176,10 @@ def test_combined_pulls_equal_successive_ones():
         moved, expected = x_CP.clone(), x_CP
         for strength, towards in moves:
             expected = expected if towards is None else (1 - strength) * expected + strength * towards
-        chained(moves).apply(moved)
+        combine_pulls(moves).apply(moved)
         torch.testing.assert_close(moved, expected)
-    assert chained([(0.0, a_CP), (0.5, None)]) is None
-    assert chained([(0.5, b_P)]) == Pull(0.5, b_P)
+    assert combine_pulls([(0.0, a_CP), (0.5, None)]) is None
+    assert combine_pulls([(0.5, b_P)]) == Pull(0.5, b_P)
 
 
 def test_the_lowest_id_leads_with_equal_losses():

@@ -129,7 +129,7 @@ def models_of(sim):
     """A run's last server model, and the model that each client uses, whether it ever took part or not."""
     coordinator, outcome = ran(sim)
     number, server = coordinator.ready.shards.number, outcome.server
-    clients = coordinator.clients(server, coordinator.ready.planned(np.arange(number), server.round))
+    clients = coordinator.clients(server, coordinator.ready.plan_for(np.arange(number), server.round))
     rows = coordinator.fleet.host.rows
     before = {name: rows.peek(np.arange(number))[name] for name in rows.tensors}
     models_CP = clients.rows(personal, *shared_values(sim.rule, server), measure=True)

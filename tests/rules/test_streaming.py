@@ -10,7 +10,7 @@ from torch import nn
 
 import raysim as rs
 from raysim.core.optimizer import Optimizer
-from raysim.rules.streaming import dealt
+from raysim.rules.streaming import deal_layers
 from raysim.runtime.audit.schedule import Auditor
 from tests import laws
 from tests.experiments import arrays
@@ -170,7 +170,9 @@ def test_the_parts_of_a_round_draw_different_numbers(optimizer, monkeypatch):
 def test_layers_are_dealt_in_turn():
     names = ["embedding.weight", *(f"model.h.{i}.{p}" for i in (0, 1, 10) for p in ("mlp.0.w", "mlp.2.w"))]
     columns = {name: slice(i, i + 1) for i, name in enumerate([*names, "head.weight", "head.bias"])}
-    starts = lambda fragments: [[part.start for part in fragment] for fragment in dealt(columns, fragments)]
+    starts = lambda fragments: [
+        [part.start for part in fragment] for fragment in deal_layers(columns, fragments)
+    ]
     assert starts(2) == [[0, 3, 4, 7, 8], [1, 2, 5, 6]]
     assert starts(6) == [[0], [1], [3], [4], [6], [7]]
     with pytest.raises(rs.ConfigError, match="at most 9"):

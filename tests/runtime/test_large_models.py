@@ -130,10 +130,10 @@ def test_sums_have_the_same_bits_however_they_are_grouped_and_are_only_read(bloc
         tree.add((0, block), (torch.tensor(leaf),))
     for nodes in range(1, blocks + 1):
         runs = [np.flatnonzero(np.arange(blocks) * nodes // blocks == node) for node in range(nodes)]
-        trees = [transport.added([{(0, int(b)): (leaves[b],)} for b in run], blocks) for run in runs]
+        trees = [transport.add_sums([{(0, int(b)): (leaves[b],)} for b in run], blocks) for run in runs]
         sums = [{node: (value.numpy(),) for node, (value,) in own.nodes.items()} for own in trees]
         assert sum(map(len, sums)) == sums_sent(blocks, nodes)
-        ((total,),) = transport.added(reversed(sums), blocks).owned().values()
+        ((total,),) = transport.add_sums(reversed(sums), blocks).unshared_nodes().values()
         assert torch.equal(total, tree.total()[0])
         total.zero_()
         np.testing.assert_array_equal(leaves, before)
@@ -147,7 +147,7 @@ def test_large_parameters_travel_as_arrays_and_keep_ties_hooks_and_types(read_on
     net[2].requires_grad_(False)
     buffers = []
     text = pickle.dumps(
-        transport.carried(net, net.parameters(), read_only), 5, buffer_callback=buffers.append
+        transport.wrap_for_ray(net, net.parameters(), read_only), 5, buffer_callback=buffers.append
     )
     with warnings.catch_warnings():
         warnings.simplefilter("error")
@@ -165,10 +165,10 @@ def test_large_parameters_travel_as_arrays_and_keep_ties_hooks_and_types(read_on
 @pytest.mark.usefixtures("ray_session")
 def test_a_stored_model_is_sent_again_only_if_a_bit_has_changed():
     x_P = torch.zeros(500_000)
-    stored = transport.sent(x_P)
-    assert transport.sent(x_P.clone(), stored) is stored
+    stored = transport.as_ray_argument(x_P)
+    assert transport.as_ray_argument(x_P.clone(), stored) is stored
     x_P.numpy()[-1] = -0.0
-    assert transport.sent(x_P, stored) is not stored
+    assert transport.as_ray_argument(x_P, stored) is not stored
 
 
 # ---- files of rows ---
@@ -186,7 +186,7 @@ def some_rows():
 def test_files_of_rows_are_those_of_safetensors(tmp_path):
     store, file = some_rows(), tmp_path / "rows"
     checkpoint.save_rows(store, file)
-    theirs, ids = safetensors.numpy.load_file(file), store.keeping()
+    theirs, ids = safetensors.numpy.load_file(file), store.ids_with_rows()
     for name, (held, rows) in store.peek(ids).items():
         np.testing.assert_array_equal(theirs[f"holds.{name}"], held)
         np.testing.assert_array_equal(theirs[f"row.{name}"], rows, strict=True)

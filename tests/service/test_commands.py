@@ -25,7 +25,7 @@ def cluster(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     Path("tiny.yaml").write_text(TINY)
     fake = FakeCluster()
-    monkeypatch.setattr(jobs, "connected", lambda address: fake)
+    monkeypatch.setattr(jobs, "connect_cluster", lambda address: fake)
     for name in connection.VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return fake
@@ -165,7 +165,7 @@ def test_status_by_url_without_a_cluster(command, monkeypatch, tmp_path):
     def gone(address):
         raise rs.ConfigError("Nothing answers at http://gone:1.")
 
-    monkeypatch.setattr(jobs, "connected", gone)
+    monkeypatch.setattr(jobs, "connect_cluster", gone)
     monkeypatch.setenv("RAYSIM_ADDRESS", "http://gone:1")
     told = command("status", url)
     assert "Nothing answers at http://gone:1." in told.err

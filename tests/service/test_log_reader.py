@@ -73,7 +73,7 @@ def test_lines_without_numbers_or_time():
     ],
 )
 def test_lines_of_other_programs_are_passed_on(text):
-    assert log_reader.parsed(text) is None
+    assert log_reader.parse_line(text) is None
     assert log_reader.Reader().read(text + "\n") == [text]
 
 

@@ -49,7 +49,7 @@ def test_uploaded_files(tmp_path):
     fetched = ("runs/x-1/run.json", "runs/x-1/experiment.yaml", "runs/x-1/a/b")  # makes no other experiment
     code = folder(tmp_path, *a_job_has_its_own, *fetched)
     assert [f.relative_to(code).as_posix() for f in packing.files(code)] == ["data/a.npz", "own.py"]
-    with packing.packed(REQUEST, "rounds: 3", code) as environment:
+    with packing.pack_upload(REQUEST, "rounds: 3", code) as environment:
         there = Path(environment["working_dir"])
         files = {f.relative_to(there).as_posix() for f in there.rglob("*") if f.is_file()}
         assert files == {"data/a.npz", "own.py", "experiment.yaml", packing.REQUEST}
@@ -89,7 +89,7 @@ def test_linked_folders_are_uploaded(linked):
     first = packing.identity("x", "rounds: 3", linked)
     (linked / "more/most/c.npz").write_text("changed")
     assert packing.identity("x", "rounds: 3", linked) != first
-    with packing.packed(REQUEST, "rounds: 3", linked) as environment:
+    with packing.pack_upload(REQUEST, "rounds: 3", linked) as environment:
         assert Path(environment["working_dir"], "more/most/c.npz").read_text() == "changed"
 
 
@@ -173,6 +173,6 @@ def test_the_largest_upload_fits_through_rays_dashboard(tmp_path):
         with pytest.raises(rs.ConfigError, match="the limit is"):
             packing.files(code)
         data.truncate(packing.LIMIT - 480_000)
-    with packing.packed({"id": "a"}, "rounds: 1", code) as environment:
+    with packing.pack_upload({"id": "a"}, "rounds: 1", code) as environment:
         create_package(environment["working_dir"], tmp_path / "a.zip", include_gitignore=False)
     assert packing.LIMIT - 10_000 < (tmp_path / "a.zip").stat().st_size < DASHBOARD_CLIENT_MAX_SIZE

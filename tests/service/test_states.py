@@ -49,7 +49,7 @@ def test_the_table(status, facts, fields, state):
     [("running", "LOST"), ("finished", "FINISHED"), ("diverged", "DIVERGED"), ("stopped", "STOPPED")],
 )
 def test_states_from_run_json(status, state):
-    run = states.stored("s3://bucket/x", {"status": status, "round": 3, "rounds": 9})
+    run = states.run_from_status("s3://bucket/x", {"status": status, "round": 3, "rounds": 9})
     assert (run.state, run.rounds, run.folder) == (state, "3/9", "s3://bucket/x")
     assert bool(run.error) == (state == "LOST")
 

@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from raysim import spec
-from raysim.core.callable_parts import called
+from raysim.core.callable_parts import part_class_for
 from raysim.models.custom import OwnNetwork
 from tests.experiments import digits
 
@@ -42,7 +42,7 @@ FEDPROX = rs.rules.FedProx(mu=1.0)
     ],
 )
 def test_changes_reach_fields(changes, path, value):
-    at = spec.changed(BASE, changes)
+    at = spec.apply_changes(BASE, changes)
     for key in path.split("."):
         at = at[int(key)] if key.isdigit() else getattr(at, key)
     assert at == value
@@ -63,31 +63,34 @@ def test_changes_reach_fields(changes, path, value):
 )
 def test_mistakes_are_named(path, value, named):
     with pytest.raises(rs.ConfigError, match=named):
-        spec.changed(BASE, {path: value})
+        spec.apply_changes(BASE, {path: value})
 
 
 @pytest.mark.parametrize("left_out", [{"rule.server": None}, {"rule": {"server": None}}])
 def test_a_part_that_is_left_out_has_no_fields(left_out):
     with pytest.raises(rs.ConfigError, match=r"rule\.server\.lr"):
-        spec.changed(BASE, {"rule.server.lr": 0.1} | left_out)
+        spec.apply_changes(BASE, {"rule.server.lr": 0.1} | left_out)
 
 
 def test_a_part_that_is_named_again_keeps_its_other_fields():
     clip = rs.privacy.AdaptiveClip(1.0, quantile=0.3)
     base = digits(rule=rs.rules.FedProx(mu=2.0, server=rs.optimizers.SGD(lr=0.5)), uplink=(clip,))
-    assert spec.changed(base, {"rule.server.lr": 1, "rule": "FedProx"}).rule.mu == 2
-    assert spec.changed(base, {"uplink.0.initial": 2, "uplink.0": "AdaptiveClip"}).uplink[0].quantile == 0.3
+    assert spec.apply_changes(base, {"rule.server.lr": 1, "rule": "FedProx"}).rule.mu == 2
+    assert (
+        spec.apply_changes(base, {"uplink.0.initial": 2, "uplink.0": "AdaptiveClip"}).uplink[0].quantile
+        == 0.3
+    )
 
 
 def test_a_mapping_for_a_parameter_replaces_it():
     def network(sizes):
         raise NotImplementedError
 
-    base = digits(model=called(network, OwnNetwork)(sizes={"hidden": 8}))
+    base = digits(model=part_class_for(network, OwnNetwork)(sizes={"hidden": 8}))
     for changes in ({"model.sizes": {"a.b": 1}}, {"model": {"sizes": {"a.b": 1}}}):
-        assert vars(spec.changed(base, changes).model)["sizes"] == {"a.b": 1}
+        assert vars(spec.apply_changes(base, changes).model)["sizes"] == {"a.b": 1}
     with pytest.raises(rs.ConfigError, match=r"model\.sizes"):
-        spec.changed(base, {"model.sizes.hidden": 4})
+        spec.apply_changes(base, {"model.sizes.hidden": 4})
 
 
 def test_the_type_of_a_field():

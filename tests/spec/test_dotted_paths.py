@@ -4,7 +4,7 @@ import pytest
 
 import raysim as rs
 from raysim import spec
-from raysim.spec.dotted_paths import entry, merged, override
+from raysim.spec.dotted_paths import entry, merge_changes, override
 
 TEXT = """
 data: {name: Digits, copies: 2}
@@ -83,12 +83,12 @@ def test_an_override_of_one_alias_leaves_the_other():
 
 def test_an_override_replaces_a_mapping_and_a_variant_merges_into_it():
     tree = {"rule": {"name": "FedProx", "mu": 1}}
-    assert merged(tree, {"rule": {"server.lr": 2}})["rule"] == {
+    assert merge_changes(tree, {"rule": {"server.lr": 2}})["rule"] == {
         "name": "FedProx",
         "mu": 1,
         "server": {"lr": 2},
     }
-    assert merged(tree, {"rule.name": "Gossip"})["rule"] == {"name": "Gossip"}
+    assert merge_changes(tree, {"rule.name": "Gossip"})["rule"] == {"name": "Gossip"}
     override(tree, ["rule.name=Gossip"])
     assert tree == {"rule": {"name": "Gossip", "mu": 1}}
     override(tree, ["rule={a.b: 2}"])

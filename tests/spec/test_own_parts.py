@@ -42,7 +42,7 @@ def test_a_file_and_python_make_the_same(mine):
     net = type(simulation.model).thing
     given = simulation.replaced(model=net)
     assert given.model.width == 16
-    assert spec.changed(given, {"model.width": 8}) == simulation
+    assert spec.apply_changes(given, {"model.width": 8}) == simulation
     assert simulation.replaced(loss=simulation.loss.function) == simulation
 
 

@@ -9,7 +9,7 @@ import pytest
 from scipy import stats
 
 import raysim as rs
-from raysim.report.paired import paired
+from raysim.report.paired import paired_difference
 from tests.study.families import experiment
 from tests.study.small import TEXT
 
@@ -33,7 +33,7 @@ def of_losses(baseline=None, **losses):
 @pytest.mark.parametrize("n", [2, 3, 20])
 def test_the_interval_is_scipys(n):
     a, b = np.random.default_rng(n).normal(size=(2, n))
-    found = paired(dict(enumerate(a)), dict(reversed(list(enumerate(b)))))
+    found = paired_difference(dict(enumerate(a)), dict(reversed(list(enumerate(b)))))
     test = stats.ttest_rel(a, b)
     assert (found.low, found.high) == pytest.approx(test.confidence_interval())
     assert found.clear == (test.pvalue < 0.05)

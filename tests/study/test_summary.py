@@ -11,7 +11,7 @@ import pytest
 from rich.console import Console
 
 from raysim.core.plugin import ConfigError
-from raysim.report.tables import final_values, summarised
+from raysim.report.tables import final_values, summarise_runs
 from raysim.study.summary import ending, figure
 
 
@@ -34,7 +34,7 @@ def test_final_values_are_mean_and_sample_standard_deviation():
         "a": [metrics([2.0, 1.0], accuracy=[0.1, 0.5]), metrics([2.0, 1.2], accuracy=[0.1, 0.6])],
         "b": [metrics([2.0, 0.5], spread=[math.nan, 3.0]), metrics([2.0, 0.5], spread=[math.nan, 5.0])],
     }
-    table = summarised(runs, ["spread"])
+    table = summarise_runs(runs, ["spread"])
     assert table.loc["a", "loss"] == pytest.approx(1.1)
     assert table.loc["a", "loss_sd"] == pytest.approx(0.2 / math.sqrt(2))
     assert table.loc["b", "spread"] == 4.0
@@ -56,14 +56,14 @@ def test_a_variant_that_diverges_at_once_is_drawn_without_a_warning():
 
 
 def test_one_seed_has_no_spread():
-    shown = text(summarised({"a": [metrics([2.0, 1.0])]}))
+    shown = text(summarise_runs({"a": [metrics([2.0, 1.0])]}))
     assert "±" not in shown
     assert "1.000" in shown
 
 
 def test_runs_that_diverged_are_counted_not_averaged():
     bad, good = metrics([2.0, math.nan]), metrics([2.0, 1.0])
-    table = summarised({"some": [bad, good], "all": [bad, bad]})
+    table = summarise_runs({"some": [bad, good], "all": [bad, bad]})
     assert table["diverged"].tolist() == [1, 2]
     assert table["loss"].isna().all()
     shown = text(table)
@@ -94,7 +94,7 @@ def test_a_metric_of_some_variants_only_is_drawn_for_those():
 
 
 @pytest.mark.parametrize(
-    "make", [lambda runs: figure(runs, [("f1", "round")]), lambda r: summarised(r, ["f1"])]
+    "make", [lambda runs: figure(runs, [("f1", "round")]), lambda r: summarise_runs(r, ["f1"])]
 )
 def test_a_column_that_no_run_has_is_refused(make):
     with pytest.raises(ConfigError, match=r"column 'f1'\. Known: round, loss, bits_up, seconds"):
@@ -110,7 +110,7 @@ def test_a_variant_without_a_clock_has_no_simulated_time_and_one_without_the_tar
     }
     until = {"loss": 1.5}
     console = Console(file=io.StringIO(), width=200)
-    console.print(final_values(summarised(runs, target=until), "tiny", until))
+    console.print(final_values(summarise_runs(runs, target=until), "tiny", until))
     timed, plain, worse = (
         next(line for line in console.file.getvalue().splitlines() if name in line) for name in runs
     )

@@ -17,7 +17,9 @@ def test_its_experiments_can_be_stacked():
 
 def test_a_line_names_both_times(monkeypatch):
     monkeypatch.setattr(bench, "TURNS", 1)
-    line = bench.stacked("tiny", [bench.digits(lr).replaced(rounds=2, evaluate_every=2) for lr in (0.1, 0.2)])
+    line = bench.time_stack(
+        "tiny", [bench.digits(lr).replaced(rounds=2, evaluate_every=2) for lr in (0.1, 0.2)]
+    )
     alone, stack, ratio = (float(n) for n in re.findall(r"\d+\.\d+", line))
     assert line.startswith("tiny: 2 runs one by one")
     assert ratio > 0
@@ -25,7 +27,7 @@ def test_a_line_names_both_times(monkeypatch):
 
 
 def test_trivial_trials_are_a_hundred():
-    assert "100 trials in" in bench.timed("trials", bench.trivial(how="population"))
+    assert "100 trials in" in bench.time_sweep("trials", bench.trivial(how="population"))
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from tests.tuning.parts import LR, TEXT, defined, shown, tiny
 from tuning.records import Run
 from tuning.regimes import Regimes
 from tuning.results import figures
-from tuning.results.table import line, printed, summarised
+from tuning.results.table import line, summary_table, table_with_units
 from tuning.sweep import NoBest, Sweep
 
 OPTIONS = {"metric": "client_updates", "at": {"accuracy": 0.87}, "seeds": 3}
@@ -46,12 +46,12 @@ def definition():
 
 def test_more_seeds_there_come_first_then_how_near_the_others_came(definition):
     """All three late, two of three soon, one of three; then those that came to 85 %, to 40 %, and to nothing."""
-    table = summarised(RUNS, definition)
+    table = summary_table(RUNS, definition)
     assert table["trial"].tolist() == [2, 1, 4, 3, 0, 5]
     assert table["client_updates"].tolist()[:3] == [30, 10, 10]
     assert table["client_updates"].isna().tolist() == [False] * 3 + [True] * 3
     assert table["missed"].tolist() == [0, 1, 2, 3, 3, 0]
-    said = shown(printed(table, definition))
+    said = shown(table_with_units(table, definition))
     for words in ("2 of 3 seeds reached it", "not reached", "diverged"):
         assert words in said
 

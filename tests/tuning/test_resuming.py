@@ -200,7 +200,7 @@ def test_a_population_takes_no_more_configurations(tmp_path):
     options = {"scheduler": "pbt", "folder": tmp_path / "s"}
     folder = Folder(tmp_path / "s")
     definition = defined({LR: [0.1, 0.2]}, scheduler="pbt")
-    with folder.locked():
+    with folder.hold_lock():
         folder.begin(definition.text(), False, False, lambda *_: None)
     folder.append(Run(0, 0, {LR: 0.1}, "finished", [{"round": 1, "loss": 1.0}]))
     with refused("pbt"):
@@ -216,13 +216,13 @@ def test_trials_that_a_scheduler_stopped_count_where_parts_exist_in_python_only(
     text = definition.text()
     there = text.replace("keep_checkpoints: 2\n", "")
     assert there != text
-    assert resuming.fitting(there, text, definition, runs, tmp_path) is None
+    assert resuming.match_stored_runs(there, text, definition, runs, tmp_path) is None
     if scheduler == "median":
         more = defined({LR: [0.1, 0.2, 0.3]}, **options)
-        found = resuming.fitting(there, more.text(), more, runs, tmp_path)
+        found = resuming.match_stored_runs(there, more.text(), more, runs, tmp_path)
         assert [(run.trial, run.status) for run in found] == [(1, "stopped")]
         other = defined({LR: [0.1, 0.2]}, metric="accuracy", **options)
-        assert resuming.fitting(there, other.text(), other, runs, tmp_path) == []
+        assert resuming.match_stored_runs(there, other.text(), other, runs, tmp_path) == []
 
 
 def test_lists_of_parts_as_values_keep_their_words(tmp_path, ran):

@@ -16,7 +16,7 @@ from tests.tuning.parts import LR, TEXT, Brittle, defined, refused, shown, tiny,
 from tuning.definition import SweepDefinition
 from tuning.records import Run, reached
 from tuning.results import figures
-from tuning.results.table import printed, summarised
+from tuning.results.table import summary_table, table_with_units
 from tuning.sweep import Sweep
 
 
@@ -88,9 +88,9 @@ def test_ranking_complete_then_stopped_then_diverged_then_failed():
         *[run_of(6, [2, 0.3, 0.3], "stopped"), run_of(6, [2, 0.3, 0.3], "stopped", seed=1)],
         *[run_of(7, [2, math.nan], "diverged"), run_of(7, [2, math.nan], "diverged", seed=1)],
     ]
-    table = summarised(runs, definition)
+    table = summary_table(runs, definition)
     assert table["trial"].tolist() == [5, 4, 6, 3, 2, 7, 1]
-    text = shown(printed(table, definition))
+    text = shown(table_with_units(table, definition))
     assert "0.3000 ± 0.0000 (stopped)" in text
     assert "1 of 2 diverged" in text
     assert "1 of 2 failed" in text

@@ -18,7 +18,7 @@ from tuning.sweep_outline import SweepOutline, read_sweep
 def printed(folder):
     runs, outline = read_sweep(folder)
     notes = Verdict(runs, outline).sentences()
-    return replace(table.printed(table.summarised(runs, outline), outline), notes=notes)
+    return replace(table.table_with_units(table.summary_table(runs, outline), outline), notes=notes)
 
 
 @pytest.mark.parametrize(

@@ -104,16 +104,16 @@ def test_how_far_it_is_and_how_long_it_takes(monkeypatch):
     now[0] += 10
     for i, status in ((1, "finished"), (2, "diverged")):
         runs.append(Run(i, 0, definition.points[i], status, rows))
-        watch.ended(runs[-1])
+        watch.report_end(runs[-1])
     assert [line.split("  ")[0] for line in lines] == ["2/12", "3/12"]
     assert lines[0].endswith(", 100 s left")  # ten more at 10 s each
-    watch.running("3/0", 0.5)
+    watch.report_progress("3/0", 0.5)
     assert watch.progress() == "3 of 12 runs, 1 under way, 1 diverged, 10 s, 34 s left"  # 8.5 at 4 s each
     watch.gone("3/0")
     runs.append(Run(3, 0, definition.points[3], "failed", error="Traceback\nodd"))
-    watch.ended(runs[-1])
+    watch.report_end(runs[-1])
     assert lines[-1] == "batch_size=4: failed, 0 s\nTraceback\nodd"
-    drawn = shown(watch.drawn())
+    drawn = shown(watch.renderable())
     assert "so far" in drawn
     assert "4 of 12 runs, 1 diverged, 1 failed" in drawn
 

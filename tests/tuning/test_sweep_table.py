@@ -5,7 +5,7 @@ import pytest
 import raysim as rs
 import tuning
 from tests.tuning.parts import LR, defined, interrupt, refused, shown, tiny
-from tuning.results.table import printed, summarised
+from tuning.results.table import summary_table, table_with_units
 from tuning.sweep import Sweep
 from tuning.tune import runner
 
@@ -39,7 +39,9 @@ def test_the_direction_is_said(metric, better):
     said = shown(found.printed())
     assert f"final test {metric} ({better} is better)" in said
     assert "so far" not in said
-    assert "so far" in shown(printed(summarised(found.runs, found.definition), found.definition, so_far=True))
+    assert "so far" in shown(
+        table_with_units(summary_table(found.runs, found.definition), found.definition, so_far=True)
+    )
 
 
 def test_data_that_is_missing_takes_a_line(tmp_path):

@@ -14,7 +14,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 import raysim as rs
 from raysim.core.plugin import ConfigError
-from raysim.service.cluster import Node
+from raysim.service.cluster import ClusterNode
 from raysim.stored.reading import read_metrics
 from raysim.web import cluster_calls, cluster_routes, dashboard
 from raysim.web.index.run_index import RunIndex
@@ -51,15 +51,15 @@ class Watched(FakeCluster):
         return super().jobs()
 
     def nodes(self):
-        return [Node("host", True, 8.0, 1.5, 1.0, None, 64, 4, ("NVIDIA H200",))]
+        return [ClusterNode("host", True, 8.0, 1.5, 1.0, None, 64, 4, ("NVIDIA H200",))]
 
 
 @pytest.fixture
 def fake(monkeypatch):
     found = Watched()
     monkeypatch.setattr(dashboard, "HelperProcess", Here)
-    monkeypatch.setattr(cluster_calls, "connected", lambda _: found)
-    cluster_calls.watched.cache_clear()
+    monkeypatch.setattr(cluster_calls, "cluster_at", lambda _: found)
+    cluster_calls.cached_overview.cache_clear()
     return found
 
 

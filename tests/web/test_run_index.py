@@ -14,7 +14,7 @@ from raysim.stored import manifest
 from raysim.web.index import run_index
 from raysim.web.index.metrics_log import MetricsLog
 from raysim.web.index.run_index import RunIndex
-from raysim.web.run_routes import Curves, News, packed
+from raysim.web.run_routes import Curves, News, pack_curves
 from raysim.web.site import Site
 from tests.web.made_runs import MadeRun, falling, row, with_fields
 from tuning import records
@@ -176,7 +176,7 @@ def test_only_missing_rows_are_sent(tmp_path):
     now = index.entries["a"].log.version
 
     def ask(version, first, *columns):
-        body = packed(index, Curves(columns=list(columns), runs=[("a", version, first)]))
+        body = pack_curves(index, Curves(columns=list(columns), runs=[("a", version, first)]))
         length = int.from_bytes(body[:4], "little")
         return json.loads(body[4 : 4 + length]), np.frombuffer(body[4 + length :], "<f8")
 

@@ -19,7 +19,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from raysim.core.plugin import ConfigError
 from raysim.stored import owner
 from raysim.web.queue import queue_routes, run_queue, untrusted
-from raysim.web.queue.run_queue import QueuedRun, RunQueue, Sender
+from raysim.web.queue.run_queue import QueuedRun, QueueOwner, RunQueue
 from raysim.web.site import SITE, Site
 from tests.processes import kill
 
@@ -205,7 +205,7 @@ def test_incomplete_entries_are_removed(root, serving):
 def test_an_entry_removed_by_another_server_is_over(root, serving):
     run = QueuedRun(put(root, "00000000000000000001"))
     shutil.rmtree(run.place)
-    assert (run.lives, run.begun, run.stopped, run.printed) == (False, False, False, "")
+    assert (run.lives, run.has_begun, run.is_stopped, run.output_tail) == (False, False, False, "")
     serving()._await(subprocess.Popen(["true"]), run)
     assert not run.place.exists()
 
@@ -218,7 +218,7 @@ def put(root, name, text=EXPERIMENT, **changes):
     place = root / ".raysim-queue" / name
     place.mkdir(parents=True)
     (place / "run.yaml").write_text(text)
-    sender = Sender.here(root).model_dump() | changes.pop("sender", {})
+    sender = QueueOwner.here(root).model_dump() | changes.pop("sender", {})
     request = {"path": name, "name": "name", "cores": 1, "threads": None, "since": 0, "sender": sender}
     (place / "request.json").write_text(json.dumps(request | changes))
     return place

@@ -12,12 +12,12 @@ import pytest
 import raysim as rs
 from raysim import spec
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types
-from raysim.files.file_paths import located
+from raysim.files.file_paths import is_path_hint
 from raysim.loggers.logger import Logger
 from raysim.simulation import Simulation
 from raysim.user_code import import_paths
 from raysim.user_code.import_paths import looked_for_in
-from raysim.web.queue.untrusted import accept, check, confined
+from raysim.web.queue.untrusted import accept, check, confine_to
 
 EXPERIMENT = """
 data: Digits
@@ -57,7 +57,10 @@ REFUSED_BY_NAME = {
 
 def every_class():
     """All parts that an experiment can have, loggers aside."""
-    found, left = {}, [Simulation, *(cls for kind in spec.kinds() for cls in spec.classes(kind).values())]
+    found, left = (
+        {},
+        [Simulation, *(cls for kind in spec.part_types() for cls in spec.classes(kind).values())],
+    )
     while left:
         cls = left.pop()
         if cls not in found and dataclasses.is_dataclass(cls) and not issubclass(cls, Logger):
@@ -108,7 +111,7 @@ def test_no_field_imports_what_a_browser_names(root, trap):
     assert len(parts) > 20
     for cls, field, hint in parts:
         for value in values:
-            with looked_for_in(root), confined(root), contextlib.suppress(ConfigError):
+            with looked_for_in(root), confine_to(root), contextlib.suppress(ConfigError):
                 spec.read_value(hint, value, field)
         assert not trap.exists(), (cls, field)
         assert "trap" not in sys.modules, (cls, field)
@@ -163,22 +166,22 @@ def test_no_path_leads_out_of_the_served_folder(root):
         "way_*/*.csv",
     )
     elsewhere = ("~/a.csv", "s3://bucket/a.csv", "file:///etc/passwd", "data/\0")
-    for cls, field, _ in [f for f in FIELDS if located(f[2])]:
+    for cls, field, _ in [f for f in FIELDS if is_path_hint(f[2])]:
         required = {f.name: "data/a.csv" for f in dataclasses.fields(cls) if f.default is dataclasses.MISSING}
         required |= {"dataset": "femnist"} if cls is rs.data.Leaf else {}
         required |= {"vocabulary": 9} if cls is rs.data.Corpus else {}
         for path in (*outside, *elsewhere):
-            with confined(root), pytest.raises(ConfigError, match=f"{field} .*below"):
+            with confine_to(root), pytest.raises(ConfigError, match=f"{field} .*below"):
                 cls(**required | {field: path})
 
 
 def test_paths_inside_do_not_depend_on_the_working_folder(root, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     for path in ("data/a.npz", "./data//a.npz", root / "data" / "a.npz"):
-        with confined(root):
+        with confine_to(root):
             assert rs.data.Npz(str(path)).path == str(root / "data" / "a.npz")
     (root / "way_out").unlink()
-    with confined(root):
+    with confine_to(root):
         assert rs.data.ImageFolder(".").folder == str(root)
     assert rs.data.Npz("data/a.npz").path == "data/a.npz"
 
@@ -224,7 +227,7 @@ def test_every_text_field_has_been_reviewed():
     texts = {
         f"{cls.__name__}.{name}"
         for cls, name, hint in FIELDS
-        if re.search(r"\bstr\b", str(hint)) and "Literal" not in str(hint) and not located(hint)
+        if re.search(r"\bstr\b", str(hint)) and "Literal" not in str(hint) and not is_path_hint(hint)
     }
     assert texts == NO_PLACES | REFUSED_BY_NAME
 
@@ -320,6 +323,6 @@ def test_each_accepted_experiment_gets_a_folder_of_its_own(root):
 
 
 def test_restrictions_end_with_the_context(root):
-    with confined(root), pytest.raises(ConfigError):
+    with confine_to(root), pytest.raises(ConfigError):
         rs.data.Npz("/etc/passwd")
     assert isinstance(rs.data.Npz("/etc/passwd"), Plugin)

@@ -11,7 +11,7 @@ from torch.nn.utils import parametrizations
 import raysim as rs
 from raysim.network.copying import copy_network
 from raysim.runtime import conduct
-from raysim.runtime.actors.transport import carried
+from raysim.runtime.actors.transport import wrap_for_ray
 from tests.laws import Fleets
 from tests.zoo.catalogue import PROGRAMS
 from tests.zoo.runs import EXPECTED_WARNINGS, ROUNDS, assert_agrees, assert_same_bits, plain_loop, simulation
@@ -91,7 +91,7 @@ def test_parametrised_layers_can_be_sent():
         parametrizations.orthogonal(nn.Linear(3, 3)),
         parametrizations.weight_norm(nn.GRU(3, 2), "weight_hh_l0"),
     )
-    sent = pickle.loads(pickle.dumps(carried(SimpleNamespace(module=module)))).module
+    sent = pickle.loads(pickle.dumps(wrap_for_ray(SimpleNamespace(module=module)))).module
     for each in (module, sent):
         each(torch.ones(4, 3))[0].sum().backward()
     torch.testing.assert_close(sent.state_dict(), module.state_dict(), rtol=0, atol=0)

@@ -38,8 +38,8 @@ class EarlierRuns:
         self.where, self.warned = where, False
         self._without_statistics: list[object] = []  # models with their data
 
-    def reused(self, simulation: Simulation, may_stack: bool = True) -> None:
-        """Look at the experiment of a run that an earlier release stored.
+    def warn_if_wrong(self, simulation: Simulation, may_stack: bool = True) -> None:
+        """Warn, at most once, if the earlier release that stored a run computed its experiment wrongly.
 
         Args:
             simulation: the experiment.
@@ -87,7 +87,7 @@ def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
     earlier = EarlierRuns(f"The sweep {definition.name}".rstrip())
     kept = list(kept)
     for run, simulation in _up_to(UNRECORDED, definition, kept):
-        earlier.reused(simulation, may_stack=not run.history)  # only Ray Tune writes a history
+        earlier.warn_if_wrong(simulation, may_stack=not run.history)  # only Ray Tune writes a history
     warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(LAST_FAULTY, definition, kept)))
 
 

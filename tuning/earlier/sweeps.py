@@ -27,7 +27,7 @@ from raysim.stored.digests import Digests
 from raysim.stored.effects import NO_NUMBER, Effect, field_of
 from raysim.stored.identity import CodeChange, DataChange, ExperimentRecord
 from raysim.stored.manifest import FORMAT
-from raysim.user_code.header import missing
+from raysim.user_code.header import missing_parts
 
 from ..definition import SweepDefinition
 from ..records import Run, ended_together, group_by_trial
@@ -83,7 +83,7 @@ def _rebuild(
     old = copy.copy(stored.new)
     for change in (change for change in changes if change not in unknown):
         try:
-            old.base = spec.changed(old.base, {change.path: change.was})
+            old.base = spec.apply_changes(old.base, {change.path: change.was})
         except ConfigError:  # only its fingerprint is known
             unknown.append(change)
     return old, unknown
@@ -113,7 +113,7 @@ def _record_of(
 def _decode(path: str, coded: Any, *sweeps: SweepDefinition) -> Any:
     """Return a run's value from the first sweep that lists it: a file codes parts in lists otherwise than Python."""
     spaces = (sweep.spaces[path] for sweep in sweeps if path in sweep.spaces)
-    return next((space.meant(coded) for space in spaces if space.holds(coded)), coded)
+    return next((space.decode_value(coded) for space in spaces if space.holds(coded)), coded)
 
 
 def _reaches(
@@ -165,8 +165,8 @@ def _warn_if_misread(data: Data, digest: str, format: int, folder: Path | str) -
 
 def warn_of_other_metric(stored: StoredSweep) -> bool:
     """Return whether the stored block now means another column than it did, and warn if so."""
-    written = stored.written
-    now = written and (stored.old or stored.new).resolved(written)
+    written = stored.stored_block
+    now = written and (stored.old or stored.new).resolve_metrics(written)
     if written is None or now is None or now.columns == written.columns:
         return False
     is_of_loss = comparable.fields_changing(written.metric, stored.new.spaces)
@@ -240,7 +240,7 @@ def _written_values(folder: Path | str) -> dict[tuple[int, int], float]:
 def _fault_of_best(definition: SweepDefinition, runs: list[Run], folder: Path | str) -> str:
     """Return how best.yaml differs from the experiment whose result it claims; "" if it does not."""
     text = storage.text(folder, "best.yaml")
-    if not text or missing(text):
+    if not text or missing_parts(text):
         return ""
     with contextlib.suppress(ConfigError):  # there is no best, or the user has edited the file
         best = Best(runs, definition)

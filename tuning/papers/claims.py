@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import numpy as np
 import pandas as pd
 
-from raysim.report.tables import diverged
-from raysim.report.targets import spent
+from raysim.report.tables import has_diverged
+from raysim.report.targets import cost_to_target
 from raysim.study.summary import over_seeds
 
 Runs = Mapping[str, pd.DataFrame]
@@ -105,22 +105,22 @@ class Finding:
         return {"supported": "seen", "refuted": "not seen", "inconclusive": "not decided"}[self.answer]
 
     @property
-    def measured(self) -> str:
+    def measured_text(self) -> str:
         """The number with its interval, as text."""
         digits = 3 if self.claim.published is None else 4
-        value, low, high = (_written(number, digits) for number in (self.value, self.low, self.high))
+        value, low, high = (_as_text(number, digits) for number in (self.value, self.low, self.high))
         if (self.low, self.high) == (-math.inf, math.inf):
             return f"{value} (no interval)"
         return value if self.claim.published and low == high else f"{value} ({low} to {high})"
 
     @property
-    def refuted(self) -> str:
+    def refuting_range(self) -> str:
         """Numbers that would have refuted the claim, as text."""
         sides = [(self.claim.above, "at most"), (self.claim.below, "at least")]
-        return " or ".join(f"{word} {_written(bound)}" for bound, word in sides if math.isfinite(bound))
+        return " or ".join(f"{word} {_as_text(bound)}" for bound, word in sides if math.isfinite(bound))
 
 
-def _written(number: float, digits: int = 3) -> str:
+def _as_text(number: float, digits: int = 3) -> str:
     return "∞" if number == math.inf else f"{number:.{digits}g}"
 
 
@@ -131,7 +131,7 @@ def final(table: pd.DataFrame, metric: str = "loss") -> float:
         table: metrics of a run.
         metric: one of its columns.
     """
-    return math.inf if diverged(table) else float(table[metric].iloc[-1])
+    return math.inf if has_diverged(table) else float(table[metric].iloc[-1])
 
 
 def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") -> float:
@@ -142,7 +142,7 @@ def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") 
         target: a metric and its value, such as ``{"loss": 0.1}``.
         cost: column of the cost.
     """
-    found = spent(table.to_dict("records"), target, cost)  # type: ignore[arg-type]
+    found = cost_to_target(table.to_dict("records"), target, cost)  # type: ignore[arg-type]
     return math.inf if math.isnan(found) else found
 
 

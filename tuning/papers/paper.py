@@ -16,7 +16,7 @@ from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.study import summary
 
-from ..population.population import grouped
+from ..population.population import stackable_groups
 from ..run_cache import RunCache
 from .claims import Claim, Finding, Runs
 
@@ -110,7 +110,7 @@ class Paper:
         tables = (cache or RunCache(None)).run_all(every)
         runs: list[Runs] = [dict(zip(labels, tables[i * len(labels) :], strict=False)) for i in numbers]
         findings = [claim.tested(runs) for claim in self.claims]
-        return Results(self, runs, findings, len(grouped(every)), time.monotonic() - begin)
+        return Results(self, runs, findings, len(stackable_groups(every)), time.monotonic() - begin)
 
 
 @dataclass(frozen=True)
@@ -138,14 +138,14 @@ class Results:
         return curves(self.runs, self.paper.draws)
 
     @property
-    def published(self) -> bool:
+    def has_published(self) -> bool:
         """Whether the claims are rows of a table that others published."""
         return any(f.claim.published is not None for f in self.findings)
 
     @property
     def answer(self) -> str:
         """How many claims are supported, refuted and inconclusive, as a sentence; "" for a published table."""
-        if self.published:
+        if self.has_published:
             return ""
         number = Counter(f.answer for f in self.findings)
         rest = [f"{number[word]} {word}" for word in ("refuted", "inconclusive") if number[word]]
@@ -154,14 +154,18 @@ class Results:
 
     def table(self) -> WrittenTable:
         """Return the claims with their numbers and answers, or the published numbers beside those measured here."""
-        if self.published:
+        if self.has_published:
             heads = ("setting", "published", "measured here")
             rows = [
-                (f.claim.text, f"{f.claim.published:g} {f.claim.number}", f.measured) for f in self.findings
+                (f.claim.text, f"{f.claim.published:g} {f.claim.number}", f.measured_text)
+                for f in self.findings
             ]
         else:
             heads = ("claim", "measure", "value", "refuted if", "answer")
-            rows = [(f.claim.text, f.claim.number, f.measured, f.refuted, f.answer) for f in self.findings]
+            rows = [
+                (f.claim.text, f.claim.number, f.measured_text, f.refuting_range, f.answer)
+                for f in self.findings
+            ]
         number = len(self.runs) * len(self.runs[0])
         title = (
             f"{_many(number, 'experiment')} in {_many(self.stacks, 'stack')}, {_many(len(self.runs), 'seed')}"

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError, shown
-from raysim.user_code.import_paths import imported, looked_for_in
+from raysim.user_code.import_paths import import_by_path, looked_for_in
 
 from .paper import Paper
 
@@ -14,7 +14,7 @@ FOLDER, PUBLISHED = Path("examples") / "papers", Path("examples") / "published"
 AT_SCALE = Path("examples") / "papers_at_scale"
 
 
-def found(names: Iterable[str] = (), folder: Path = FOLDER) -> dict[str, Path]:
+def find_papers(names: Iterable[str] = (), folder: Path = FOLDER) -> dict[str, Path]:
     """Return files of papers by name.
 
     Args:
@@ -42,7 +42,7 @@ def at_scale(file: Path) -> Path:
     """Return the file with the authors' own experiments, or the paper's only file if they need no other.
 
     Args:
-        file: file of a paper from ``found``.
+        file: file of a paper from ``find_papers``.
     """
     own = AT_SCALE / f"{file.stem}_at_scale.py"
     return own if file.parent == FOLDER and own.is_file() else file
@@ -55,7 +55,7 @@ def read(file: Path) -> Paper:
         ConfigError: the file has no such paper.
     """
     with looked_for_in(file.parent):
-        paper = imported(f"./{file.name}:paper", str(file))
+        paper = import_by_path(f"./{file.name}:paper", str(file))
     if not isinstance(paper, Paper):
         raise ConfigError(f"{file}: paper must be a raysim.tuning.papers.Paper, got {shown(paper)}.")
     return paper

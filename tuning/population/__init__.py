@@ -1,7 +1,7 @@
 """Train experiments that differ only in numbers as one stack in this process."""
 
-from .limits import differences, grouped, stackable
+from .limits import differences, stackable, stackable_groups
 from .merging import NotStackable
 from .population import Population, run_all
 
-__all__ = ["NotStackable", "Population", "differences", "grouped", "run_all", "stackable"]
+__all__ = ["NotStackable", "Population", "differences", "run_all", "stackable", "stackable_groups"]

@@ -46,8 +46,8 @@ _REASONS = {
 """Why a stack does not follow other fields."""
 
 
-def grouped(simulations: Sequence[Simulation]) -> list[tuple[list[int], str | None]]:
-    """Return groups of positions that can train as one stack, each with the reason why it joins no earlier group."""
+def stackable_groups(simulations: Sequence[Simulation]) -> list[tuple[list[int], str | None]]:
+    """Group experiments, by index, into stacks. Each group comes with the reason why it joins no earlier one."""
     groups: list[tuple[list[int], str | None]] = []
     joinable: list[list[int]] = []
     for i, simulation in enumerate(simulations):

@@ -20,7 +20,7 @@ from raysim.engine.machine import global_generators
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.round_plan import RoundPlan
 from raysim.network.shared_state import NeedsPlainCopies
-from raysim.runtime.actors.local_fleet import pooled
+from raysim.runtime.actors.local_fleet import pool_scores
 from raysim.runtime.audit.on_host import find_fault
 from raysim.runtime.audit.schedule import Auditor
 from raysim.runtime.prepare import Prepared
@@ -131,7 +131,7 @@ class Lockstep:
         parts = (TEST, *held, *named_sets(self._ready.setup.dataset))
         sums = {part: self._host.evaluate_all(x_TP, part) for part in parts}
         for i, trial in enumerate(trials):
-            trial.evaluated({part: pooled(sums[part][i]) for part in parts})
+            trial.record_metrics({part: pool_scores(sums[part][i]) for part in parts})
 
     def _audit(self, trials: list[Trial]) -> None:
         """Audit the model of one of the trials that have come furthest, if that is due."""

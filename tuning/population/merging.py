@@ -17,7 +17,7 @@ from torch import Tensor
 from raysim.core.common.equality import same
 from raysim.core.plugin import Plugin, fields_of
 from raysim.engine.table import Table
-from raysim.engine.training.per_row import varied
+from raysim.engine.training.per_row import with_columns
 
 
 class NotStackable(Exception):
@@ -58,7 +58,7 @@ class Varied:
 
     def rows(self, first: int, last: int, clients: int) -> Any:
         """Return the plug-in with columns for trials first..last-1 of each client."""
-        return varied(self.plugin, **{n: v.rows(first, last, clients) for n, v in self.fields.items()})
+        return with_columns(self.plugin, **{n: v.rows(first, last, clients) for n, v in self.fields.items()})
 
 
 class Tables:
@@ -75,12 +75,12 @@ class Tables:
 
     def rows(self, first: int, last: int, clients: int) -> Table:
         """Return the tables of trials first..last-1 as one."""
-        groups: Any = Groups(self.group_TN[first:last], self.rows_TGP.shape[1])
+        groups: Any = StackedGroups(self.group_TN[first:last], self.rows_TGP.shape[1])
         return Table(self.rows_TGP[first:last].flatten(0, 1), groups)
 
 
 @dataclasses.dataclass
-class Groups:
+class StackedGroups:
     """The row of the joined tables that each row of a stack receives.
 
     Args:
@@ -106,7 +106,7 @@ def rows_of(value: Any, first: int, last: int, clients: int) -> Any:
     return value.rows(first, last, clients) if isinstance(value, (PerTrial, Varied, Tables)) else value
 
 
-def merged(values: Sequence[Any], device: torch.device, what: str = "a value") -> Any:
+def merge_values(values: Sequence[Any], device: torch.device, what: str = "a value") -> Any:
     """Merge the values of all trials; ``rows_of`` returns the result for the rows of a stack.
 
     Raises:
@@ -116,7 +116,7 @@ def merged(values: Sequence[Any], device: torch.device, what: str = "a value") -
     if all(same(first, v) for v in values[1:]):
         return first
     if any(type(v) is not type(first) for v in values):
-        raise NotStackable(f"{what} is of different kinds ({_kinds(values)})")
+        raise NotStackable(f"{what} is of different kinds ({_type_names(values)})")
     if isinstance(first, float):
         return PerTrial(torch.tensor(values, dtype=torch.float32).unsqueeze(1), device)
     if isinstance(first, Tensor):
@@ -125,7 +125,7 @@ def merged(values: Sequence[Any], device: torch.device, what: str = "a value") -
         return Tables(values, device)
     if isinstance(first, Plugin):
         return _plugins(values, device, what)
-    raise NotStackable(f"{what} differs, and is no number ({_kinds(values)})")
+    raise NotStackable(f"{what} differs, and is no number ({_type_names(values)})")
 
 
 def _vectors(values: Sequence[Tensor], device: torch.device, what: str) -> PerTrial:
@@ -139,13 +139,13 @@ def _vectors(values: Sequence[Tensor], device: torch.device, what: str) -> PerTr
 
 def _plugins(values: Sequence[Plugin], device: torch.device, what: str) -> Varied:
     columns = {
-        name: merged([getattr(v, name) for v in values], device, f"{what}.{name}")
-        for name in differing(values)
+        name: merge_values([getattr(v, name) for v in values], device, f"{what}.{name}")
+        for name in differing_fields(values)
     }
     return Varied(values[0], columns)
 
 
-def differing(plugins: Sequence[Any]) -> list[str]:
+def differing_fields(plugins: Sequence[Any]) -> list[str]:
     """Return the names of fields in which plug-ins of one class differ."""
     names = [f.name for f in fields_of(type(plugins[0]))]
     if not names and not all(same(plugins[0], p) for p in plugins[1:]):
@@ -153,5 +153,5 @@ def differing(plugins: Sequence[Any]) -> list[str]:
     return [n for n in names if any(not same(getattr(plugins[0], n), getattr(p, n)) for p in plugins[1:])]
 
 
-def _kinds(values: Sequence[Any]) -> str:
+def _type_names(values: Sequence[Any]) -> str:
     return ", ".join(sorted({type(v).__name__ for v in values}))

@@ -27,7 +27,7 @@ from raysim.runtime.preparation.sizes import state_width
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.simulation import Simulation
 
-from .limits import differences, grouped, stackable
+from .limits import differences, stackable, stackable_groups
 from .lockstep import Lockstep
 from .merging import NotStackable
 
@@ -57,7 +57,7 @@ def run_all(
     """
     tell = tell or (lambda line: None)
     metrics: dict[int, pd.DataFrame] = {}
-    for group, reason in grouped(simulations):
+    for group, reason in stackable_groups(simulations):
         if reason and len(group) == 1:
             tell(f"1 experiment runs by itself: {reason}.")
         part = part_of(watch, len(metrics), len(group), len(simulations))
@@ -84,7 +84,7 @@ def run_group(
     tell: Tell | None = None,
     watch: Callable[[float], object] | None = None,
 ) -> Iterator[list[pd.DataFrame | Exception]]:
-    """Run a group of ``grouped`` as one stack, or one by one if that fails; arguments as for ``run_all``.
+    """Run a group of ``stackable_groups`` as one stack, or one by one if that fails; arguments as for ``run_all``.
 
     Yields:
         The metrics or the error of each experiment, in order, in a list for those that end together.

@@ -17,7 +17,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.answer import BlockResult, Parts, kind_of, on_device, run_block
+from raysim.channel.answer import BlockResult, Parts, memory_key, on_device, run_block
 from raysim.channel.exchange import Exchange, Partial, Reduce, name_of
 from raysim.core.gpu_arithmetic import with_gpu_arithmetic
 from raysim.core.local import Local
@@ -34,12 +34,12 @@ from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.rows.mixing import Mixing
 from raysim.engine.training.by_layer import with_layers
-from raysim.engine.training.per_row import varied
+from raysim.engine.training.per_row import with_columns
 from raysim.engine.work import Work
 from raysim.network.chain import loss_and_gradient
 from raysim.network.function import NetworkFunction
 
-from .merging import NotStackable, Varied, differing, merged, rows_of
+from .merging import NotStackable, Varied, differing_fields, merge_values, rows_of
 from .trial import Mix
 
 Numbers = tuple[Any, Any, Sequence[Rate]]
@@ -118,7 +118,7 @@ class StackedCohort(Cohort):
         self._others = ", ".join(optimizer.fields) if isinstance(optimizer, Varied) else ""
         stepping, lr = self.value(optimizer), self.value(lr)
         if isinstance(lr, Tensor):  # for optimisers and rules that read it
-            stepping = varied(stepping, lr=lr)
+            stepping = with_columns(stepping, lr=lr)
         self.step = replace(self.step, optimizer=stepping, lr=lr, factor_CKG=self._factors(rates[first:last]))
 
     def _factors(self, rates: Sequence[Rate]) -> np.ndarray | None:
@@ -142,14 +142,14 @@ class StackedCohort(Cohort):
         """
         if self._others:
             raise NotStackable(f"the rule reads the local optimiser, whose {self._others} differs")
-        return varied(self.host.local, optimizer=self.step.optimizer)
+        return with_columns(self.host.local, optimizer=self.step.optimizer)
 
     def batches(self, a: int, b: int) -> Batches:
         """Return this round's batches of rows a to b, which are the same in every trial."""
         T, begin, end = len(self.stack.trials), self.begin + a, self.begin + b
         first, last = begin // T, -(-end // T)
         clients = self.host.batches(self.stack.base, first, last)
-        return self._continued(clients.repeated(T).part(begin - first * T, end - first * T), a, b)
+        return self._resume_batches(clients.repeated(T).part(begin - first * T, end - first * T), a, b)
 
 
 class Sums:
@@ -269,12 +269,12 @@ class StackedHost:
         if isinstance(calls[0], Exchange):
             return self._together(calls, trials)
         if isinstance(calls[0], Mix):
-            return self._mixed(calls, trials)
+            return self._mix_trials(calls, trials)
         kept = lambda call, trial: call.ids * len(self.optimizers) + trial
         pick = lambda call, trial: self.rows.pick(call.name, kept(call, trial)).cpu()
         return [pick(*each) for each in zip(calls, trials, strict=True)]
 
-    def _mixed(self, calls: Sequence[Mix], trials: Sequence[int]) -> list[int]:
+    def _mix_trials(self, calls: Sequence[Mix], trials: Sequence[int]) -> list[int]:
         """Average the rows of each trial with their neighbours, all trials at once; returns the width of the rows."""
         name, T = calls[0].name, len(self.optimizers)
         every = list(zip([call.mixing for call in calls], trials, strict=True))
@@ -295,12 +295,13 @@ class StackedHost:
         try:
             each = zip(*[c.values for c in calls], strict=True)
             values = [
-                on_device(merged(of_all, self.device, f"the input of {name}"), self.device) for of_all in each
+                on_device(merge_values(of_all, self.device, f"the input of {name}"), self.device)
+                for of_all in each
             ]
-            lr = merged([c.plan.lr for c in calls], self.device)
+            lr = merge_values([c.plan.lr for c in calls], self.device)
             numbers = self._optimizer(tuple(trials)), lr, [self.optimizers[t].lr for t in trials]
             request = first.with_values(values, sums=False)  # a function's own sum would mix the trials
-            return self._stacked(request, self._stacking(first.plan, np.array(trials)), numbers)
+            return self._run_stack(request, self._stack_plan(first.plan, np.array(trials)), numbers)
         except (MemoryError, torch.OutOfMemoryError, NotStackable):
             raise
         except Exception as error:
@@ -309,7 +310,7 @@ class StackedHost:
                 f"{name} fails on a stack of trials: {type(error).__name__}: {text}"
             ) from error
 
-    def _stacked(self, request: Exchange, plan: StackPlan, numbers: Numbers) -> list[Partial]:
+    def _run_stack(self, request: Exchange, plan: StackPlan, numbers: Numbers) -> list[Partial]:
         self.rows.admit(plan.kept_ids)
         host, sums, T = self.host, Sums(plan, request.reduce, self.device), len(plan.trials)
 
@@ -330,7 +331,7 @@ class StackedHost:
             run_block(cohort, cohort.request, lambda *_: ())
             return cohort.state
 
-        kind = kind_of(request)
+        kind = memory_key(request)
         clients = stack_size(host, kind, plan.base, trial)
         most = clients and (lambda a, b: T * clients(a // T, -(-b // T)))
         for begin, end in itertools.pairwise(plan.rows.bounds.tolist()):
@@ -338,8 +339,8 @@ class StackedHost:
                 pass
         return sums.partials(bool(self.rows.tensors))
 
-    def _stacking(self, base: RoundPlan, trials: np.ndarray) -> StackPlan:
-        """The stack, built again only if cohort, weights or trials change."""
+    def _stack_plan(self, base: RoundPlan, trials: np.ndarray) -> StackPlan:
+        """The plan of the stack, built again only if cohort, weights or trials change."""
         last = self._plan
         if (
             last is None
@@ -356,8 +357,8 @@ class StackedHost:
         if self._numbers is None or self._numbers[0] != trials:
             chosen = [self.optimizers[t] for t in trials]
             fields = {
-                name: merged([getattr(o, name) for o in chosen], self.device, f"local.optimizer.{name}")
-                for name in differing(chosen)
+                name: merge_values([getattr(o, name) for o in chosen], self.device, f"local.optimizer.{name}")
+                for name in differing_fields(chosen)
                 if name != "lr"
             }
             self._numbers = trials, Varied(chosen[0], fields) if fields else chosen[0]

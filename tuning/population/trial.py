@@ -20,7 +20,7 @@ from torch import Tensor
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import Exchange, Partial
 from raysim.core.server import Server
-from raysim.engine.examples.measured_sets import TEST, Scores
+from raysim.engine.examples.measured_sets import TEST, EvalResults
 from raysim.engine.round_plan import RoundPlan, lr_of_round
 from raysim.engine.rows.mixing import Mixing
 from raysim.report.events import Event, Warned
@@ -109,7 +109,7 @@ class TrialFleet:
             raise NotStackable("the rule evaluates models")
         return self.measured[part]
 
-    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:
+    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
         """Refuse: the models of all trials are evaluated together."""
         raise NotStackable("the rule evaluates models")
 
@@ -200,12 +200,12 @@ class Trial:
             return self.coordinator.rows[-1]["round"] < self.server.round
         return self.coordinator.is_evaluated(after.round)
 
-    def evaluated(self, measured: dict[str, Measured]) -> None:
+    def record_metrics(self, measured: dict[str, Measured]) -> None:
         """Record an evaluation of the model, from its loss and accuracy on each set."""
         self.fleet.measured = measured
         numbers, _ = self.coordinator.evaluator.measure(self.server, lambda _: False)
         self.fleet.measured = {}
-        self.coordinator.evaluated(numbers, self._clients)
+        self.coordinator.record_metrics(numbers, self._clients)
 
     def facts(self) -> dict[str, Any]:
         """Return what a checkpoint records besides the server."""

@@ -42,7 +42,7 @@ def table(regimes: RegimesResult) -> pd.DataFrame:
     return pd.DataFrame(rows)
 
 
-def _timed(regimes: RegimesResult) -> bool:
+def _has_devices(regimes: RegimesResult) -> bool:
     return any(finding.simulation.devices is not None for finding in regimes.findings.values())
 
 
@@ -52,7 +52,7 @@ def _of_tokens(regimes: RegimesResult) -> bool:
 
 def _costs(regimes: RegimesResult, found: Finding, value: int) -> dict[str, float]:
     names = ("lr", "iterations", "iterations_sd", "rounds", "rounds_sd", "examples", "bits_up")
-    timed = ("sim_seconds", "sim_seconds_sd") if _timed(regimes) else ()
+    timed = ("sim_seconds", "sim_seconds_sd") if _has_devices(regimes) else ()
     tokens = ("tokens", "batch_tokens") if _of_tokens(regimes) else ()
     if value not in found.best:
         return dict.fromkeys([*names, *tokens, *timed], math.nan)
@@ -87,9 +87,9 @@ def _sd(values: np.ndarray) -> float:
     return float(values.std(ddof=1)) if len(values) > 1 else math.nan
 
 
-def printed(regimes: RegimesResult) -> WrittenTable:
+def table_with_units(regimes: RegimesResult) -> WrittenTable:
     """Return the table with units."""
-    block, several, timed = regimes.block, len(regimes.findings) > 1, _timed(regimes)
+    block, several, timed = regimes.block, len(regimes.findings) > 1, _has_devices(regimes)
     spread = f"mean ± standard deviation of {block.seeds} seeds" if block.seeds > 1 else "one seed"
     title = f"{regimes.name}: to {block.metric.replace('_', ' ')} {block.target:g}, {spread}"
     tokens = _of_tokens(regimes)
@@ -101,7 +101,7 @@ def printed(regimes: RegimesResult) -> WrittenTable:
         cells = [str(row["variant"])] if several else []
         cells += [
             f"{value:,}",
-            _rate(finding, value, 3) if value in finding.best else _missed(finding, value, block.seeds),
+            _rate(finding, value, 3) if value in finding.best else _missed_cell(finding, value, block.seeds),
         ]
         cells += [_with_spread(row[c], row[f"{c}_sd"]) for c in ("iterations", "rounds")]
         counts = [row["batch_tokens"], row["tokens"]] if tokens else [row["examples"]]
@@ -113,7 +113,7 @@ def printed(regimes: RegimesResult) -> WrittenTable:
     return WrittenTable(title, columns, tuple(rows))
 
 
-def _missed(found: Finding, value: int, seeds: int) -> str:
+def _missed_cell(found: Finding, value: int, seeds: int) -> str:
     """The cell of a value without a best step size: "2 of 3 seeds, at 0.1"."""
     if value not in found.partly:  # the probe was stopped
         return "not tried"
@@ -150,8 +150,11 @@ def _sentences(regimes: RegimesResult, found: Finding) -> list[str]:
             "or choose an easier target."
         ]
     if found.fit is not None and found.fit.follows:
-        use = _recommended(found.fit, values)
-        sentences = [_advice(regimes, found, found.fit, use), _diminishing(regimes, found, found.fit, use)]
+        use = _value_to_use(found.fit, values)
+        sentences = [
+            _advice(regimes, found, found.fit, use),
+            _diminishing_note(regimes, found, found.fit, use),
+        ]
         sentences += [_sizes(found.fit, bool(regimes.in_tokens(found))), _end(found.fit, values[-1])]
     else:
         sentences = [_no_regimes(regimes, found, values), _trade(regimes, found, values)]
@@ -171,8 +174,8 @@ def _sentences(regimes: RegimesResult, found: Finding) -> list[str]:
     ]
 
 
-def _recommended(fit: Fit, values: Sequence[int]) -> int:
-    """Return the last worthwhile value: near-linear gain with two critical sizes, a quarter per doubling with one."""
+def _value_to_use(fit: Fit, values: Sequence[int]) -> int:
+    """Return the largest value that pays: near-linear gain with two critical sizes, else a quarter per doubling."""
     two = len(fit.critical) == 2 and fit.apart
     use = values[0]
     for before, value in itertools.pairwise(values):
@@ -188,7 +191,7 @@ def _advice(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
     start, end = (float(regimes.cost(found, v).mean()) for v in (first, use))
     each = regimes.in_tokens(found)
     tokens = f" ({use * each:,} tokens a step)" if each else ""
-    sentence = f"Use {_counted(axis, use)}{tokens} with step size {_rate(found, use)}"
+    sentence = f"Use {_axis_text(axis, use)}{tokens} with step size {_rate(found, use)}"
     if use == first:
         later = [v for v in found.best if v > use]
         why = f"the next value tried, {min(later)}, is already beyond linear scaling"
@@ -219,9 +222,11 @@ def _trade(regimes: RegimesResult, found: Finding, values: Sequence[int]) -> str
     """Savings and costs along the values if there are no regimes."""
     first, last, along = values[0], values[-1], regimes.block.along
     before, after = (_costs(regimes, found, v) for v in (first, last))
-    cost, unit, rate = regimes.block.counted, regimes.block.unit, _rate(found, first)
+    cost, unit, rate = regimes.block.cost_column, regimes.block.unit, _rate(found, first)
     if first == last:
-        return f"Only {_counted(along, first)} did, in {regimes.amount(before[cost])} with step size {rate}."
+        return (
+            f"Only {_axis_text(along, first)} did, in {regimes.amount(before[cost])} with step size {rate}."
+        )
     each = lambda name: (after[name] / before[name]) ** (1 / math.log2(last / first))
     span = f"batch {first} to {last}" if along == "batch_size" else f"{first} to {last} {NAMES[along]}"
     bits, examples = (
@@ -236,8 +241,8 @@ def _trade(regimes: RegimesResult, found: Finding, values: Sequence[int]) -> str
     )
 
 
-def _diminishing(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
-    """Savings between two critical sizes."""
+def _diminishing_note(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
+    """A sentence on what each doubling still saves between two critical sizes; "" if there is no such range."""
     between = [v for v in found.best if v > use and fit.critical[0] < v * fit.unit <= fit.critical[-1] * 1.05]
     if len(fit.critical) == 1 or not fit.apart or not between:
         return ""
@@ -250,7 +255,7 @@ def _diminishing(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> 
     )
 
 
-def _counted(along: str, value: int) -> str:
+def _axis_text(along: str, value: int) -> str:
     """A value with its axis: "batch 4", "1 client"."""
     if along == "batch_size":
         return f"batch {value}"

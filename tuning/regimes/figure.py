@@ -50,7 +50,7 @@ def figure(regimes: RegimesResult) -> Figure:
     if number == 1:
         out.suptitle(literal(regimes.name))
     _same_height(list(panels[0]))
-    if regimes.block.counted == "rounds":
+    if regimes.block.cost_column == "rounds":
         _bits(panels[0, -1], regimes)
     handles = {h.get_label(): h for panel in panels.flat for h in panel.get_legend_handles_labels()[0]}
     out.legend(

@@ -119,12 +119,12 @@ def fit(
         )
     top = x.max() * BEYOND
     axis = np.linspace(0, math.log(top), POINTS)
-    best = _zoomed(x, y, sizes, axis)
+    best = _grid_search(x, y, sizes, axis)
     least = max(float(_squares(x, y, best)), 1e-16)
     admitted = least * (1 + float(fdtri(1, freedom, level)) / freedom)
     apart, logs = True, best
     if sizes == 2:
-        single = _zoomed(x, y, 1, axis).repeat(2)
+        single = _grid_search(x, y, 1, axis).repeat(2)
         apart = bool(_squares(x, y, single) > admitted)
         logs = best if apart else single
     intervals = tuple(_interval(x, y, sizes, place, axis, best, admitted) for place in range(sizes))
@@ -161,8 +161,8 @@ def _squares(x: np.ndarray, y: np.ndarray, logs: np.ndarray) -> np.ndarray:
     return np.square(residual - residual.mean(-1, keepdims=True)).sum(-1)
 
 
-def _zoomed(x: np.ndarray, y: np.ndarray, sizes: int, axis: np.ndarray) -> np.ndarray:
-    """The best logs in increasing order, by a grid that is refined around its best point."""
+def _grid_search(x: np.ndarray, y: np.ndarray, sizes: int, axis: np.ndarray) -> np.ndarray:
+    """The logarithms of the critical sizes that fit best, sorted. A grid is refined around its best point."""
     axes, best = [axis] * sizes, np.zeros(sizes)
     for _ in range(ZOOMS):
         grid = np.stack(np.meshgrid(*axes, indexing="ij"), -1)

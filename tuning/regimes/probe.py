@@ -41,7 +41,7 @@ from raysim import old_names, spec
 from raysim.core.common.tokens import tokens_per_example
 from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
-from raysim.files.file_paths import absolute, anchored
+from raysim.files.file_paths import absolute, anchor_paths
 from raysim.files.folder_names import require_folder_name
 from raysim.optimizers.mass import MaSS
 from raysim.privacy.planned import plans_noise
@@ -58,7 +58,7 @@ from raysim.stored.storage import write
 from raysim.study.variants import require_few, variant
 
 from ..earlier.runs import warn_of_earlier_costs
-from ..population import grouped
+from ..population import stackable_groups
 from ..records import in_common
 from ..run_cache import RunCache
 from . import advice, fits, noise
@@ -73,7 +73,7 @@ from .regimes_config import (
     with_every_evaluation,
 )
 from .result import FEW_ROUNDS, Finding, RegimesResult
-from .stepsize import Goal, Search
+from .stepsize import Goal, StepSizeSearch
 from .theory import Theory, theory
 
 if TYPE_CHECKING:
@@ -153,7 +153,7 @@ class Regimes:
     def anchored(self, folder: Path) -> Regimes:
         """Return the probe with relative paths resolved against the folder of its file, where those files exist."""
         return Regimes(
-            self.block, {n: absolute(anchored(s, folder)) for n, s in self.variants.items()}, self.name
+            self.block, {n: absolute(anchor_paths(s, folder)) for n, s in self.variants.items()}, self.name
         )
 
     @torch_defaults()
@@ -181,7 +181,7 @@ class Regimes:
             if folder is None:
                 self._run(RunCache(None), tell)
                 return self
-            place = storage.located(folder)
+            place = storage.as_place(folder)
             _require_room(place)
             with working_folder(place, ("tried", *owner.PROBE)) as working:
                 self._run(RunCache(working.path, fresh, tell, place), tell)
@@ -217,32 +217,34 @@ class Regimes:
                 runs = [
                     self._at(found, value, lr, found.simulation.seed, self.block.max_rounds) for lr in rates
                 ]
-                yield from [[runs[i] for i in group] for group, _ in grouped(runs)] * self.block.seeds
+                yield from [
+                    [runs[i] for i in group] for group, _ in stackable_groups(runs)
+                ] * self.block.seeds
 
     def table(self) -> pd.DataFrame:
         """Return a row per variant and value: best step size, and cost of the target as mean and ``_sd`` over seeds."""
-        return advice.table(self._done())
+        return advice.table(self._require_result())
 
     def text(self) -> str:
         """Return advice on which value to use."""
-        return advice.text(self._done())
+        return advice.text(self._require_result())
 
     def printed(self) -> WrittenTable:
         """Return the table for rich to print."""
-        return advice.printed(self._done())
+        return advice.table_with_units(self._require_result())
 
     def figure(self) -> Figure:
         """Draw the cost of the target and the best step sizes, with shaded regimes."""
         from .figure import figure
 
-        return figure(self._done())
+        return figure(self._require_result())
 
     @property
     def findings(self) -> dict[str, Finding]:
         """Findings so far, by variant."""
         return self.result.findings
 
-    def _done(self) -> RegimesResult:
+    def _require_result(self) -> RegimesResult:
         if not self.findings:
             raise ConfigError("This probe has not run yet. Call its run() first.")
         return self.result
@@ -298,7 +300,7 @@ class Regimes:
         horizon: int,
         run_all: Callable[..., list[pd.DataFrame]],
         tell: Callable[[str], object] | None,
-    ) -> tuple[Search, float | None]:
+    ) -> tuple[StepSizeSearch, float | None]:
         """Find the best step size at one value; again with shorter rounds, while too few lead to the target."""
         block, simulation = self.block, found.simulation
         seeds = range(simulation.seed, simulation.seed + block.seeds)
@@ -307,7 +309,7 @@ class Regimes:
         if plans_noise(simulation):  # a shorter run would get less noise
             horizon = block.max_rounds
         while True:
-            search = Search(make, goal, seeds, block.steps, limit, run_all, tell)
+            search = StepSizeSearch(make, goal, seeds, block.steps, limit, run_all, tell)
             lr = search.run(guess, horizon)
             found.trials += search.trials
             steps = self.result.steps_per_round(found, value)
@@ -437,7 +439,7 @@ def _write(folder: Path, regimes: RegimesResult) -> None:
     """
     from .figure import figure
 
-    table, text = advice.printed(regimes), advice.text(regimes)
+    table, text = advice.table_with_units(regimes), advice.text(regimes)
     facts = {
         "raysim": version("raysim"),
         "name": regimes.name,

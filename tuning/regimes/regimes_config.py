@@ -94,14 +94,14 @@ class RegimesConfig(Plugin):
                 raise ConfigError(f"Variant {label!r} must be a mapping of changes, got {shown(changes)}.")
 
     @property
-    def counted(self) -> str:
+    def cost_column(self) -> str:
         """The unit of the cost, as a column."""
         return self.cost or ("rounds" if self.along == "local_steps" else "iterations")
 
     @property
     def unit(self) -> str:
         """The unit of the cost, in words."""
-        return COSTS[self.counted]
+        return COSTS[self.cost_column]
 
     def steps_at(self, batch: int, steps: int | None) -> int | None:
         """Return the local steps of a round at a batch size; ``steps`` is the default."""
@@ -182,7 +182,11 @@ def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
 
 def may_shorten_rounds(block: RegimesConfig, simulation: Simulation) -> bool:
     """Return whether rounds only separate evaluations, so that the search may give them fewer steps."""
-    if not _is_alone(block, simulation) or block.counted != "iterations" or _loses_state(simulation.local):
+    if (
+        not _is_alone(block, simulation)
+        or block.cost_column != "iterations"
+        or _loses_state(simulation.local)
+    ):
         return False
     counts_rounds = simulation.uplink or simulation.downlink or not all(r.target for r in simulation.stop)
     return simulation.rule == Averaging() and not counts_rounds

@@ -100,9 +100,9 @@ class RegimesResult:
 
     def cost(self, found: Finding, value: int) -> np.ndarray:
         """Return the cost of the target for each seed: iterations, rounds or simulated seconds."""
-        if self.block.counted == "sim_seconds":
+        if self.block.cost_column == "sim_seconds":
             return self.sim_seconds(found, value)
-        return found.best[value][1] if self.block.counted == "rounds" else self.iterations(found, value)
+        return found.best[value][1] if self.block.cost_column == "rounds" else self.iterations(found, value)
 
     def sim_seconds(self, found: Finding, value: int) -> np.ndarray:
         """Return the simulated seconds to the target for each seed, interpolated between evaluations."""
@@ -113,7 +113,7 @@ class RegimesResult:
 
     def number(self, cost: float) -> str:
         """Format a cost without its unit."""
-        return f"{cost:,.0f}" if self.block.counted != "sim_seconds" or cost >= 100 else f"{cost:.3g}"
+        return f"{cost:,.0f}" if self.block.cost_column != "sim_seconds" or cost >= 100 else f"{cost:.3g}"
 
     def amount(self, cost: float) -> str:
         """Format a cost with its unit: "1,200 iterations"."""

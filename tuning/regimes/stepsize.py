@@ -11,7 +11,7 @@ import numpy as np
 import pandas as pd
 
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive
-from raysim.report.tables import diverged
+from raysim.report.tables import has_diverged
 from raysim.report.units import Mode, better
 from raysim.simulation import Simulation
 
@@ -123,7 +123,7 @@ class Goal:
 
 
 @dataclass
-class Search:
+class StepSizeSearch:
     """Tries step sizes and finds the best.
 
     Args:
@@ -216,7 +216,7 @@ class Search:
         at_least = float(np.minimum(self.rounds[rate], horizon).mean())
         ahead = best is None or at_least < self.rounds[best].mean()
         is_over = any(
-            diverged(table) or table["round"].iloc[-1] < horizon for table in late
+            has_diverged(table) or table["round"].iloc[-1] < horizon for table in late
         )  # by a stop rule
         return bool(late) and ahead and not is_over
 

@@ -7,7 +7,7 @@ import math
 from raysim.core.plugin import ConfigError
 from raysim.privacy.planned import plans_noise
 from raysim.report.targets import in_words
-from raysim.report.units import counted, direction, label as column_label, shown
+from raysim.report.units import count_text, direction, label as column_label, shown
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
 
@@ -34,7 +34,7 @@ class Best:
 
     def __init__(self, runs: list[Run], definition: SweepDefinition) -> None:
         self._definition, block = definition, definition.block
-        table = tables.summarised(runs, definition)
+        table = tables.summary_table(runs, definition)
         self._configurations, self._row = len(table), table.iloc[0]
         if math.isnan(self._row[block.metric]):
             raise NoBest(why_no_best(runs, definition))
@@ -55,7 +55,7 @@ class Best:
         """Return its values and its result in one line."""
         block, seeds, runs = self._definition.block, len(self._definition.seeds), len(self._runs)
         mean, sd = self._row[block.metric], self._row[f"{block.metric}_sd"]
-        head = f"Best of {counted(self._configurations, 'configuration')} ({label(self._run.values)})"
+        head = f"Best of {count_text(self._configurations, 'configuration')} ({label(self._run.values)})"
         head += f" by {block.which} {block.metric}: {mean:.6g}"
         if not math.isnan(sd):
             head += f" ± {sd:.3g}"

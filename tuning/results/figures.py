@@ -42,7 +42,7 @@ class Drawing:
 
     def __init__(self, runs: list[Run], definition: AnySweep) -> None:
         self.runs, self.definition, self.metric = runs, definition, definition.block.metric
-        self.table = tables.summarised(runs, definition)
+        self.table = tables.summary_table(runs, definition)
         for field in definition.spaces:
             if not self.numeric(field):  # pandas would leave null out of groups
                 self.table[field] = [value_text(value) for value in self.table[field]]
@@ -90,16 +90,16 @@ class Drawing:
         wide = len(values) > 0 and values.min() > 0 and values.max() / values.min() > 10
         return LogNorm(values.min(), values.max()) if wide else None
 
-    def placed(self, field: str) -> Any:
+    def to_axis(self, field: str) -> Any:
         """Return a function from values of a field to positions on its axis."""
         if self.numeric(field):
             return lambda values: np.asarray(values, np.float64)
         order = list(dict.fromkeys(self.table.sort_values("trial")[field].astype(str)))
         return lambda values: np.array([order.index(str(v)) for v in values], np.float64)
 
-    def drawn(self, panel: Any, table: pd.DataFrame, field: str, i: int, name: str = "") -> None:
+    def draw_series(self, panel: Any, table: pd.DataFrame, field: str, i: int, name: str = "") -> None:
         """Draw a line with its band; hollow points were stopped by the scheduler, crosses have no value."""
-        place, colour = self.placed(field), plots.COLOURS[i % len(plots.COLOURS)]
+        place, colour = self.to_axis(field), plots.COLOURS[i % len(plots.COLOURS)]
         table = table.iloc[np.argsort(place(table[field]), kind="stable")]
         gone = self.lost.loc[table.index]
         sound, lost = table[~gone & np.isfinite(table["_mean"])], table[gone]
@@ -144,7 +144,7 @@ class Drawing:
         }
         return " or ".join(word for word, of in words.items() if of.any())
 
-    def framed(self, panel: Any, field: str) -> None:
+    def format_axes(self, panel: Any, field: str) -> None:
         """Set labels, scales and grid."""
         panel.set(xlabel=literal(field), ylabel=literal(self.label))
         values = self.table.loc[~self.lost, "_mean"].dropna()
@@ -159,12 +159,12 @@ class Drawing:
             plots.make_logarithmic(panel, float(np.log10(xs.max() / xs.min())), axis="x")
         quiet(panel)
 
-    def crowned(self, panel: Any, field: str, worded: bool = True) -> None:
+    def mark_best(self, panel: Any, field: str, worded: bool = True) -> None:
         """Mark the best configuration with a ring, and with ``worded`` describe it."""
         best = self.table.iloc[0]
         if not math.isfinite(best["_mean"]):
             return
-        x = self.placed(field)([best[field]])[0]
+        x = self.to_axis(field)([best[field]])[0]
         panel.plot([x], [best["_mean"]], "o", color="black", markersize=10, markerfacecolor="none", zorder=4)
         if worded and self.numeric(field):
             panel.margins(y=0.15)
@@ -177,7 +177,7 @@ class Drawing:
                 va="bottom" if up else "top", fontsize="small",
             )  # fmt: skip
 
-    def titled(self, out: Figure) -> Figure:
+    def add_title(self, out: Figure) -> Figure:
         """Add the sweep's name as title."""
         seeds = len(self.definition.seeds)
         name = literal(self.definition.name)
@@ -226,10 +226,10 @@ def _line(drawing: Drawing, field: str) -> Figure:
     """The mean over one field, with a band from the smallest to the largest seed."""
     out = Figure(figsize=(6.4, 4.2), layout="constrained")
     panel = out.subplots()
-    drawing.drawn(panel, drawing.table, field, 0)
-    drawing.framed(panel, field)
-    drawing.crowned(panel, field)
-    return drawing.titled(out)
+    drawing.draw_series(panel, drawing.table, field, 0)
+    drawing.format_axes(panel, field)
+    drawing.mark_best(panel, field)
+    return drawing.add_title(out)
 
 
 def _lines(drawing: Drawing, field: str, by: str) -> Figure:
@@ -238,10 +238,10 @@ def _lines(drawing: Drawing, field: str, by: str) -> Figure:
     panel = out.subplots()
     short = names(list(drawing.definition.spaces))[by]
     for i, (value, part) in enumerate(drawing.table.groupby(by, sort=True)):
-        drawing.drawn(panel, part, field, i, f"{short}={value_text(value)}")
-    drawing.framed(panel, field)
+        drawing.draw_series(panel, part, field, i, f"{short}={value_text(value)}")
+    drawing.format_axes(panel, field)
     panel.legend(frameon=False, fontsize="small")
-    return drawing.titled(out)
+    return drawing.add_title(out)
 
 
 def _multiples(drawing: Drawing, fields: list[str]) -> Figure:
@@ -249,17 +249,17 @@ def _multiples(drawing: Drawing, fields: list[str]) -> Figure:
     out = Figure(figsize=(1.0 + 3.6 * len(fields), 3.9), layout="constrained")
     panels = out.subplots(1, len(fields), squeeze=False, sharey=True)[0]
     for panel, field in zip(panels, fields, strict=True):
-        place = drawing.placed(field)
+        place = drawing.to_axis(field)
         sound = drawing.table[~drawing.lost & np.isfinite(drawing.table["_mean"])]
         panel.plot(place(sound[field]), sound["_mean"], "o", color="0.75", markersize=4)
         best = sound.groupby(field)["_mean"].agg("min" if drawing.definition.mode == "min" else "max")
         # Otherwise the line would go through every point.
         if drawing.table[field].nunique() < len(drawing.table):
             panel.plot(place(best.index.to_series()), best.to_numpy(), "o-", color=plots.COLOURS[0])
-        drawing.framed(panel, field)
-        drawing.crowned(panel, field, worded=False)
+        drawing.format_axes(panel, field)
+        drawing.mark_best(panel, field, worded=False)
         panel.label_outer(remove_inner_ticks=False)
-    return drawing.titled(out)
+    return drawing.add_title(out)
 
 
 def _map(drawing: Drawing, fields: list[str]) -> Figure:
@@ -277,22 +277,23 @@ def _map(drawing: Drawing, fields: list[str]) -> Figure:
         for v in ("_mean", "_lost")
     ]
     mean, lost = (
-        g.reindex(index=_kept(order[y], g.index), columns=_kept(order[x], g.columns)) for g in grids
+        g.reindex(index=_present_in(order[y], g.index), columns=_present_in(order[x], g.columns))
+        for g in grids
     )
     width, height = 2.6 + 0.62 * mean.shape[1], 1.9 + 0.42 * mean.shape[0]
     out = Figure(figsize=(max(width, 5.0), max(height, 3.4)), layout="constrained")
     panel = out.subplots()
-    image = _coloured(drawing, panel, mean, lost)
+    image = _draw_cells(drawing, panel, mean, lost)
     panel.set(xlabel=x, ylabel=y)
     panel.set_xticks(range(mean.shape[1]), [literal(value_text(v), 40) for v in mean.columns])
     panel.set_yticks(range(mean.shape[0]), [literal(value_text(v), 40) for v in mean.index])
     panel.tick_params(length=0)
     out.colorbar(image, ax=panel).set_label(literal(drawing.label))
-    return drawing.titled(out)
+    return drawing.add_title(out)
 
 
-def _coloured(drawing: Drawing, panel: Any, mean: pd.DataFrame, lost: pd.DataFrame) -> Any:
-    """Draw the cells, with numbers if there are few."""
+def _draw_cells(drawing: Drawing, panel: Any, mean: pd.DataFrame, lost: pd.DataFrame) -> Any:
+    """Draw the cells of a heat map, with their numbers if there are few."""
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
     panel.set_facecolor("0.85")
     image = panel.imshow(values, cmap=drawing.colours, norm=drawing.norm, aspect="auto", origin="lower")
@@ -337,10 +338,10 @@ def _cloud(drawing: Drawing, fields: list[str]) -> Figure:
             getattr(panel, f"set_{axis}scale")("log")
     quiet(panel)
     out.colorbar(points, ax=panel).set_label(literal(drawing.label))
-    return drawing.titled(out)
+    return drawing.add_title(out)
 
 
-def _kept(order: list[Any], there: Any) -> list[Any]:
+def _present_in(order: list[Any], there: Any) -> list[Any]:
     return [value for value in order if value in list(there)]
 
 
@@ -395,7 +396,7 @@ def parallel_coordinates(runs: list[Run], definition: AnySweep) -> Figure:
     panel.tick_params(length=0, labeltop=True, labelbottom=False)
     panel.spines[:].set_visible(False)
     out.legend(loc="outside lower center", ncols=2, frameon=False, fontsize="small")
-    return drawing.titled(out)
+    return drawing.add_title(out)
 
 
 def _draw_sound(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.ndarray) -> None:
@@ -415,7 +416,7 @@ def _draw_sound(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.ndar
 
 
 def _axis(drawing: Drawing, panel: Axes, field: str) -> Axes:
-    fields, axis, place = list(drawing.definition.spaces), panel.twinx(), drawing.placed(field)
+    fields, axis, place = list(drawing.definition.spaces), panel.twinx(), drawing.to_axis(field)
     values = place(drawing.table[field])
     low, high = float(np.nanmin(values)), float(np.nanmax(values))
     if drawing.numeric(field) and drawing.definition.spaces[field].log and 0 < low < high:
@@ -441,7 +442,7 @@ def _axis(drawing: Drawing, panel: Axes, field: str) -> Axes:
 
 def _heights(drawing: Drawing, axis: Axes, field: str) -> np.ndarray:
     """Heights, 0 to 1, at which lines cross an axis; those with the same value are spread, better ones above."""
-    values = drawing.placed(field)(drawing.table[field])
+    values = drawing.to_axis(field)(drawing.table[field])
     to_height = axis.transScale + axis.transLimits
     height = pd.Series(to_height.transform(np.stack([np.zeros_like(values), values], 1))[:, 1]).round(9)
     alike = height.map(height.value_counts())

@@ -14,7 +14,7 @@ from raysim.loggers.logger import RunInfo
 from raysim.report.notebook import LiveOutput, in_notebook
 from raysim.report.output import console
 from raysim.report.units import duration
-from raysim.runtime.listeners.logged_runs import configuration, grouped
+from raysim.runtime.listeners.logged_runs import configuration, open_loggers
 
 from ..records import Run
 from . import table as tables
@@ -48,7 +48,7 @@ class Watch:
     ) -> None:
         self.definition, self.runs, self.shown, self.tell = definition, runs, shown, tell
         self.total = definition.total
-        self.before, self.begun = len(self._ended), time.monotonic()
+        self.before, self.begun = len(self._ended_runs), time.monotonic()
         self.under_way: dict[str, float] = {}
         self._live: Any = None
         self._output: LiveOutput | None = None
@@ -62,7 +62,7 @@ class Watch:
         if self.shown and self.console.is_terminal:
             from rich.live import Live
 
-            self._live = Live(console=self.console, get_renderable=self.drawn, refresh_per_second=_HERTZ)
+            self._live = Live(console=self.console, get_renderable=self.renderable, refresh_per_second=_HERTZ)
             self._live.start()
         elif self.shown and in_notebook():
             self._output = LiveOutput()
@@ -112,7 +112,7 @@ class Watch:
         """True if lines reach the user."""
         return self.tell is not None or self.shown
 
-    def running(self, name: str, share: float, runs: int = 1) -> None:
+    def report_progress(self, name: str, share: float, runs: int = 1) -> None:
         """Report the progress of a trial, from 0 to 1."""
         self.under_way[name] = min(share, 1.0) * runs
         self._redraw()
@@ -121,23 +121,23 @@ class Watch:
         """Report the end of a trial."""
         self.under_way.pop(name, None)
 
-    def ended(self, run: Run) -> None:
-        """Report a run that has ended and is in the list."""
+    def report_end(self, run: Run) -> None:
+        """Report a run that has ended. It must already be in ``runs``."""
         text = tables.line(run, self.definition)
         if run.status == "failed":
             self.say(f"{text}\n{run.error.rstrip()}")
         elif self._output is not None:
             self._redraw()
         elif self._live is None:
-            self.say(f"{len(self._ended)}/{self.total}  {text}{self._left()}")
+            self.say(f"{len(self._ended_runs)}/{self.total}  {text}{self._left()}")
 
     # ---- drawing -----------------------------------------------------------------------------------------------
 
     @property
-    def _ended(self) -> list[Run]:
+    def _ended_runs(self) -> list[Run]:
         return [run for run in self.runs if run.status != "failed"]
 
-    def drawn(self) -> Any:
+    def renderable(self) -> Any:
         """Return the best configurations so far, and the progress."""
         from rich.console import Group
         from rich.text import Text
@@ -158,8 +158,8 @@ class Watch:
     def _best(self) -> list[WrittenTable]:
         if not self.runs:
             return []
-        table = tables.summarised(self.runs, self.definition)
-        return [tables.printed(table.head(_ROWS), self.definition, so_far=True)]
+        table = tables.summary_table(self.runs, self.definition)
+        return [tables.table_with_units(table.head(_ROWS), self.definition, so_far=True)]
 
     def progress(self) -> str:
         """Return a line with the numbers of runs and the time left."""
@@ -186,7 +186,7 @@ class Watch:
 
 
 @contextmanager
-def logged(
+def log_runs(
     watch: Watch, folder: Path | str | None, keep: Callable[[Run], None]
 ) -> Iterator[Callable[[Run], None]]:
     """Also send runs to the sweep's loggers: a parent run for the sweep, and a child run for each trial.
@@ -208,7 +208,7 @@ def logged(
     if not chosen:
         yield keep
         return
-    with grouped(definition.name, configuration(definition.written()), folder, watch.warn) as loggers:
+    with open_loggers(definition.name, configuration(definition.written()), folder, watch.warn) as loggers:
         loggers.start(chosen)
         ended = []
 

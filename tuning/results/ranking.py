@@ -12,7 +12,7 @@ from typing import Any
 
 from raysim.core.plugin import ConfigError, shown
 from raysim.report import targets, units
-from raysim.report.columns import known
+from raysim.report.columns import known_column
 from raysim.stopping import with_rounding
 
 At = str | dict[str, float]
@@ -80,7 +80,7 @@ def qualifier(at: At) -> str:
     if budget := budget_of(at):
         return f"within {budget_in_words(budget)}:"
     if window := window_of(at):
-        return f"mean of the last {units.counted(window, 'evaluation')}:"
+        return f"mean of the last {units.count_text(window, 'evaluation')}:"
     return f"at {targets.in_words(at)}:"
 
 
@@ -95,7 +95,7 @@ def number(row: Row, column: str) -> float:
 
 def is_of_clients(column: str) -> bool:
     """Return whether a column is measured on each client, which ``evaluation.every`` makes rarer."""
-    return _OF_CLIENTS.match(column) is not None and known(column) is None
+    return _OF_CLIENTS.match(column) is not None and known_column(column) is None
 
 
 def evaluations(rows: Sequence[Row], metric: str) -> list[Row]:

@@ -57,7 +57,7 @@ def curves(runs: list[Run]) -> pd.DataFrame:
     return pd.DataFrame(parts)
 
 
-def summarised(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
+def summary_table(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
     """Return a row per configuration, best first: mean and sample standard deviation of the metric over seeds.
 
     Complete configurations come first, then those with seeds still to run, those that the scheduler stopped (later ones
@@ -195,9 +195,9 @@ def line(run: Run, definition: SweepDefinition) -> str:
 
     who = words(run.values) + (f", seed {run.seed}" if len(definition.seeds) > 1 else "")
     metric = definition.block.metric
-    value = _shown(metric, run.value(metric, definition.mode, definition.block.at))
+    value = _format_value(metric, run.value(metric, definition.mode, definition.block.at))
     outcome = {
-        "finished": _ended(run, definition, f"{label(metric)} {value}")
+        "finished": _result_text(run, definition, f"{label(metric)} {value}")
         + (f" ({why})" if (why := definition.why_over(run)) else ""),
         "stopped": f"stopped after round {run.round}, {label(metric)} {value}",
         "diverged": f"diverged in round {run.round}",
@@ -206,7 +206,7 @@ def line(run: Run, definition: SweepDefinition) -> str:
     return f"{who}: {outcome}, {duration(run.seconds)}"
 
 
-def _ended(run: Run, definition: SweepDefinition, value: str) -> str:
+def _result_text(run: Run, definition: SweepDefinition, value: str) -> str:
     """The result of a finished run; if it missed its target, its best value."""
     block = definition.block
     if math.isfinite(run.value(block.metric, definition.mode, block.at)):
@@ -217,11 +217,11 @@ def _ended(run: Run, definition: SweepDefinition, value: str) -> str:
     return f"{label(block.metric)} {NO_VALUE}"
 
 
-def printed(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> WrittenTable:
+def table_with_units(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> WrittenTable:
     """Return configurations as a table with units.
 
     Args:
-        table: result of ``summarised``, or its head.
+        table: result of ``summary_table``, or its head.
         definition: the sweep.
         so_far: the sweep is still running.
     """
@@ -261,7 +261,7 @@ def printed(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> 
     )
 
 
-def _shown(metric: str, value: float) -> str:
+def _format_value(metric: str, value: float) -> str:
     """Format a value with its unit, abbreviating huge ones."""
     return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else shown(metric, value)
 
@@ -284,4 +284,4 @@ def _cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
         if row["runs"] < seeds
         else ""
     )
-    return (_shown(metric, mean) if abs(mean) >= _HUGE else with_spread(metric, mean, sd)) + ended
+    return (_format_value(metric, mean) if abs(mean) >= _HUGE else with_spread(metric, mean, sd)) + ended

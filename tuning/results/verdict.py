@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 from raysim.report import units
 from raysim.report.headline import ALSO_OWN, OF_SERVER
-from raysim.report.paired import paired
+from raysim.report.paired import paired_difference
 
 from ..spaces import label
 from . import comparable, ranking
-from .table import summarised
+from .table import summary_table
 
 if TYPE_CHECKING:
     from ..records import Run
@@ -36,7 +36,7 @@ class Verdict:
         self._metric, self._at, self._runs = block.metric, block.at, runs
         self._explanation = comparable.explanation(block.metric, definition.spaces)
         self._measures_own = any("own_loss" in run.rows[0] for run in runs if run.rows)
-        self._rows = summarised(runs, definition).to_dict("records")
+        self._rows = summary_table(runs, definition).to_dict("records")
         self._points = {run.trial: run.values for run in runs}
         self._values: dict[int, dict[int, float]] = {trial: {} for trial in self._points}
         for run in runs:
@@ -53,7 +53,7 @@ class Verdict:
                     self.tie(),
                     *self._edges(),
                     self._close(),
-                    self._own(),
+                    self._personal_note(),
                     *self._rounds(),
                 ),
             )
@@ -64,7 +64,7 @@ class Verdict:
         tied = [row["trial"] for row in self._rows if row["tied"]]
         if not tied:
             return ""
-        return f"A tie: the {units.label(self._metric)} is the same for {self._listed(tied)}. The first is taken."
+        return f"A tie: the {units.label(self._metric)} is the same for {self._name_trials(tied)}. The first is taken."
 
     def _overridden_values(self) -> Iterator[str]:
         """The varied fields that the table also shows inside a varied part, with a value that did not apply."""
@@ -83,13 +83,13 @@ class Verdict:
     def _close(self) -> str:
         best = self._values[self._rows[0]["trial"]]
         others = [row["trial"] for row in self._rows[1:] if not row["tied"] and not row["stopped"]]
-        found = {trial: paired(self._values[trial], best) for trial in others}
+        found = {trial: paired_difference(self._values[trial], best) for trial in others}
         close = [trial for trial in others if found[trial].low <= 0 <= found[trial].high]
         if not close:
             return ""
-        return f"These seeds cannot tell the best from {self._listed(close)} (paired, 95 % interval)."
+        return f"These seeds cannot tell the best from {self._name_trials(close)} (paired, 95 % interval)."
 
-    def _own(self) -> str:
+    def _personal_note(self) -> str:
         return ALSO_OWN if self._measures_own and self._metric.removeprefix("val_") in OF_SERVER else ""
 
     def _rounds(self) -> Iterator[str]:
@@ -103,16 +103,17 @@ class Verdict:
                 {run.trial for run in finished if ranking.number(run.rows[-1], budget[0]) < budget[1]}
             )
             if rare:
-                yield f"No measurement after round 0 is within the budget for {self._listed(rare)}."
+                yield f"No measurement after round 0 is within the budget for {self._name_trials(rare)}."
             if short:
-                yield f"The runs of {self._listed(short)} end before the budget is spent. Raise rounds."
+                yield f"The runs of {self._name_trials(short)} end before the budget is spent. Raise rounds."
         if window := ranking.window_of(self._at):
             few = sorted(
                 {run.trial for run in finished if len(ranking.evaluations(run.rows, self._metric)) < window}
             )
             if few:
-                yield f"The runs of {self._listed(few)} have fewer than {window} evaluations, so all of them count."
+                names = self._name_trials(few)
+                yield f"The runs of {names} have fewer than {window} evaluations, so all of them count."
 
-    def _listed(self, trials: list[int]) -> str:
+    def _name_trials(self, trials: list[int]) -> str:
         named = "; ".join(label(self._points[trial]) for trial in trials[:NAMED])
         return f"{named} and {len(trials) - NAMED} more" if len(trials) > NAMED else named

@@ -30,7 +30,7 @@ _sinks: list[Sink] = []  # outside of the callbacks, which Ray Tune pickles
 
 
 @contextlib.contextmanager
-def listening(sink: Sink) -> Iterator[None]:
+def send_results_to(sink: Sink) -> Iterator[None]:
     """Pass the results of all trials to a sink."""
     _sinks.append(sink)
     try:
@@ -58,13 +58,13 @@ class Recorder(tune.Callback):
         """Pass on evaluations."""
         for sink in _sinks:
             sink.take(trial, result)
-            if sink.supervisor.stopping:
+            if sink.supervisor.is_stopping:
                 result["should_checkpoint"] = True
 
     def on_trial_save(self, iteration: int, trials: list[Any], trial: Any, **info: Any) -> None:
         """Note a checkpoint."""
         for sink in _sinks:
-            sink.supervisor.saved(trial)
+            sink.supervisor.note_checkpoint(trial)
 
     def on_step_end(self, iteration: int, trials: list[Any], **info: Any) -> None:
         """Let the supervisor look at the trials."""
@@ -123,7 +123,7 @@ class Sink:
         for text in json.loads(result.get("notes", "[]")):
             self.watch.once(text)
         if members := members_of(self._point(trial)):
-            self.watch.running(
+            self.watch.report_progress(
                 self._name(trial), result.get("round", 0) / self.definition.base.rounds, len(members)
             )
         if "rows" not in result or members:
@@ -131,7 +131,9 @@ class Sink:
         curves = self.curves.setdefault(trial.trial_id, {})
         for seed, rows in json.loads(result["rows"]).items():
             curves[int(seed)] = rows if result["whole"] else curves.get(int(seed), []) + rows
-        self.watch.running(self._name(trial), result["round"] / self.definition.base.rounds, len(curves))
+        self.watch.report_progress(
+            self._name(trial), result["round"] / self.definition.base.rounds, len(curves)
+        )
 
     def end(self, trial: Any) -> None:
         """Keep the runs of a trial that has ended."""
@@ -174,7 +176,7 @@ class Sink:
 
     def continues(self, trial: Any, lost: str) -> None:
         """Say that a trial starts again."""
-        if not self.supervisor.stopping:
+        if not self.supervisor.is_stopping:
             start = "its checkpoint" if trial.checkpoint else "round 0"
             members = members_of(self._point(trial))
             who = f"a stack of {len(members)} runs" if members else label(values_of(self._point(trial)))

@@ -35,7 +35,7 @@ def loss(error: Exception | None) -> str | None:
 
 
 @contextlib.contextmanager
-def recovering(tell: Callable[[Any, str], object]) -> Iterator[None]:
+def retry_lost_trials(tell: Callable[[Any, str], object]) -> Iterator[None]:
     """Within this context the cause of a failure decides on a retry. Tune's ``max_failures`` counts all alike.
 
     Args:

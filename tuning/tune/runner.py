@@ -20,7 +20,7 @@ from ray.tune.schedulers import (
 
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
-from raysim.runtime.actors.transport import carried
+from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import capacity, driver_node, ray_internals, reserving
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.stored import storage
@@ -33,13 +33,18 @@ from ..results.progress import Watch
 from ..results.ranking import number
 from ..spaces import Range, share
 from ..sweep_work import Key, stacks_of
-from .callbacks import Keep, Recorder, Refusal, Sink, listening
+from .callbacks import Keep, Recorder, Refusal, Sink, send_results_to
 from .judging import JUDGED, AshaByRound, MedianByRound, objective, scheduler_values, worst
-from .recovery import LastingPBT, recovering
+from .recovery import LastingPBT, retry_lost_trials
 from .schedulers import PBT, Asha, Median, tenth
 from .supervision import Supervisor
 from .trainable import SweepTrial
-from .trial_room import bundles_of, joined as joined, require_room as require_room, resources as resources
+from .trial_room import (
+    bundles_of,
+    join_cluster as join_cluster,
+    require_room as require_room,
+    resources as resources,
+)
 from .trial_work import identity, values_of
 
 
@@ -81,7 +86,7 @@ class Explorer:
             if redraw < self.how.resample:
                 point[path] = space.draw(which)
             elif isinstance(space, Range):
-                point[path] = space.rounded(point[path] * self.how.factors[int(which * 2)])
+                point[path] = space.round_value(point[path] * self.how.factors[int(which * 2)])
             else:
                 point[path] = _neighbour(space.every(), point[path], 1 if which < 0.5 else -1)
         return config | {"point": point}
@@ -132,7 +137,7 @@ def run(
     warn_of_earlier(definition, kept)
     if _is_complete(definition, kept):
         return
-    joined(definition, hardware)
+    join_cluster(definition, hardware)
     root = folder.resolve()
     if storage.text(root / NAME, RECORDS) not in (None, digest):
         shutil.rmtree(root / NAME)
@@ -142,7 +147,7 @@ def run(
         tried.add(run.key)
         keep(run)
 
-    with driver_node.serving() as driver:
+    with driver_node.serve_files() as driver:
         fit = functools.partial(_fit, definition, root, kept, keep_as_tried, watch, driver, hardware)
         if tune.Tuner.can_restore(str(root / NAME)):
             try:
@@ -172,7 +177,7 @@ def _passes(
     ``tried`` are the runs that need no trial; they grow with each loop. A search has no trials in advance.
     """
     if not definition.apart:
-        yield _units(definition, _ended(definition, kept))
+        yield _units(definition, _last_results(definition, kept))
         return
     alone = lambda i, seed: {"trial": i, "seeds": str(seed)} | definition.points[i]
     if not definition.base.placement.actors:
@@ -226,16 +231,16 @@ def _fit(
         with (
             _quiet(),
             _tune_options(definition),
-            listening(sink),
-            recovering(sink.continues),
-            supervisor.supervising(),
+            send_results_to(sink),
+            retry_lost_trials(sink.continues),
+            supervisor.handle_signals(),
         ):
             if restored:
                 tune.Tuner.restore(path, made, resume_unfinished=True, restart_errored=True).fit()
             else:
                 _tuner(definition, root, kept, made, units).fit()
     except Exception as error:
-        if supervisor.stopping:  # the signal has ended Ray too
+        if supervisor.is_stopping:  # the signal has ended Ray too
             raise KeyboardInterrupt from error
         if restored and not supervisor.stepped:
             raise _NotRestored(reason(error)) from error
@@ -246,7 +251,7 @@ def _fit(
         raise ConfigError(sink.refused)
     if supervisor.error:
         raise supervisor.error
-    if supervisor.stopping:
+    if supervisor.is_stopping:
         raise KeyboardInterrupt
 
 
@@ -264,10 +269,10 @@ def trainable(
         driver: the node with that folder and the data; None if every node has them.
         hardware: what the runs train on.
     """
-    ended = {} if definition.revives else _ended(definition, kept or [])
-    parameters = {"definition": carried(definition), "ended": ended, "driver": driver}
+    ended = {} if definition.revives else _last_results(definition, kept or [])
+    parameters = {"definition": wrap_for_ray(definition), "ended": ended, "driver": driver}
     parameters |= {
-        "begun": _begun(definition, kept or []),
+        "begun": _partial_rows(definition, kept or []),
         "working_folder": os.getcwd(),
         "hardware": hardware,
     }
@@ -291,7 +296,7 @@ def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
     """Return Optuna's search, and the number of trials that it is to propose."""
     from .search import Search  # imports Optuna
 
-    ended = _ended(definition, kept)
+    ended = _last_results(definition, kept)
     known = [(result["values"], result["objective"]) for result in ended.values()]
     begun = {json.dumps(run.values): run.values for run in kept}
     first = [point for name, point in begun.items() if name not in ended]
@@ -383,7 +388,7 @@ def _tune_options(definition: SweepDefinition) -> Iterator[None]:
         os.environ.update(before)
 
 
-def _ended(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, Any]]:
+def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, Any]]:
     """The last result of each trial whose runs have all ended, by its identity."""
     results = {}
     for trial, runs in group_by_trial(run for run in kept if run.status != "failed").items():
@@ -402,8 +407,8 @@ def _ended(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[str, 
     return results
 
 
-def _begun(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
-    """The rows by seed of each configuration whose seeds train together, and that lacks some of them."""
+def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
+    """For each configuration whose seeds train together but have not all ended, the metrics of those that have."""
     if definition.apart or definition.revives:
         return {}
     groups = group_by_trial(run for run in kept if run.status in ("finished", "diverged")).values()

@@ -65,7 +65,7 @@ class SingleTrial:
         for i, seed in enumerate(self.seeds):
             simulation = self.worker.simulation(self.values, seed)
             room = placement_groups.lent(i * size) if size else contextlib.nullcontext()
-            with self.worker.driver.reading(), self.worker.reuse.active(), room:
+            with self.worker.driver.read_data_there(), self.worker.reuse.active(), room:
                 self.runs.append(IncrementalRun(simulation))
 
     @property
@@ -99,7 +99,7 @@ class SingleTrial:
                 self.definition.scheduler is not None and self._round >= step and not self._was_judged(step)
             )
             rounds = period if is_owed else step
-            with self.worker.driver.reading():  # traces of devices are read during the rounds
+            with self.worker.driver.read_data_there():  # traces of devices are read during the rounds
                 statuses = {run.advance(rounds - run.server.round % rounds).status for run in self.runs}
             is_over = "diverged" in statuses or "stopped" not in statuses
             if is_over or not is_owed or self._round % step == 0 or self._was_judged(step):

@@ -64,7 +64,7 @@ class StackedTrial:
         }
 
     def _begin_part(self) -> Lockstep:
-        with self._worker.driver.reading(), self._worker.reuse.active():
+        with self._worker.driver.read_data_there(), self._worker.reuse.active():
             return self._population.begin(len(self._ended))
 
     def _advance(self, rounds: int) -> None:

@@ -45,13 +45,13 @@ class Supervisor:
         self._earlier = set(ray.util.placement_group_table())  # this program's other work among them
 
     @property
-    def stopping(self) -> bool:
+    def is_stopping(self) -> bool:
         """True after Ctrl-C or a signal."""
         return self._deadline < math.inf
 
     @contextlib.contextmanager
-    def supervising(self) -> Iterator[None]:
-        """Take the place of Tune's handlers of signals, which end trials without a checkpoint, and stay installed."""
+    def handle_signals(self) -> Iterator[None]:
+        """Replace Tune's signal handlers, which would end trials without a checkpoint and stay installed."""
         with ray_internals.NAMES.replace("catch_signals", lambda: self._end), interruptible(self._stop):
             yield
 
@@ -74,7 +74,7 @@ class Supervisor:
         self._pending += is_admitted
         return is_admitted
 
-    def saved(self, trial: Any) -> None:
+    def note_checkpoint(self, trial: Any) -> None:
         """Note a trial's checkpoint."""
         self._unsaved.discard(trial.trial_id)
 
@@ -83,7 +83,7 @@ class Supervisor:
         running = {trial.trial_id for trial in trials if trial.status == "RUNNING"}
         self._running, self._pending = len(running), sum(trial.status == "PENDING" for trial in trials)
         now = time.monotonic()
-        if self.stopping:
+        if self.is_stopping:
             if not self._unsaved & running or now > self._deadline:
                 self._end.set()
             return

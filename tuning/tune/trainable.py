@@ -107,7 +107,7 @@ class SweepTrial(tune.Trainable):
             return super().save(checkpoint_dir)
         self._storage = None
         try:
-            with self.timer.writing(), tempfile.TemporaryDirectory(prefix="raysim-") as folder:
+            with self.timer.time_checkpoint(), tempfile.TemporaryDirectory(prefix="raysim-") as folder:
                 saved = super().save(folder)
                 ray_internals.next_checkpoint(place, saved.metrics)
                 self.driver.send(Path(folder), Path(place.checkpoint_fs_path))

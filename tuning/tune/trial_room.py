@@ -29,7 +29,7 @@ def resources(definition: SweepDefinition, hardware: Hardware = AS_PLACED) -> An
     return tune.PlacementGroupFactory([{}, *(placement_groups.bundles(place) * seeds)])
 
 
-def joined(definition: SweepDefinition, hardware: Hardware = AS_PLACED) -> None:
+def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) -> None:
     """Join the sweep's cluster, or start Ray on this machine.
 
     Raises:

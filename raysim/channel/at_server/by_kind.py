@@ -16,7 +16,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.exchange import Exchange, Partial, joined, name_of
+from raysim.channel.exchange import Exchange, Partial, join_answers, name_of
 from raysim.channel.ledger import sent_bits
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server
@@ -56,7 +56,7 @@ def by_kind(run: Callable[[Exchange], list[Partial]], setup: Setup, exchange: Ex
         request = exchange.with_values(values, plan=own, kind=kind)
         request = replace(request, statistics_S=_statistics(exchange.statistics_S, kinds, kind))
         places = by_id_C[plan.ids_C.searchsorted(own.ids_C, sorter=by_id_C)]
-        answers.append(_Answer(kind, places, joined(run(request), own.blocks)))
+        answers.append(_Answer(kind, places, join_answers(run(request), own.blocks)))
     return [_together(answers, kinds, exchange)]
 
 

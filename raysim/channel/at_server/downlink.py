@@ -87,7 +87,7 @@ class Downlink:
         if isinstance(value, tuple) and hasattr(value, "_fields"):  # a named tuple
             return type(value)(*self._value(name, tuple(value), free))
         if isinstance(value, np.ndarray) and value.ndim and not free:
-            self._uncompressed(value.size)
+            self._count_in_full(value.size)
         return self._down(name, value, free)
 
     def _down(self, name: str, value: Any, free: bool) -> Any:
@@ -113,11 +113,11 @@ class Downlink:
         ):
             received = self._groups_received(name, tensor, compressor)
         elif table:
-            self._uncompressed(tensor[0].numel())
+            self._count_in_full(tensor[0].numel())
         elif compressor is not None and tensor.shape[-1] == self.channel.P and tensor.numel():
             received = self._rows_received(name, tensor, compressor)
         else:
-            self._uncompressed(tensor.numel())
+            self._count_in_full(tensor.numel())
         self._received.append((tensor, received))
         return self._as_table(table, received) if table else received
 
@@ -130,7 +130,9 @@ class Downlink:
         trained, received_GP = self.channel.P - self.channel.statistics, rows_GP.clone()
         bits_G = np.zeros(len(rows_GP), np.int64)
         for g, row_P in enumerate(rows_GP):
-            received_GP[g, :trained], bits_G[g] = self._compressed(f"{name}:{g}", row_P[:trained], compressor)
+            received_GP[g, :trained], bits_G[g] = self._send_difference(
+                f"{name}:{g}", row_P[:trained], compressor
+            )
         self._shortened = True
         self.downloaded += int(bits_G.max())
         self.bits += int(bits_G @ self.channel.sizes_G)
@@ -144,14 +146,14 @@ class Downlink:
                 [self._rows_received(f"{name}:{e}", r, compressor) for e, r in enumerate(rows)]
             )
         self._shortened, trained = True, self.channel.P - self.channel.statistics
-        received_P, bits = self._compressed(name, rows[:trained], compressor)
+        received_P, bits = self._send_difference(name, rows[:trained], compressor)
         self._to_all(bits)
         if not self.channel.statistics:
             return received_P
         self.to_cohort(FLOAT * self.channel.statistics)
         return torch.cat([received_P, rows[trained:]])
 
-    def _uncompressed(self, numbers: int) -> None:
+    def _count_in_full(self, numbers: int) -> None:
         """Count numbers that each client of the cohort downloads in full."""
         self._in_full += numbers
         self.to_cohort(FLOAT * numbers)
@@ -165,7 +167,7 @@ class Downlink:
         """Count bits that every client of the experiment downloads."""
         self.downloaded, self.bits = self.downloaded + bits, self.bits + bits * self._total
 
-    def _compressed(self, name: str, value_P: Tensor, compressor: Compressor) -> tuple[Tensor, int]:
+    def _send_difference(self, name: str, value_P: Tensor, compressor: Compressor) -> tuple[Tensor, int]:
         """The copy v̂ that clients have of a value v, updated by a compressed difference: v̂ <- v̂ + C(v - v̂).
 
         The first time v is sent in full. Every client receives every message, or its copy would fall behind.
@@ -231,12 +233,14 @@ class KindDownlink(Downlink):
         if earlier:
             received = earlier[0]
         else:
-            received = ForEachKind(tuple(self._sent(name, value, kind) for kind in range(len(self._kinds))))
+            received = ForEachKind(
+                tuple(self._send_to_kind(name, value, kind) for kind in range(len(self._kinds)))
+            )
         self._received.append((rows, received))
         # The rule may change its value in place before it passes it again.
         return received if self.channel.downlink and not isinstance(value, Table) else value
 
-    def _sent(self, name: str, value: Any, kind: int) -> Any:
+    def _send_to_kind(self, name: str, value: Any, kind: int) -> Any:
         """Send a kind its columns, as a server of only these clients would."""
         network = self._kinds.checked[kind]
         own_C = self._kind_C == kind

@@ -39,9 +39,9 @@ class HeldSums:
         ticket = next(self._tickets)
         answer = run(replace(request, hold=Hold(ticket, tuple(self._wanted))))
         collect = Exchange(request.function, (), request.plan, measure=True, collect=ticket)
-        mean = Deferred(functools.partial(self._collected, collect), answer.width)
+        mean = Deferred(functools.partial(self._collect_sum, collect), answer.width)
         self._wanted[ticket] = mean
         return mean if answer.bound < SURELY_FINITE else mean.read()
 
-    def _collected(self, request: Exchange) -> Tensor:
+    def _collect_sum(self, request: Exchange) -> Tensor:
         return ask(self._fleet, request).parts[0]

@@ -34,27 +34,27 @@ class MessageNames:
             function: a client function.
             kept: entries that last from round to round; the codes that were met are added.
         """
-        name, (inner, bound) = name_of(function), _opened(function)
+        name, (inner, bound) = name_of(function), _unwrap_function(function)
         if getattr(inner, "__qualname__", "") != name or inner is not function or name == "<lambda>":
-            name = _numbered(name, _place(f"{name}.codes", inner, kept))
+            name = _with_number(name, _place(f"{name}.codes", inner, kept))
         earlier, identity = self._named.setdefault(name, []), (getattr(inner, "__code__", inner), *bound)
         place = next((i for i, other in enumerate(earlier) if _same(identity, other)), len(earlier))
         if place == len(earlier):
             earlier.append(identity)
-        return _numbered(name, place, "+")
+        return _with_number(name, place, "+")
 
 
-def _numbered(name: str, place: int, sign: str = "#") -> str:
+def _with_number(name: str, place: int, sign: str = "#") -> str:
     return f"{name}{sign}{place + 1}" if place else name
 
 
-def _opened(function: Any) -> tuple[Any, tuple[Any, ...]]:
+def _unwrap_function(function: Any) -> tuple[Any, tuple[Any, ...]]:
     """Return the function inside partials and methods, and all values that are bound to it."""
     if isinstance(function, functools.partial):
-        inner, bound = _opened(function.func)
+        inner, bound = _unwrap_function(function.func)
         return inner, (*bound, *function.args, *sorted(function.keywords.items()))
     if isinstance(function, types.MethodType):
-        inner, bound = _opened(function.__func__)
+        inner, bound = _unwrap_function(function.__func__)
         return inner, (*bound, function.__self__)
     if not isinstance(function, types.FunctionType):
         return type(function), (function,)

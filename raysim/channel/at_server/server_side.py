@@ -21,13 +21,13 @@ from raysim.engine.machine import global_generators
 from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.own.modules import Modules
 from raysim.engine.public_examples import PublicExamples, public_examples
-from raysim.network.tensors import moved
+from raysim.network.tensors import move_tensors
 
 NO_ROOM = "The GPU has no room for the server's training, which takes place on the CPU."
 
 
 @dataclass
-class Progress:
+class ServerWork:
     """The server's work in a round.
 
     Args:
@@ -60,7 +60,7 @@ class ServerSide:
         copies: Callable[[], Modules],
         layout: Layout,
         dataset: Dataset | None,
-        progress: Progress,
+        progress: ServerWork,
         count: Callable[[float], None],
         device: torch.device = torch.device("cpu"),  # noqa: B008 (it is immutable)
     ) -> None:
@@ -99,8 +99,8 @@ class ServerSide:
 
 
 def work_on(
-    host: Host, progress: Progress, function: Callable[..., Any], *values: Any
-) -> tuple[Any, Progress, list[float]] | None:
+    host: Host, progress: ServerWork, function: Callable[..., Any], *values: Any
+) -> tuple[Any, ServerWork, list[float]] | None:
     """Call ``function(side, *values)`` with a host's GPU.
 
     Returns:
@@ -117,7 +117,7 @@ def work_on(
             global_generators.seeded(side.key("on the GPU")),
             torch.enable_grad(),
         ):
-            return moved(function(side, *values), torch.device("cpu")), progress, counted
+            return move_tensors(function(side, *values), torch.device("cpu")), progress, counted
     except Exception as error:
         if not out_of_memory(error):
             raise

@@ -39,7 +39,7 @@ class ServerStatistics:
         self.moved_S = moved.clone() if self.moved_CS is None else _mean_of_finite(self.moved_CS)
         moved.zero_()
 
-    def settled(self, server: Server) -> Server:
+    def update_server(self, server: Server) -> Server:
         """The server after the round, with the mean of its clients' statistics if they changed any."""
         if self.moved_S is None:
             return server

@@ -104,8 +104,10 @@ class Uplink:
                 continue
             told = transform.told(context)
             downlink.to_cohort(FLOAT * sum(value.numel() for value in told.values()))
-            stages.append(Stage(with_abstention(transform), told | self._watched(transform, watched)))
-        return (*stages, *([] if last is None else [Stage(last, self._watched(last, watched))]))
+            stages.append(
+                Stage(with_abstention(transform), told | self._honest_statistics(transform, watched))
+            )
+        return (*stages, *([] if last is None else [Stage(last, self._honest_statistics(last, watched))]))
 
     def _is_idle(self, transform: Transform) -> bool:
         """Return whether this is an attack outside its rounds."""
@@ -116,7 +118,7 @@ class Uplink:
         """True if all transforms are attacks outside their rounds. Sums then round as in an honest run."""
         return all(map(self._is_idle, self.channel.uplink))
 
-    def _watched(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
+    def _honest_statistics(self, transform: Transform, watched: Watch) -> dict[str, Tensor]:
         """Return the statistics of honest rows that a transform watches, by part; zeros if no client is honest.
 
         "count" holds the number of honest clients in the cohort, and of all clients in it.
@@ -154,8 +156,10 @@ class Uplink:
             self._rows += width // self.channel.P if self.channel.P else 0
             self._numbers += width
 
-    def received(self, parts: tuple[Tensor, ...], weight_C: np.ndarray, equal: bool) -> tuple[Tensor, ...]:
-        """Weighted sums as the server uses them; ``equal``: all clients have the same weight in any cohort."""
+    def receive_sums(
+        self, parts: tuple[Tensor, ...], weight_C: np.ndarray, equal: bool
+    ) -> tuple[Tensor, ...]:
+        """Apply the transforms' server side to weighted sums. ``equal``: clients weigh the same in any cohort."""
         if self._contexts:
             self._equal &= equal and bool((weight_C == weight_C[0]).all())
         if self._over_senders:

@@ -77,11 +77,11 @@ def hinted(cls: T) -> T:
     init, known = cls.__init__, vars(cls)["__dataclass_fields__"]
 
     @functools.wraps(init)
-    def checked(self: Any, *given: Any, **named: Any) -> None:
+    def init_with_hints(self: Any, *given: Any, **named: Any) -> None:
         for name in named:
             if name not in known and (hint := instead(name, known)):
                 raise TypeError(f"{cls.__name__} has no field {name!r}. {hint.strip()}")
         init(self, *given, **named)
 
-    cls.__init__ = checked  # type: ignore[assignment]
+    cls.__init__ = init_with_hints  # type: ignore[assignment]
     return cls

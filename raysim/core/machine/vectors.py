@@ -79,7 +79,7 @@ def _is_large(like: Tensor, shape: Sequence[int]) -> bool:
 def _large(like: Tensor, shape: Sequence[int], zero: bool) -> Tensor:
     size = math.prod(shape) * like.itemsize
     try:
-        memory = (None if zero else _reused(size)) or _mapped(size)
+        memory = (None if zero else _reuse_freed(size)) or _map_memory(size)
     except (OSError, OverflowError):  # callers know torch's error for a lack of memory
         return like.new_zeros(shape)
     array = np.frombuffer(memory, np.uint8)  # it lives as long as any view of the tensor
@@ -88,14 +88,14 @@ def _large(like: Tensor, shape: Sequence[int], zero: bool) -> Tensor:
     return torch.frombuffer(array, dtype=like.dtype).view(*shape)
 
 
-def _mapped(size: int) -> mmap.mmap:
+def _map_memory(size: int) -> mmap.mmap:
     memory = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
     with contextlib.suppress(AttributeError, OSError):  # no huge pages here
         memory.madvise(mmap.MADV_HUGEPAGE)
     return memory
 
 
-def _reused(size: int) -> mmap.mmap | None:
+def _reuse_freed(size: int) -> mmap.mmap | None:
     """Return a freed vector of this size. Those of other sizes that come first go back to the system."""
     freed = _freed or []
     with contextlib.suppress(IndexError):  # and not a test before, since another thread may take the last

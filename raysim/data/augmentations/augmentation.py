@@ -83,7 +83,7 @@ class Augmented:
         return x
 
 
-def augmented(dataset: Dataset, parts: Sequence[Augmentation]) -> Dataset:
+def with_augmentation(dataset: Dataset, parts: Sequence[Augmentation]) -> Dataset:
     """Return a data set whose images are randomly augmented in training.
 
     Raises:
@@ -104,7 +104,9 @@ def augmented(dataset: Dataset, parts: Sequence[Augmentation]) -> Dataset:
             stacklevel=2,
         )
     noted = dataset.notes.get("bytes")
-    levels = Levels(tuple(noted["mean"]), tuple(noted["std"])) if noted else Levels(spanning=_spanning(x))
+    levels = (
+        Levels(tuple(noted["mean"]), tuple(noted["std"])) if noted else Levels(spanning=_spanning_levels(x))
+    )
     for part in parts:
         part.fit(levels)
     change = Augmented(tuple(parts), levels)
@@ -113,7 +115,7 @@ def augmented(dataset: Dataset, parts: Sequence[Augmentation]) -> Dataset:
     return dataclasses.replace(dataset, augment=change)
 
 
-def _spanning(x: np.ndarray) -> Levels | None:
+def _spanning_levels(x: np.ndarray) -> Levels | None:
     """Return the normalisation under which each channel spans 0 to 1; None if the images hardly leave that range."""
     low, high = x.min((0, 2, 3)), x.max((0, 2, 3))
     if low.min() >= -OVERSHOOT and high.max() <= 1 + OVERSHOOT:

@@ -93,7 +93,7 @@ class Torchvision(Augmentation):
         levels = levels.spanning if levels.spanning and self.cuts else levels
         # On the CPU: some transforms would draw from a GPU's own generator, and each image would launch many kernels.
         change, before, key_C = (
-            _made(self.transform, json.dumps(self.options)),
+            _build_transform(self.transform, json.dumps(self.options)),
             levels.undone(x).cpu(),
             key_C.cpu(),
         )
@@ -101,10 +101,10 @@ class Torchvision(Augmentation):
         for c, images in enumerate(before):
             with torch_generator.seeded(key_C[c]):
                 for b, image in enumerate(images):
-                    after[c, b] = self._applied(change, image)
+                    after[c, b] = self._transform_image(change, image)
         return levels.done(after.to(x.device))
 
-    def _applied(self, change: Callable[[Tensor], Any], before: Tensor) -> Tensor:
+    def _transform_image(self, change: Callable[[Tensor], Any], before: Tensor) -> Tensor:
         try:
             image = change(before)
         except _COMPLAINTS as error:
@@ -122,7 +122,7 @@ class Torchvision(Augmentation):
 
 
 @functools.lru_cache(maxsize=64)
-def _made(name: str, options: str) -> Callable[[Tensor], Any]:
+def _build_transform(name: str, options: str) -> Callable[[Tensor], Any]:
     """Return the transform, or raise ConfigError for an unknown name or argument."""
     known = vision.transforms()
     if not isinstance(getattr(known, name, None), type):
@@ -136,7 +136,7 @@ def _made(name: str, options: str) -> Callable[[Tensor], Any]:
         )
     given = json.loads(options)
     if "transforms" in given:
-        given["transforms"] = [_made(inner, json.dumps(its)) for inner, its in _inner(given)]
+        given["transforms"] = [_build_transform(inner, json.dumps(its)) for inner, its in _inner(given)]
     try:
         for option, kind in (("interpolation", known.InterpolationMode), ("policy", known.AutoAugmentPolicy)):
             if isinstance(given.get(option), str):

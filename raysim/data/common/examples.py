@@ -26,7 +26,7 @@ NO_LABELS = np.empty(0, np.int64)
 
 
 @dataclass
-class Examples:
+class RawExamples:
     """A training or test set before labels and clients are numbered.
 
     Args:
@@ -43,13 +43,13 @@ class Examples:
     clients: np.ndarray | None = None
     client_names: Sequence[str] = ()
 
-    def named(self) -> list[Any]:
+    def present_clients(self) -> list[Any]:
         """Return the clients that have examples here."""
         present = [] if self.clients is None else np.unique(self.clients).tolist()
         return [self.client_names[i] for i in present] if self.client_names else present
 
 
-class Client(NamedTuple):
+class ClientExamples(NamedTuple):
     """One client's examples.
 
     Args:
@@ -65,7 +65,7 @@ class Client(NamedTuple):
     y: np.ndarray
 
 
-def join_clients(clients: Sequence[Client]) -> Examples:
+def join_clients(clients: Sequence[ClientExamples]) -> RawExamples:
     """Concatenate the clients' examples.
 
     Raises:
@@ -86,7 +86,7 @@ def join_clients(clients: Sequence[Client]) -> Examples:
             f"{clients[0].name} {shape(clients[0])}. All must be the same."
         )
     names, number = np.unique([client.name for client in clients], return_inverse=True)
-    return Examples(
+    return RawExamples(
         np.concatenate([np.asarray(c.x, None if isinstance(c.x, np.ndarray) else object) for c in clients]),
         np.concatenate([client.y for client in clients]),
         place,
@@ -97,8 +97,8 @@ def join_clients(clients: Sequence[Client]) -> Examples:
 
 def make_dataset(
     source: str,
-    train: Examples,
-    test: Examples,
+    train: RawExamples,
+    test: RawExamples,
     *,
     classes: int | None = None,
     names: Sequence[str] = (),
@@ -146,10 +146,12 @@ def make_dataset(
     made = arrays.load()
     all_notes = {**made.notes, **(notes or {})} | ({"labels": names} if names else {})
     if train.clients is not None:
-        all_notes["clients"] = train.named()
+        all_notes["clients"] = train.present_clients()
         if test.clients is not None:
-            all_notes["clients_only_in_test"] = len(set(test.named()) - set(all_notes["clients"]))
-    return dataclasses.replace(made, inputs=inputs, owners=[*map(str, train.named())], notes=all_notes)
+            all_notes["clients_only_in_test"] = len(set(test.present_clients()) - set(all_notes["clients"]))
+    return dataclasses.replace(
+        made, inputs=inputs, owners=[*map(str, train.present_clients())], notes=all_notes
+    )
 
 
 def _by_name(x: np.ndarray, inputs: tuple[Input, ...]) -> dict[str, np.ndarray]:
@@ -199,7 +201,7 @@ def draw_test_examples(
     return test_n
 
 
-def _number_words(train: Examples, test: Examples) -> list[str]:
+def _number_words(train: RawExamples, test: RawExamples) -> list[str]:
     """Replace words as labels by their positions in alphabetical order; return the words."""
     if train.y.dtype.kind not in "USOT" and test.y.dtype.kind not in "USOT":
         return []
@@ -217,7 +219,7 @@ def _number_words(train: Examples, test: Examples) -> list[str]:
     return words.tolist()
 
 
-def _name_clients_alike(train: Examples, test: Examples) -> None:
+def _name_clients_alike(train: RawExamples, test: RawExamples) -> None:
     """Unify names of clients that differ only in white space, across training and test set."""
     named = [part for part in (train, test) if part.clients is not None and not part.client_names]
     clients = [np.asarray(part.clients) for part in named]
@@ -227,7 +229,7 @@ def _name_clients_alike(train: Examples, test: Examples) -> None:
             part.clients = own
 
 
-def _check_labels(train: Examples, test: Examples, names: Sequence[str], classes: int | None) -> None:
+def _check_labels(train: RawExamples, test: RawExamples, names: Sequence[str], classes: int | None) -> None:
     """Check that labels are in range and, unless the number of classes is given, occur in training."""
     most = classes or len(names) or np.inf
     for part in (train, test):

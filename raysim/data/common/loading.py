@@ -162,7 +162,7 @@ def _to_plain(name: str, value: Any, may_stay: bool) -> AnyArray:
     return array if isinstance(array, FileArray) or min(array.strides, default=0) >= 0 else array.copy()
 
 
-def stored(dataset: Dataset, order: AnyOrder, data: Data) -> Dataset:
+def reorder_examples(dataset: Dataset, order: AnyOrder, data: Data) -> Dataset:
     """Return the data with its training examples in this order.
 
     They are moved in place if no example is left out and the arrays are not shared. Files on disk are not rewritten,

@@ -21,7 +21,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.common.arrow_columns import as_array
 from raysim.data.common.convert import NUMBERS
-from raysim.files.file_systems import advice, opened, options_for, reason, tried
+from raysim.files.file_systems import advice, open_file_system, options_for, reason, with_retries
 
 ROWS = 256  # examples to read at once, or more if they are small
 _PIECE = 1 << 20  # bytes to read at once
@@ -69,11 +69,15 @@ class PlainCopy:
 
     def _version(self) -> str:
         """Return a hash of the array's name and the source's current version."""
-        fs, root = opened(self.source)
-        files = tried(lambda: [root] if fs.isfile(root) else sorted(fs.find(root)))
+        fs, root = open_file_system(self.source)
+        files = with_retries(lambda: [root] if fs.isfile(root) else sorted(fs.find(root)))
         if not files:
             raise DataError(f"{platform.node()} finds nothing at {self.source}.")
-        facts = [self.source, str(self.name), *(tried(lambda file=file: fs.ukey(file)) for file in files)]
+        facts = [
+            self.source,
+            str(self.name),
+            *(with_retries(lambda file=file: fs.ukey(file)) for file in files),
+        ]
         return hashlib.sha256("\n".join(facts).encode()).hexdigest()[:32]
 
     def _make(self, file: Path) -> None:
@@ -81,9 +85,9 @@ class PlainCopy:
         part = file.with_suffix(".part")
         try:
             if self.source.endswith(".npy"):
-                fs, root = opened(self.source)
+                fs, root = open_file_system(self.source)
                 _require_room(file.parent, fs.size(root) or 0)
-                tried(lambda: fs.get_file(root, str(part)))
+                with_retries(lambda: fs.get_file(root, str(part)))
             else:
                 _write(part, _open_array(self.source, self.name))
             part.replace(file)
@@ -154,7 +158,7 @@ def _zarr(source: str, name: Name) -> _StoredArray:
 def _table(source: str, name: Name, kind: str) -> _StoredArray:
     import pyarrow.dataset
 
-    fs, root = opened(source)
+    fs, root = open_file_system(source)
     table = pyarrow.dataset.dataset(root, format=kind, filesystem=fs)
     names = [_choose_name(source, n, table.schema.names) for n in ([name] if isinstance(name, str) else name)]
     few = {"columns": names, "batch_readahead": 0, "fragment_readahead": 0}

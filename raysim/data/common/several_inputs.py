@@ -57,7 +57,7 @@ def require_same_names(x_train: Inputs, x_test: Inputs) -> None:
         )
 
 
-def packed(name: str, x: Mapping[str, np.ndarray]) -> tuple[np.ndarray, tuple[Input, ...]]:
+def pack_inputs(name: str, x: Mapping[str, np.ndarray]) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Pack all inputs side by side, [n, width], and return how to unpack them.
 
     Args:

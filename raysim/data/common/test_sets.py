@@ -17,9 +17,9 @@ from raysim.core.plugin import ConfigError, shown
 from raysim.core.traits import trait
 from raysim.data.common import loading
 from raysim.data.common.convert import as_float32, as_numbers
-from raysim.data.common.several_inputs import as_inputs, packed
+from raysim.data.common.several_inputs import as_inputs, pack_inputs
 from raysim.data.npz import arrays_in
-from raysim.data.pixels.images import as_bytes, channels_first, standardised
+from raysim.data.pixels.images import as_bytes, channels_first, standardise_bytes
 from raysim.data.pytorch.client_sets import is_set
 from raysim.data.tables.tabular_data import Table
 from raysim.data.tokenizers import Tokenizer
@@ -36,7 +36,7 @@ Pair = tuple[AnyArray, Any]  # inputs, and an array of targets or None
 _FEW = 16  # examples that show whether inputs are still the bytes that their notes describe
 
 
-def added(
+def with_test_sets(
     dataset: Dataset, asked: Sequence[TestSet], data: Data, read: Dataset, loss: Loss | None
 ) -> Dataset:
     """Return a data set with further test sets.
@@ -57,7 +57,7 @@ def added(
         require_arrays(dataset, "Evaluation.test_sets")
         try:
             with global_generators.seeded("test set"):
-                x, y = _changed(each, *_filtered(each, *_examples(each, data, read), read), read)
+                x, y = _apply_change(each, *_filter_labels(each, *_examples(each, data, read), read), read)
             # A loss may change examples, as ModelLoss does.
             made = loading.with_loss(dataclasses.replace(read, x_test=x, y_test=y), loss, type(data).__name__)
         except (ConfigError, DataError) as error:
@@ -93,9 +93,9 @@ def of_source(asked: Any, data: Data, like: Dataset, public: bool = False, label
     is_frame = pandas is not None and isinstance(asked.x, pandas.DataFrame) and asked.y is None
     is_archive = asked.path is not None and asked.path.lower().endswith(".npz")
     if trait(data, "reads_table") and (is_frame or (asked.path is not None and not is_archive)):
-        from raysim.data.tables.test_rows import encoded  # imports pyarrow, which takes a while
+        from raysim.data.tables.test_rows import encode_test_rows  # imports pyarrow, which takes a while
 
-        x, y = encoded(asked.x if asked.path is None else asked.path, cast("Table", data), like)
+        x, y = encode_test_rows(asked.x if asked.path is None else asked.path, cast("Table", data), like)
         return x, y if labels else None
     if _is_table(like):
         raise _no_rows()
@@ -191,7 +191,7 @@ def _bytes(dataset: Dataset) -> Mapping[str, list[float]] | None:
     few = dataset.x_test[:_FEW]
     if not noted or few.dtype.kind != "f" or len(noted["mean"]) not in (1, few.shape[1]):
         return None
-    again = standardised(as_bytes(few, noted["mean"], noted["std"]), noted["mean"], noted["std"])
+    again = standardise_bytes(as_bytes(few, noted["mean"], noted["std"]), noted["mean"], noted["std"])
     return noted if np.array_equal(again, few) else None
 
 
@@ -218,7 +218,7 @@ def _inputs(value: Any, like: Dataset, encoded: bool = False) -> AnyArray:
         return x.astype(own.dtype)
     noted = None if encoded else _bytes(like)
     if noted and x.dtype == np.uint8:
-        return standardised(x, noted["mean"], noted["std"])
+        return standardise_bytes(x, noted["mean"], noted["std"])
     if noted and (any(noted["mean"]) or x.dtype.kind not in "fb" or (len(x) and x.max() > 2)):
         raise ConfigError(
             f"its inputs are {x.dtype}, but the experiment's were bytes, which raysim has scaled. Give bytes too: "
@@ -239,7 +239,7 @@ def _several(x: AnyArray | Mapping[str, np.ndarray], like: Dataset) -> np.ndarra
         one = "a single array"
         own = ", ".join(x) if isinstance(x, Mapping) else ""
         raise ConfigError(f"its inputs are {own or one}, but the experiment's are {', '.join(names) or one}.")
-    rows, inputs = packed("x", {name: x[name] for name in names})
+    rows, inputs = pack_inputs("x", {name: x[name] for name in names})
     for got, needed in zip(inputs, like.inputs, strict=True):
         if got != needed:
             raise ConfigError(
@@ -281,7 +281,7 @@ def _targets(value: Any, like: Dataset, encoded: bool = False) -> np.ndarray:
 # ---- filters and changes ---------------------------------------------------------------------------------------------
 
 
-def _filtered(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair:
+def _filter_labels(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair:
     require_examples(x, y)
     if asked.labels is None:
         return x, y
@@ -293,7 +293,7 @@ def _filtered(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair
     return x.reordered(kept_m) if isinstance(x, FileArray) else x[kept_m], y[kept_m]
 
 
-def _changed(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair:
+def _apply_change(asked: TestSet, x: AnyArray, y: np.ndarray, like: Dataset) -> Pair:
     if asked.change is None:
         return x, y
     advice = "Write the changed examples to a file, and give that as data."

@@ -32,8 +32,8 @@ class LeftOut(NamedTuple):
     advice: str = ""
 
 
-def counted(dataset: Dataset, source: str, unit: str, used: int, *left_out: LeftOut) -> Dataset:
-    """Return a data set with the entry ``notes["usage"][unit]``. Warn if the parts with advice are more than a little.
+def record_usage(dataset: Dataset, source: str, unit: str, used: int, *left_out: LeftOut) -> Dataset:
+    """Add ``notes["usage"][unit]`` to a data set. Warn if more than a little is left out for causes with advice.
 
     Args:
         dataset: what the reader made.

@@ -58,7 +58,7 @@ class Rotated(Shifted):
             at_m = np.flatnonzero(group_n == group)
             for begin in range(0, len(at_m), AT_ONCE):
                 some = at_m[begin : begin + AT_ONCE]
-                images_nCHW[some] = _rotated(images_nCHW[some], group * degrees)
+                images_nCHW[some] = _rotate_images(images_nCHW[some], group * degrees)
         return rotated_n, y_n
 
 
@@ -81,7 +81,7 @@ def _as_images(x_n: np.ndarray, data: Dataset) -> np.ndarray:
     )
 
 
-def _rotated(x_nCHW: np.ndarray, degrees: float) -> np.ndarray:
+def _rotate_images(x_nCHW: np.ndarray, degrees: float) -> np.ndarray:
     height, width = x_nCHW.shape[2:]
     if degrees % (90 if height == width else 180) == 0:
         return np.rot90(x_nCHW, int(degrees // 90), (2, 3))

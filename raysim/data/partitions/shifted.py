@@ -57,7 +57,9 @@ def shifts_in(partition: object) -> list[Shifted]:
     return [*inner, partition] if isinstance(partition, Shifted) else inner
 
 
-def shifted(data: Dataset, partition: Shifted, shards: Shards, trains_N: np.ndarray, seed: int) -> Dataset:
+def apply_shift(
+    data: Dataset, partition: Shifted, shards: Shards, trains_N: np.ndarray, seed: int
+) -> Dataset:
     """Return the data as the clients see them. The test set becomes the same mixture of groups as their examples.
 
     Args:

@@ -23,7 +23,7 @@ class MNIST:
     classes = tuple(f"{k} - {word}" for k, word in enumerate(_DIGITS))
 
     def __init__(self, root: Path, train: bool, download: bool) -> None:
-        files = vision_files.needed(type(self), root)
+        files = vision_files.needed_files(type(self), root)
         if all(file.is_file() for file in files):
             images, labels = files[:2] if train else files[2:]
             self.data = _array(images, axes=3)

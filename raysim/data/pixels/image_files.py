@@ -29,7 +29,7 @@ class _Read(NamedTuple):
     deep: bool
 
 
-def stacked(
+def stack_images(
     number: int,
     opened: Callable[[int], Image],
     place: Callable[[int], str],

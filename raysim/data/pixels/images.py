@@ -49,17 +49,17 @@ def from_bytes(x_train: A, x_test: A, *, normalize: bool) -> tuple[A, A, dict[st
             std = np.sqrt(share @ (value - mean) ** 2)
             means[g], stds[g] = float(mean), float(std) if std > 0 else 1.0
     notes = {"bytes": {"mean": means, "std": stds}}
-    return standardised(x_train, means, stds), standardised(x_test, means, stds), notes
+    return standardise_bytes(x_train, means, stds), standardise_bytes(x_test, means, stds), notes
 
 
-def standardised(x: A, mean: list[float], std: list[float]) -> A:
+def standardise_bytes(x: A, mean: list[float], std: list[float]) -> A:
     """Convert bytes to (value / 255 - mean) / std in float32, with a mean and std for each channel or one for all."""
     levels_GL = np.stack([(np.arange(256) / 255 - m) / s for m, s in zip(mean, std, strict=True)])
     return _look_up(x, levels_GL.astype(np.float32))
 
 
 def as_bytes(x: A, mean: list[float], std: list[float]) -> A:
-    """Undo ``standardised``: return the nearest bytes."""
+    """Undo ``standardise_bytes``: return the nearest bytes."""
     if isinstance(x, FileArray):
         return x.changed(functools.partial(as_bytes, mean=mean, std=std))
     mean_G, std_G = (np.array(each, np.float32).reshape(-1, *[1] * (x.ndim - 2)) for each in (mean, std))

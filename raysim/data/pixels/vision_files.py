@@ -16,7 +16,7 @@ _FIRST_LABELS: dict[tuple[int, ...], str] = {
 }
 
 
-def needed(kind: Any, root: Path) -> list[Path]:
+def needed_files(kind: Any, root: Path) -> list[Path]:
     """Return the files that a class of torchvision needs under ``root``."""
     if hasattr(kind, "base_folder"):
         parts = [name for name, _ in kind.train_list + kind.test_list] + [kind.meta["filename"]]
@@ -24,9 +24,9 @@ def needed(kind: Any, root: Path) -> list[Path]:
     return [root / kind.__name__ / "raw" / name.removesuffix(".gz") for name, _ in kind.resources]
 
 
-def found(kind: Any, root: Path) -> dict[str, Path]:
+def find_files(kind: Any, root: Path) -> dict[str, Path]:
     """Return the file or archive that holds each needed file, by its name. All come from one folder."""
-    files = needed(kind, Path())
+    files = needed_files(kind, Path())
     names = [file.name for file in files]
     choices = [_in(root / folder, names) for folder in files[0].parents]
     if hasattr(kind, "filename") and (root / kind.filename).is_file():
@@ -45,7 +45,7 @@ def _in(folder: Path, names: Sequence[str]) -> dict[str, Path]:
 
 
 def unpack(files: dict[str, Path], folder: Path) -> None:
-    """Write what ``found`` returned into a new folder, as plain files."""
+    """Write what ``find_files`` returned into a new folder, as plain files."""
     folder.mkdir(parents=True)
     first = next(iter(files.values()))
     if not first.name.endswith(".tar.gz"):

@@ -91,8 +91,8 @@ def as_set(where: str, value: Any) -> Any:
     return value
 
 
-def _checked(where: str, value: Any) -> Any:
-    """Return a data set, or a loader as it is: whether raysim must read that depends on the experiment."""
+def _set_or_loader(where: str, value: Any) -> Any:
+    """Return a checked data set, or a DataLoader unchanged: the experiment decides whether raysim reads it."""
     return value if isinstance(value, torch_data.DataLoader) else as_set(where, value)
 
 
@@ -125,7 +125,7 @@ def seed_generators(key: int) -> None:
     random.seed(key)
 
 
-def called(function: Callable[..., Any], *arguments: Any, key: int = 0) -> Any:
+def call_seeded(function: Callable[..., Any], *arguments: Any, key: int = 0) -> Any:
     """Call a function that makes data, with the same random numbers in every process."""
     with global_generators.restored():
         seed_generators(key)
@@ -167,14 +167,14 @@ class ClientSets:
         self.start_N = np.concatenate([[0], np.cumsum(self.sizes_N)])
 
     @staticmethod
-    def given(field: str, value: Any) -> tuple[list[Any], Sequence[Any] | None]:
+    def sets_and_names(field: str, value: Any) -> tuple[list[Any], Sequence[Any] | None]:
         """Return the data sets in a list or mapping with their names, or a single one with None.
 
         Raises:
             ConfigError: one of them is no map-style data set, or they are the splits of one data set.
         """
         if not are_sets(value):
-            return [_checked(f"TorchDataset.{field}", value)], None
+            return [_set_or_loader(f"TorchDataset.{field}", value)], None
         names: Sequence[Any] = range(len(value))
         if isinstance(value, Mapping) and set(value) != set(names):
             names = list(value)
@@ -183,7 +183,7 @@ class ClientSets:
                     f"The data sets {', '.join(map(str, names))} would each be a client. Give them as "
                     "raysim.data.TorchDataset(train, test)."
                 )
-        return [_checked(f"TorchDataset.{field}[{name!r}]", value[name]) for name in names], names
+        return [_set_or_loader(f"TorchDataset.{field}[{name!r}]", value[name]) for name in names], names
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_open": OrderedDict(), "_open_items": 0}
@@ -195,7 +195,7 @@ class ClientSets:
         data = self._open.get(client)
         if data is None:
             with global_generators.restored():  # also keeps other threads out
-                data = self._made(client)
+                data = self._make_set(client)
                 self._add(client, data)
         return data
 
@@ -206,14 +206,14 @@ class ClientSets:
         name = self.names[client]
         return f"{self.field}({name!r})" if callable(self.source) else f"{self.field}[{name!r}]"
 
-    def located(self, at_n: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    def client_and_index(self, at_n: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Return the client at each position, and the index in its data set."""
         client_n = np.searchsorted(self.start_N, at_n, side="right") - 1
         return client_n, at_n - self.start_N[client_n]
 
     def place(self, at: int) -> str:
         """Return the item at a position, for messages."""
-        client, index = self.located(np.array([at]))
+        client, index = self.client_and_index(np.array([at]))
         return f"item {index[0]} of {self.name(int(client[0]))}"
 
     def owners(self) -> np.ndarray:
@@ -225,9 +225,9 @@ class ClientSets:
             return np.array([len(data) for data in self.source], np.int64)
         assert self.names is not None
         with global_generators.restored():
-            return np.array([len(self._made(client)) for client in range(len(self.names))], np.int64)
+            return np.array([len(self._make_set(client)) for client in range(len(self.names))], np.int64)
 
-    def _made(self, client: int) -> Any:
+    def _make_set(self, client: int) -> Any:
         assert callable(self.source)
         assert self.names is not None
         seed_generators(int(streams.key(self.field, "client's data", client)))

@@ -17,8 +17,8 @@ from raysim.core import streams
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
-from raysim.data.pytorch.client_sets import called
-from raysim.data.pytorch.loader_sizes import Size, size_of, some_of_batches, with_batches_counted
+from raysim.data.pytorch.client_sets import call_seeded
+from raysim.data.pytorch.loader_sizes import LoaderSize, size_of, some_of_batches, with_batches_counted
 from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.own.client_loaders import length_of
 from raysim.engine.own.subsets import subset_of
@@ -72,7 +72,7 @@ def require_reusable(where: str, loader: Any) -> None:
         )
 
 
-class Source:
+class LoaderSource:
     """A loader for each client.
 
     Args:
@@ -94,7 +94,7 @@ class Source:
         self.names = names
         for client, loader in enumerate(() if callable(given) else given):
             require_reusable(self.name(client), loader)
-        self.found: list[Size] = []
+        self.found: list[LoaderSize] = []
         """What the loaders tell of their sizes; empty if the user has given them."""
         if sizes is None:
             self.found = [self._size(client) for client in range(len(names))]
@@ -108,7 +108,7 @@ class Source:
         if not callable(self.given):
             return self.given[client]
         # All fields have the same key, so that a random split into training and test data is the same split.
-        return called(self.given, self.names[client], key=int(streams.key("client's loader", client)))
+        return call_seeded(self.given, self.names[client], key=int(streams.key("client's loader", client)))
 
     def name(self, client: int) -> str:
         """Return the code that gives a client's loader, for messages."""
@@ -117,11 +117,11 @@ class Source:
             f"Loaders.{self.field}({name!r})" if callable(self.given) else f"Loaders.{self.field}[{name!r}]"
         )
 
-    def _size(self, client: int) -> Size:
+    def _size(self, client: int) -> LoaderSize:
         loader = self[client]
-        size = Size(0) if loader is None else size_of(loader)
+        size = LoaderSize(0) if loader is None else size_of(loader)
         if self.field != "train":
-            return Size(1) if size.examples is None else size
+            return LoaderSize(1) if size.examples is None else size
         if size.examples is None:
             raise ConfigError(
                 f"{self.name(client)} has no length. Give the clients' numbers of examples as Loaders.sizes, or "
@@ -185,8 +185,8 @@ class GivenLoaders:
         following: the set and client of each loader in ``held``, by its first row. These rows follow the others.
     """
 
-    train: Source
-    held: Mapping[str, Source]
+    train: LoaderSource
+    held: Mapping[str, LoaderSource]
     at_n: np.ndarray | None = None
     following: Mapping[int, tuple[str, int]] | None = None
 
@@ -222,7 +222,7 @@ class GivenLoaders:
                 )
                 return
 
-    def served(
+    def attach_to_data(
         self, dataset: Dataset, shards: Shards, order_n: AnyOrder, roster: Roster
     ) -> tuple[Dataset, Shards]:
         """Return data and shards with these loaders.

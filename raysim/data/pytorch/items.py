@@ -83,7 +83,7 @@ class Keys:
         fits = isinstance(item, Mapping) and all(key in item for key in keys.values())
         return {part: item[key] for part, key in keys.items()} if fits else None
 
-    def replaced(self, item: Any, values: Mapping[str, Any]) -> Any:
+    def replace_parts(self, item: Any, values: Mapping[str, Any]) -> Any:
         """Return an item like this one, with other values for some of its parts."""
         if self.y is not None:
             keys = self._by_part()
@@ -93,8 +93,8 @@ class Keys:
         x = {name: values.get(name, value) for name, value in x.items()} if named else values.get(INPUT, x)
         return getattr(item, "_make", tuple)((x, values.get(TARGET, y)))
 
-    def wanted(self) -> str:
-        """Return the form of items, for messages."""
+    def expected_form(self) -> str:
+        """Describe the form that items must have, for error messages."""
         if self.y is None:
             return "a pair (x, y), or a dictionary in all items"
         return f"a dictionary with the keys {', '.join(map(str, self._by_part().values()))}"
@@ -104,7 +104,7 @@ class Keys:
         return inputs | {TARGET: self.y}
 
 
-class Reader:
+class ItemReader:
     """Reads items by position. An item is the same whenever and wherever it is read, even with random transforms.
 
     Args:
@@ -122,7 +122,7 @@ class Reader:
         self.unseeded = False
         """True if such numbers come from a generator that cannot be seeded from outside."""
         with global_generators.restored():
-            item = self._seeded(0)
+            item = self._read_seeded(0)
             self.keys = Keys.of(item, x, y)
             self.first = self._parts(item, 0)
             values = self.keys.values(item) or {}
@@ -162,10 +162,10 @@ class Reader:
     def _fill(self, arrays: Parts, row_n: np.ndarray, at_n: np.ndarray) -> None:
         """Copy the items at these positions into rows. Seeding each is slow, so it begins once some item draws."""
         before = None if self._draws else global_generators.state()
-        client_n, index_n = self.sets.located(at_n)
+        client_n, index_n = self.sets.client_and_index(at_n)
         kinds = {part: (a.shape, a.dtype) for part, a in self.first.items()}
         for row, at, client, index in np.stack([row_n, at_n, client_n, index_n], 1).tolist():
-            parts = self._parts(self._seeded(at) if self._draws else self.sets[client][index], at)
+            parts = self._parts(self._read_seeded(at) if self._draws else self.sets[client][index], at)
             if {part: (a.shape, a.dtype) for part, a in parts.items()} != kinds:
                 raise DataError(
                     f"TorchDataset: {self.sets.place(at)} has {_describe(parts)}; "
@@ -180,8 +180,8 @@ class Reader:
                 self._probe(at_n[client_n == client].tolist())
             self._fill(arrays, row_n, at_n)
 
-    def _seeded(self, at: int, draw: int = 0) -> Any:
-        client, index = self.sets.located(np.array(at))
+    def _read_seeded(self, at: int, draw: int = 0) -> Any:
+        client, index = self.sets.client_and_index(np.array(at))
         data = self.sets[int(client)]
         key = streams.key(self.sets.field, "item", at, draw)
         seed_generators(int(key))
@@ -189,7 +189,7 @@ class Reader:
             return data[int(index)]
         if self._searched[0] is not data:
             self._searched = data, generators.found_in(data)
-        with generators.seeded(self._searched[1], key):
+        with generators.seed_all(self._searched[1], key):
             return data[int(index)]
 
     def _probe(self, positions: Sequence[int]) -> None:
@@ -197,7 +197,7 @@ class Reader:
         for k in range(_PROBES if self.random is None else 0):
             at = positions[k * len(positions) // _PROBES]
             first, again, other = (
-                {part: a.copy() for part, a in self._parts(self._seeded(at, draw), at).items()}
+                {part: a.copy() for part, a in self._parts(self._read_seeded(at, draw), at).items()}
                 for draw in (0, 0, k + 1)
             )
             if not self._has_generators and not _alike(first, again):  # searching for them is slow
@@ -213,7 +213,9 @@ class Reader:
         values = self.keys.values(item)
         if values is None:
             got = f"the keys {', '.join(map(str, item))}" if isinstance(item, Mapping) else shown(item)
-            raise DataError(f"TorchDataset: {self.sets.place(at)} must be {self.keys.wanted()}, got {got}.")
+            raise DataError(
+                f"TorchDataset: {self.sets.place(at)} must be {self.keys.expected_form()}, got {got}."
+            )
         return {part: _to_array(value) for part, value in values.items()}
 
 

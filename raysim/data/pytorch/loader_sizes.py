@@ -18,7 +18,7 @@ _COUNTS_OF_GRAPHS = ("num_graphs", "num_events", "num_nodes")  # of a batch, a s
 _MOST_FIELDS = 64
 
 
-class Size(NamedTuple):
+class LoaderSize(NamedTuple):
     """A number of examples.
 
     Args:
@@ -34,14 +34,14 @@ class Size(NamedTuple):
     rows: tuple[int, ...] = ()
 
 
-def size_of(loader: Any) -> Size:
+def size_of(loader: Any) -> LoaderSize:
     """Return the number of examples behind a loader, without reading an item of a data set."""
     if isinstance(loader, torch_data.DataLoader):
         return _of_loader(loader)
     if isinstance(loader, torch_data.Dataset):
         return _of_data_set(loader)
     if isinstance(loader, (str, bytes)):
-        return Size(1, "is a text")
+        return LoaderSize(1, "is a text")
     if (graph := _of_graph(loader)) is not None:
         return graph
     if isinstance(loader, (tuple, Mapping)):
@@ -49,9 +49,9 @@ def size_of(loader: Any) -> Size:
     if isinstance(loader, list):
         return _of_list(loader)
     if (rows := _rows_of(loader)) is not None:
-        return Size(rows)
+        return LoaderSize(rows)
     if isinstance(loader, (Sequence, set, frozenset, os.PathLike)):
-        return Size(length_of(loader))
+        return LoaderSize(length_of(loader))
     return _of_other(loader)
 
 
@@ -70,7 +70,7 @@ def stated_length(loader: Any) -> int | None:
     return length_of(getattr(loader, "dataset", loader))
 
 
-def with_batches_counted(sizes: list[Size]) -> list[Size]:
+def with_batches_counted(sizes: list[LoaderSize]) -> list[LoaderSize]:
     """Return the sizes of all clients, with the examples in lists of batches. One list alone does not show these.
 
     Examples have one shape, or lengths without a pattern. Batches are equally long, except the last of each list.
@@ -81,9 +81,9 @@ def with_batches_counted(sizes: list[Size]) -> list[Size]:
         return sizes
     full = {length for rows in lists for length in rows[:-1]}
     if all(lists) and full <= {max(lengths)}:
-        return [Size(sum(size.rows), rows=size.rows) for size in sizes]
+        return [LoaderSize(sum(size.rows), rows=size.rows) for size in sizes]
     doubt = "is a list whose entries may be examples or batches"
-    return [Size(size.examples, doubt, of_items=True) if size.rows else size for size in sizes]
+    return [LoaderSize(size.examples, doubt, of_items=True) if size.rows else size for size in sizes]
 
 
 def some_of_batches(batches: list[Any], index_n: np.ndarray) -> list[Any]:
@@ -107,28 +107,28 @@ def _some_rows(batch: Any, rows: list[int]) -> Any:
     return getattr(batch, "_make", type(batch))(part[rows] for part in batch)
 
 
-def _of_loader(loader: torch_data.DataLoader) -> Size:
+def _of_loader(loader: torch_data.DataLoader) -> LoaderSize:
     data: Any = loader.dataset
     # Loaders of subgraphs are their own data set, or have the numbers of their clusters as one.
     if data is loader or hasattr(loader, "cluster_data"):
-        return Size(length_of(data), "serves parts of a graph")
+        return LoaderSize(length_of(data), "serves parts of a graph")
     served = served_by(loader)
     if served is None:
-        return Size(stated_length(loader), "has a sampler whose examples raysim cannot count")
-    return _of_data_set(data) if served == 1 == length_of(data) else Size(served)
+        return LoaderSize(stated_length(loader), "has a sampler whose examples raysim cannot count")
+    return _of_data_set(data) if served == 1 == length_of(data) else LoaderSize(served)
 
 
-def _of_data_set(data: Any) -> Size:
+def _of_data_set(data: Any) -> LoaderSize:
     count = length_of(data)
     holds_graphs = hasattr(type(data), "num_node_features") or (
         isinstance(data, list) and bool(data) and _of_graph(data[0]) is not None
     )
-    return Size(
+    return LoaderSize(
         count, "has a single graph, whose nodes may be the examples" if count == 1 and holds_graphs else ""
     )
 
 
-def _of_graph(graph: Any) -> Size | None:
+def _of_graph(graph: Any) -> LoaderSize | None:
     """Return the size of a graph, whose ``len`` is the number of its fields; None for anything else."""
     field = graph.get if isinstance(graph, dict) else lambda name: getattr(graph, name, None)
     stated = (count() if callable(count) else count for count in map(field, _COUNTS_OF_GRAPHS))
@@ -136,24 +136,24 @@ def _of_graph(graph: Any) -> Size | None:
     if count is None or (length_of(graph) or 0) > max(count, _MOST_FIELDS):  # such as a series on a graph
         return None
     if field("train_mask") is not None or "train_mask" in getattr(graph, "ndata", ()):
-        return Size(count, "has a train_mask, but all its nodes are counted")
+        return LoaderSize(count, "has a train_mask, but all its nodes are counted")
     has_edges = any(field(name) is not None for name in ("num_edges", "edge_index", "edges"))
     is_graph = has_edges or "graph" in type(graph).__name__.lower()
-    return Size(count, "" if is_graph else "has a number of nodes, but may not be a graph")
+    return LoaderSize(count, "" if is_graph else "has a number of nodes, but may not be a graph")
 
 
-def _of_parts(parts: list[Any]) -> Size:
+def _of_parts(parts: list[Any]) -> LoaderSize:
     """Return the size of fields such as (x, y), or of the first of several loaders."""
     sized = [part for part in parts if not isinstance(part, (str, bytes))]
     sizes = [size for size in map(size_of, sized) if size.examples is not None]
     if not sizes:
-        return Size(None if parts else 0)
+        return LoaderSize(None if parts else 0)
     if isinstance(sized[0], (torch_data.DataLoader, torch_data.Dataset)):
         return size_of(sized[0])
     if len(sized) > 2 and all(
         isinstance(part, (tuple, list, Mapping)) and _rows_of_batch(part) for part in sized
     ):
-        return Size(sizes[0].examples, "has several pairs or batches, of which the first is counted")
+        return LoaderSize(sizes[0].examples, "has several pairs or batches, of which the first is counted")
     votes = Counter(size.examples for size in sizes)
     count, most = votes.most_common(1)[0]
     size = next(size for size in sizes if size.examples == count)
@@ -161,23 +161,23 @@ def _of_parts(parts: list[Any]) -> Size:
     first_pair = len(sizes) > 1 and sizes[0].examples == sizes[1].examples == count
     decided = first_pair or list(votes.values()).count(most) == 1
     doubt = size.doubt if decided else "has entries of different lengths"
-    return Size(count, doubt)
+    return LoaderSize(count, doubt)
 
 
-def _of_list(entries: list[Any]) -> Size:
+def _of_list(entries: list[Any]) -> LoaderSize:
     if entries and _rows_of_batch(entries[0]):
         if len({np.ndim(entry) for entry in entries if isinstance(entry, (Tensor, np.ndarray))}) > 1:
             rows = _rows_of_batch(entries)
             if rows:  # columns, as in [x, y]
-                return Size(rows)
+                return LoaderSize(rows)
         rows_B = tuple(_rows_of_batch(entry) or 0 for entry in entries)
-        return Size(len(entries), rows=rows_B if all(rows_B) else ())
+        return LoaderSize(len(entries), rows=rows_B if all(rows_B) else ())
     if entries and hasattr(entries[0], "num_graphs"):
-        return Size(sum(getattr(entry, "num_graphs", 1) for entry in entries))
+        return LoaderSize(sum(getattr(entry, "num_graphs", 1) for entry in entries))
     return _of_data_set(entries)
 
 
-def _of_other(loader: Any) -> Size:
+def _of_other(loader: Any) -> LoaderSize:
     """Return the size of an object of the user's class, which may wrap a loader or a data set."""
     wrapped = [
         part for part in getattr(loader, "__dict__", {}).values() if isinstance(part, torch_data.DataLoader)
@@ -186,9 +186,9 @@ def _of_other(loader: Any) -> Size:
     if len(wrapped) == 1 and not indexed:
         return size_of(wrapped[0])
     if hasattr(loader, "dataset") and not indexed:
-        return Size(length_of(loader.dataset))
+        return LoaderSize(length_of(loader.dataset))
     doubt = f"is a {type(loader).__name__}, whose len may count something else than examples"
-    return Size(length_of(loader), doubt, of_items=indexed)
+    return LoaderSize(length_of(loader), doubt, of_items=indexed)
 
 
 def _parts_of(value: Any) -> list[Any]:

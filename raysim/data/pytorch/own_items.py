@@ -20,7 +20,7 @@ from torch.utils import data as torch_data
 
 from raysim.core.interfaces import DataError, Dataset, Input
 from raysim.core.plugin import ConfigError
-from raysim.data.pytorch.items import INPUT, TARGET, Reader, is_picture
+from raysim.data.pytorch.items import INPUT, TARGET, ItemReader, is_picture
 from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.examples.file_array import AnyArray, FileArray, in_pieces
 from raysim.engine.own.client_loaders import WholeBatches
@@ -44,7 +44,7 @@ class OwnItems:
         other_y: likewise the targets.
     """
 
-    reader: Reader
+    reader: ItemReader
     at_n: np.ndarray
     marks: tuple[Any, Any]
     random: str | None
@@ -53,7 +53,7 @@ class OwnItems:
     other_y: bool
 
     @classmethod
-    def of(cls, dataset: Dataset, at_n: np.ndarray, train: Reader, test: Reader) -> OwnItems:
+    def of(cls, dataset: Dataset, at_n: np.ndarray, train: ItemReader, test: ItemReader) -> OwnItems:
         """Return the items that a data set was just made from."""
         random, unseeded = train.random or test.random, train.unseeded or test.unseeded
         other_x, other_y = train.pictures or "bytes" in dataset.notes, "labels" in dataset.notes
@@ -62,7 +62,7 @@ class OwnItems:
     def __call__(self, a: int, b: int) -> Any:
         """Return the examples a..b-1: the user's own data set if they are exactly that, otherwise a ``Subset``."""
         sets = self.reader.sets
-        client_n, index_n = sets.located(self.at_n[a:b])
+        client_n, index_n = sets.client_and_index(self.at_n[a:b])
         clients, part_n = np.unique(client_n, return_inverse=True)
         parts, sizes = [sets[client] for client in clients.tolist()], sets.sizes_N[clients]
         if len(parts) == 1 and np.array_equal(index_n, np.arange(sizes[0])):
@@ -168,7 +168,9 @@ def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | No
     return replace(items, other_y=items.other_y or other_y)
 
 
-def served(items: Items, order_n: AnyOrder, dataset: Dataset, clean: tuple[Any, Any] | None) -> Items | None:
+def as_stored_items(
+    items: Items, order_n: AnyOrder, dataset: Dataset, clean: tuple[Any, Any] | None
+) -> Items | None:
     """Return the items in the order in which the examples are stored, with the arrays' values where they differ.
 
     Args:
@@ -183,7 +185,7 @@ def served(items: Items, order_n: AnyOrder, dataset: Dataset, clean: tuple[Any, 
     other_x, other_y = (False, False) if clean is None else _differ(clean, dataset)
     other_x |= dataset.augment is not None
     if not isinstance(items, OwnItems):  # of a user's own class of data
-        return None if other_x or other_y else functools.partial(_chosen, items, order_n)
+        return None if other_x or other_y else functools.partial(_items_in_range, items, order_n)
     other_x, other_y = other_x or items.other_x, other_y or items.other_y
     if other_x and items.random:
         raise ConfigError(
@@ -205,7 +207,7 @@ def served(items: Items, order_n: AnyOrder, dataset: Dataset, clean: tuple[Any, 
 
 
 def drops_last(dataset: Dataset) -> bool:
-    """Return whether some of the items that ``served`` returned came in a loader with ``drop_last``."""
+    """Return whether some of the items that ``as_stored_items`` returned came in a loader with ``drop_last``."""
     items = dataset.items
     given = isinstance(items, functools.partial) and items.func is _as_given and items.args[0]
     return bool(given and given.reader.sets.dropping)
@@ -215,11 +217,11 @@ def _as_given(items: OwnItems, serve: Items, a: int, b: int) -> Any:
     """Return the examples a..b-1, marked if they came in a loader with ``drop_last``."""
     data = serve(a, b)
     sets = items.reader.sets
-    drops = sets.dropping and int(sets.located(items.at_n[a])[0]) in sets.dropping
+    drops = sets.dropping and int(sets.client_and_index(items.at_n[a])[0]) in sets.dropping
     return WholeBatches(data) if drops else data
 
 
-def _chosen(items: Items, order_n: AnyOrder, a: int, b: int) -> torch_data.Subset:
+def _items_in_range(items: Items, order_n: AnyOrder, a: int, b: int) -> torch_data.Subset:
     first, end = int(order_n[a:b].min()), int(order_n[a:b].max()) + 1
     return subset_of(items(first, end), (order_n[a:b] - first).tolist())
 
@@ -271,7 +273,9 @@ class _Revised(torch_data.Dataset):
         if self._y is not None:
             new[TARGET] = torch.tensor(self._y[row])
         own = self._keys.values(item) or {}
-        return self._keys.replaced(item, {part: _like(own[part], new[part]) for part in new if part in own})
+        return self._keys.replace_parts(
+            item, {part: _like(own[part], new[part]) for part in new if part in own}
+        )
 
 
 def _like(own: Any, value: Tensor) -> Tensor:

@@ -11,7 +11,7 @@ from raysim.core.interfaces import Data, Dataset
 from raysim.data.common.convert import as_owners
 from raysim.data.loaders import Loaders
 from raysim.data.own_function import OwnData, as_data
-from raysim.data.pytorch.client_sets import are_sets, called, is_function, needs_argument
+from raysim.data.pytorch.client_sets import are_sets, call_seeded, is_function, needs_argument
 from raysim.data.torch_dataset import TorchDataset
 
 
@@ -26,11 +26,11 @@ def left_unread(data: Data, error: Exception) -> Dataset | None:
     if type(given) is not TorchDataset or given.x or given.y or given.classes:  # these ask for arrays
         return None
     reason = f"raysim cannot make arrays of the items ({str(error).rstrip('.')})."
-    test = _resolved(given.test)
+    test = _as_loaders_field(given.test)
     if isinstance(test, float):
         reason += " No share of them is held out for tests."
         test = None
-    train = _resolved(given.train)
+    train = _as_loaders_field(given.train)
     by_client = are_sets(test) or is_function(test)
     dataset = Loaders(
         train,
@@ -44,12 +44,12 @@ def left_unread(data: Data, error: Exception) -> Dataset | None:
     return replace(dataset, loss=Unread(reason))
 
 
-def _resolved(value: object) -> object:
-    """Return a field of ``TorchDataset`` as ``Loaders`` means it, where a plain list is not a data set."""
+def _as_loaders_field(value: object) -> object:
+    """Convert a field of ``TorchDataset`` to one of ``Loaders``, which takes no plain list as a data set."""
     if callable(value) and is_function(value):
-        return value if needs_argument(value) else _resolved(called(value))
+        return value if needs_argument(value) else _as_loaders_field(call_seeded(value))
     if isinstance(value, dict):
-        return {name: _resolved(each) for name, each in value.items()}
+        return {name: _as_loaders_field(each) for name, each in value.items()}
     if isinstance(value, (list, tuple)):
-        return list(map(_resolved, value)) if are_sets(value) else Subset(value, range(len(value)))  # type: ignore[arg-type]
+        return list(map(_as_loaders_field, value)) if are_sets(value) else Subset(value, range(len(value)))  # type: ignore[arg-type]
     return value

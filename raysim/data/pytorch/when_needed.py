@@ -11,10 +11,10 @@ import numpy as np
 from raysim.core import streams
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.losses import HIDDEN, MarkedCrossEntropy
-from raysim.data.common.examples import Examples
+from raysim.data.common.examples import RawExamples
 from raysim.data.common.spelling import unify_spelling
-from raysim.data.pixels.images import channels_first, standardised
-from raysim.data.pytorch.items import Reader
+from raysim.data.pixels.images import channels_first, standardise_bytes
+from raysim.data.pytorch.items import ItemReader
 from raysim.engine.examples.file_array import LazyArray
 
 TESTS = 10_000  # examples that suffice for the server's test set
@@ -26,8 +26,8 @@ def in_random_order(clients: int) -> np.ndarray:
     return streams.permutation(streams.key(0, "tested clients"), clients).numpy()
 
 
-def tested(sizes_N: np.ndarray, share: float) -> np.ndarray:
-    """Return as many clients as it takes for a share of their examples to be a test set, as booleans."""
+def draw_test_clients(sizes_N: np.ndarray, share: float) -> np.ndarray:
+    """Return a mask of random clients, enough that this share of their examples makes a test set of ``TESTS``."""
     order_N = in_random_order(len(sizes_N))
     given_N = np.where(sizes_N > 1, np.maximum(1, np.rint(share * sizes_N)), 0)[order_N]
     tested_N = np.zeros(len(sizes_N), bool)
@@ -43,7 +43,7 @@ def sample(client_n: np.ndarray) -> np.ndarray:
     return np.concatenate([spaced(a, b, SAMPLE_ITEMS) for a, b in ranges])
 
 
-def classes_in(few: Examples, test: Examples) -> int | None:
+def classes_in(few: RawExamples, test: RawExamples) -> int | None:
     """Return the number of classes in both sets, since a few examples need not have all; None without classes."""
     if few.y.ndim != 1 or test.y.ndim != 1:
         return None
@@ -56,7 +56,7 @@ def classes_in(few: Examples, test: Examples) -> int | None:
     )
 
 
-def with_all_examples(made: Dataset, reader: Reader, at_n: np.ndarray) -> Dataset:
+def with_all_examples(made: Dataset, reader: ItemReader, at_n: np.ndarray) -> Dataset:
     """Return a data set that was made from a few training examples with all of them, unread.
 
     Args:
@@ -76,7 +76,7 @@ def with_all_examples(made: Dataset, reader: Reader, at_n: np.ndarray) -> Datase
 class _Rows:
     """Converts and checks items as those that a data set was made from."""
 
-    def __init__(self, reader: Reader, made: Dataset) -> None:
+    def __init__(self, reader: ItemReader, made: Dataset) -> None:
         self._reader, self._classes, self._bytes = reader, made.outputs, made.notes.get("bytes")
         self._kinds = [(a.shape[1:], a.dtype) for a in (made.x_train, made.y_train)]
         self._words = {word: i for i, word in enumerate(made.notes.get("labels", ()))}
@@ -90,13 +90,13 @@ class _Rows:
         """Return inputs (0) or targets (1). Both are mostly asked for in turn, and are read once."""
         last = self._last
         if last is None or not np.array_equal(last[0], at_n):
-            last = self._last = at_n.copy(), self._converted(at_n)
+            last = self._last = at_n.copy(), self._read_and_convert(at_n)
         return last[1][which]
 
-    def _converted(self, at_n: np.ndarray) -> list[np.ndarray]:
+    def _read_and_convert(self, at_n: np.ndarray) -> list[np.ndarray]:
         x, y, _ = self._reader.read(at_n)
         if self._bytes:
-            x = standardised(channels_first(x[:, None] if x.ndim == 1 else x), **self._bytes)
+            x = standardise_bytes(channels_first(x[:, None] if x.ndim == 1 else x), **self._bytes)
         labels = y
         if self._words:
             words = unify_spelling(np.array([*self._words, *map(str, y)]))[len(self._words) :]

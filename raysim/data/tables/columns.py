@@ -8,7 +8,7 @@ import numpy as np
 
 from raysim.core.plugin import ConfigError
 from raysim.data.tables.fields import Target
-from raysim.files.tables.columns import Numbers, Texts, Words, as_column, as_words
+from raysim.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_words
 from raysim.files.tables.rows import Rows
 
 _MAX_CLASSES = 100  # integers in ``Table.y`` are labels by default if no more are different, and repeat
@@ -29,13 +29,13 @@ class Columns:
 
     rows: Rows
     tested_n: np.ndarray
-    features: list[Numbers | Words]
-    y: Numbers | Words
-    clients: Words | None
+    features: list[Numbers | WordColumn]
+    y: Numbers | WordColumn
+    clients: WordColumn | None
     texts: Texts | None = None
 
 
-def as_target(rows: Rows, name: str, choice: Target | None) -> Numbers | Words:
+def as_target(rows: Rows, name: str, choice: Target | None) -> Numbers | WordColumn:
     """Return the column to predict, as words if it holds class labels.
 
     Args:
@@ -49,7 +49,7 @@ def as_target(rows: Rows, name: str, choice: Target | None) -> Numbers | Words:
     if choice == "classes":
         return as_words(rows, name)
     column = as_column(rows, name)
-    if isinstance(column, Words):
+    if isinstance(column, WordColumn):
         if choice == "numbers":
             raise ConfigError(
                 f"Table.target is 'numbers', but column {name!r} holds words such as {column.words[0]!r}."

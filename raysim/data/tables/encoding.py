@@ -18,15 +18,15 @@ from raysim.core.interfaces import DataError, Dataset, Input, Loss
 from raysim.core.losses import CrossEntropy, SquaredError, Standardized
 from raysim.core.plugin import ConfigError
 from raysim.data.common.convert import warn_of_large_targets
-from raysim.data.common.usage import counted
+from raysim.data.common.usage import record_usage
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Encode, Missing, Standardize
 from raysim.data.tables.prediction_rows import category_numbers, label_type
 from raysim.data.tables.splits import Split
 from raysim.data.tokenizers import Tokenizer, Vocabulary
-from raysim.data.tokens.token_rows import padded, to_classify
+from raysim.data.tokens.token_rows import pad_tokens, to_classify
 from raysim.engine.machine import memory
-from raysim.files.tables.columns import Numbers, Words
+from raysim.files.tables.columns import Numbers, WordColumn
 from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.rows import Rows
 from raysim.network.packed_inputs import pack
@@ -52,7 +52,7 @@ class _Feature(NamedTuple):
         return len(self.note.get("categories", ()))
 
 
-class Encoded(NamedTuple):
+class EncodedTable(NamedTuple):
     """What the network reads of a table. The fields are those of ``Dataset``, with only the inputs' notes."""
 
     x_train: np.ndarray
@@ -64,24 +64,24 @@ class Encoded(NamedTuple):
 
 def encode(
     columns: Columns, split: Split, encode: Encode, missing: Missing, standardize: Standardize
-) -> Encoded:
+) -> EncodedTable:
     """Encode numbers and categories. All fields but the first two are those of ``Table``."""
     one_hot = encode == "one-hot"
     features = [
         _fit_categories(column, split.train_m, one_hot)
-        if isinstance(column, Words)
+        if isinstance(column, WordColumn)
         else _fit_numbers(column, split, missing, standardize)
         for column in columns.features
     ]
     x_train, inputs = _inputs(features, split.train_m, one_hot)
     x_test, _ = _inputs(features, split.test_m, one_hot)
     notes = {"features": [feature.note for feature in features]}
-    return Encoded(x_train, x_test, inputs, _embedding_sizes(features, one_hot), notes)
+    return EncodedTable(x_train, x_test, inputs, _embedding_sizes(features, one_hot), notes)
 
 
 def encode_texts(
     columns: Columns, split: Split, names: Sequence[str], tokenizer: Tokenizer, length: int
-) -> Encoded:
+) -> EncodedTable:
     """Encode the text, which comes from the columns with these names."""
     assert columns.texts is not None
     text_n, row_m, n = columns.texts.text_n, np.concatenate([split.train_m, split.test_m]), len(split.train_m)
@@ -91,7 +91,7 @@ def encode_texts(
     advice = "Lower Table.length, or use fewer rows."
     memory.require("The table, as tokens and their mask,", 32.0 * len(tokens) * length, advice)
     x, inputs = text_rows(tokens, vocabulary, length)
-    return Encoded(x[:n], x[n:], inputs, (), notes | {"features": [{"column": name} for name in names]})
+    return EncodedTable(x[:n], x[n:], inputs, (), notes | {"features": [{"column": name} for name in names]})
 
 
 def text_rows(
@@ -101,13 +101,15 @@ def text_rows(
 
     A network without a mask reads the padding too, so its training rows and new rows all get the same ``length``.
     """
-    return padded(tokens, vocabulary.padding, mask=vocabulary.mask, width=1 if vocabulary.mask else length)
+    return pad_tokens(
+        tokens, vocabulary.padding, mask=vocabulary.mask, width=1 if vocabulary.mask else length
+    )
 
 
 def dataset(
     columns: Columns,
     split: Split,
-    encoded: Callable[[], Encoded],
+    encoded: Callable[[], EncodedTable],
     missing: Missing,
     standardize: Standardize,
     standardize_y: bool,
@@ -139,7 +141,7 @@ def dataset(
             "standardize": standardize,
         },
     )
-    return counted(made, rows.sources[0].name, "rows", len(y_train) + len(y_test), *split.left_out)
+    return record_usage(made, rows.sources[0].name, "rows", len(y_train) + len(y_test), *split.left_out)
 
 
 def _format(rows: Rows) -> dict[str, str]:
@@ -157,7 +159,7 @@ def _positions(rows: Rows, y: str) -> dict[str, Any]:
 
 
 def encode_new(
-    columns: Sequence[Numbers | Words], notes: Mapping[str, Any], encode: Encode
+    columns: Sequence[Numbers | WordColumn], notes: Mapping[str, Any], encode: Encode
 ) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Encode new rows as the training rows were.
 
@@ -170,7 +172,7 @@ def encode_new(
         Inputs as in ``Dataset.x_train``, NaN for missing numbers that the training did not fill; and
         ``Dataset.inputs``.
     """
-    features = [_encoded(column, note) for column, note in zip(columns, notes["features"], strict=True)]
+    features = [_encode_column(column, note) for column, note in zip(columns, notes["features"], strict=True)]
     return _inputs(features, np.arange(len(columns[0].missing_n)), encode == "one-hot")
 
 
@@ -195,12 +197,14 @@ def examples(notes: Mapping[str, Any], encode: Encode, tokenizer: Tokenizer | No
         }  # a folder may have moved
         return Dataset(x, y, x, y, _loss(y_note), _outputs(y_note), inputs=inputs, notes=notes)
     columns = [
-        Words(note["column"], row_n % len(note["categories"]), [str(word) for word in note["categories"]])
+        WordColumn(
+            note["column"], row_n % len(note["categories"]), [str(word) for word in note["categories"]]
+        )
         if "categories" in note
         else Numbers(note["column"], note.get("mean", 0.0) + note.get("std", 1.0) * row_n, "real")
         for note in notes["features"]
     ]
-    features = list(map(_encoded, columns, notes["features"]))
+    features = list(map(_encode_column, columns, notes["features"]))
     x, inputs = _inputs(features, row_n, one_hot)
     categories = _embedding_sizes(features, one_hot)
     return Dataset(
@@ -226,10 +230,10 @@ def vocabulary_of(notes: Mapping[str, Any], tokenizer: Tokenizer) -> Vocabulary:
 
 
 def _target(
-    rows: Rows, column: Numbers | Words, split: Split, standardize: bool
+    rows: Rows, column: Numbers | WordColumn, split: Split, standardize: bool
 ) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
     """Return labels [m] int64 or targets [m, 1] float32 of training and test rows, and a note."""
-    if isinstance(column, Words):
+    if isinstance(column, WordColumn):
         y_train, y_test, note = _labels(rows, column, split)
         if standardize:
             raise ConfigError(
@@ -261,7 +265,7 @@ def _outputs(y_note: Mapping[str, Any]) -> int:
     return len(y_note["classes"]) if "classes" in y_note else 1
 
 
-def _labels(rows: Rows, column: Words, split: Split) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
+def _labels(rows: Rows, column: WordColumn, split: Split) -> tuple[np.ndarray, np.ndarray, dict[str, Any]]:
     """Number the classes of the training rows."""
     known, y_train = np.unique(column.code_n[split.train_m], return_inverse=True)
     code_m = column.code_n[split.test_m]
@@ -298,12 +302,12 @@ def _fit_numbers(column: Numbers, split: Split, missing: Missing, standardize: S
             )
         note["missing"] = float(np.median(present) if missing == "median" else present.mean())
     if standardize == "none":
-        return _encoded(column, note)
-    value_n = _filled(column, note)
+        return _encode_column(column, note)
+    value_n = _fill_missing(column, note)
     (mean,), (std,) = _moments(value_n[train_m], np.zeros(len(train_m), np.int64), 1)
     note |= {"mean": float(mean), "std": float(std) or 1.0}
     if standardize == "global" or client_n is None:
-        return _encoded(column, note)
+        return _encode_column(column, note)
     mean_N, std_N = _moments(value_n[train_m], client_n[train_m], len(split.clients))
     # Overall values stand in for a client whose numbers are all equal, and for the last: those without training rows.
     mean_N, std_N = np.append(mean_N, mean), np.append(std_N, 0)
@@ -311,7 +315,7 @@ def _fit_numbers(column: Numbers, split: Split, missing: Missing, standardize: S
     return _Feature(note, ((value_n - mean_N[client_n]) / std_N[client_n]).astype(np.float32))
 
 
-def _fit_categories(column: Words, train_m: np.ndarray, one_hot: bool) -> _Feature:
+def _fit_categories(column: WordColumn, train_m: np.ndarray, one_hot: bool) -> _Feature:
     """Number the categories of the training rows in the order of their words; a missing value is the last."""
     known = np.unique(column.code_n[train_m])
     known = np.roll(known, -1) if known[0] < 0 else known
@@ -327,18 +331,18 @@ def _fit_categories(column: Words, train_m: np.ndarray, one_hot: bool) -> _Featu
             "Leave it out of Table.features, or set Table.encode='integers' and use the model Tabular."
         )
     categories = [None if k < 0 else column.words[k] for k in known]
-    return _encoded(column, column.note | {"categories": categories})
+    return _encode_column(column, column.note | {"categories": categories})
 
 
-def _encoded(column: Numbers | Words, note: Mapping[str, Any]) -> _Feature:
+def _encode_column(column: Numbers | WordColumn, note: Mapping[str, Any]) -> _Feature:
     """Encode a column by the note of the training rows."""
     if isinstance(column, Numbers):
-        value_n = (_filled(column, note) - note.get("mean", 0.0)) / note.get("std", 1.0)
+        value_n = (_fill_missing(column, note) - note.get("mean", 0.0)) / note.get("std", 1.0)
         return _Feature(note, value_n.astype(np.float32))
     return _Feature(note, category_numbers(column, note))
 
 
-def _filled(column: Numbers, note: Mapping[str, Any]) -> np.ndarray:
+def _fill_missing(column: Numbers, note: Mapping[str, Any]) -> np.ndarray:
     """Return a column's numbers with missing ones filled, if the notes say by what."""
     if "missing" not in note or not column.missing_n.any():
         return column.value_n
@@ -379,7 +383,7 @@ def _inputs(
     features: Sequence[_Feature], row_m: np.ndarray, one_hot: bool
 ) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Return some rows as ``Dataset.x_train`` and ``Dataset.inputs``."""
-    return (_matrix(features, row_m), ()) if one_hot else _packed(features, row_m)
+    return (_matrix(features, row_m), ()) if one_hot else _pack_features(features, row_m)
 
 
 def _matrix(features: Sequence[_Feature], row_m: np.ndarray) -> np.ndarray:
@@ -399,7 +403,7 @@ def _matrix(features: Sequence[_Feature], row_m: np.ndarray) -> np.ndarray:
     return x
 
 
-def _packed(features: Sequence[_Feature], row_m: np.ndarray) -> tuple[np.ndarray, tuple[Input, ...]]:
+def _pack_features(features: Sequence[_Feature], row_m: np.ndarray) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Return two inputs of some rows, numbers and categories as integers, packed side by side."""
     numbers = [feature for feature in features if not feature.categories]
     categories = [feature.value_n[row_m] for feature in features if feature.categories]

@@ -16,7 +16,7 @@ from onnxruntime import InferenceSession
 
 from raysim.core.plugin import DataError
 from raysim.data.tables import prediction_rows
-from raysim.files.tables.columns import Words
+from raysim.files.tables.columns import WordColumn
 from raysim.files.tables.rows import open_path, without_fields
 from raysim.files.tables.sources import Progress
 
@@ -35,7 +35,7 @@ def main(paths: list[Path], folder: Path) -> None:
         frame, columns = prediction_rows.read(sources, notes)
     inputs = {}
     for column, note in zip(columns, notes["features"], strict=True):
-        if isinstance(column, Words):
+        if isinstance(column, WordColumn):
             words = np.array([UNKNOWN, *(word or "" for word in note["categories"])], object)
             inputs[column.name] = words[prediction_rows.category_numbers(column, note)]
         else:

@@ -51,7 +51,7 @@ def predict(
         if table.tokenizer is None:
             frame, columns = prediction_rows.read(sources, notes)
             x, inputs = encode_new(columns, notes, table.encode)
-            out_n = _predicted(network, x, inputs, notes)
+            out_n = _predict_rows(network, x, inputs, notes)
         else:
             texts = as_texts(sources, [note["column"] for note in notes["features"]])
             frame = prediction_rows.as_written(sources, notes)
@@ -62,7 +62,7 @@ def predict(
 def _of_texts(
     network: nn.Module, texts: Texts, vocabulary: Vocabulary, notes: Mapping[str, Any]
 ) -> np.ndarray:
-    """Return what ``_predicted`` does, with NaN for rows without text."""
+    """Return what ``_predict_rows`` does, with NaN for rows without text."""
     row_m, length, classes = (
         np.flatnonzero(~texts.missing_n),
         notes["texts"]["length"],
@@ -80,11 +80,11 @@ def _of_texts(
     for at in range(0, len(order_m), _AT_ONCE):
         some = order_m[at : at + _AT_ONCE]
         x, inputs = text_rows([tokens[i] for i in some], vocabulary, length)
-        out_n[row_m[some]] = _predicted(network, x, inputs, notes)
+        out_n[row_m[some]] = _predict_rows(network, x, inputs, notes)
     return out_n
 
 
-def _predicted(
+def _predict_rows(
     network: nn.Module, x: np.ndarray, inputs: Sequence[Input], notes: Mapping[str, Any]
 ) -> np.ndarray:
     """Return numbers [n] or probabilities [n, classes] for encoded rows; NaN for those with a missing number."""

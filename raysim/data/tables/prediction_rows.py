@@ -18,7 +18,7 @@ import pandas as pd
 import pyarrow as pa
 
 from raysim.core.plugin import DataError
-from raysim.files.tables.columns import Numbers, Words, as_column, as_words, not_a_number
+from raysim.files.tables.columns import Numbers, WordColumn, as_column, as_words, not_a_number
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.names import position_of, tidy
 from raysim.files.tables.numerals import integer, is_number
@@ -35,7 +35,7 @@ def format_of(notes: Notes) -> CsvFormat:
     return CsvFormat(**notes["format"], y=notes["features"][0]["column"], strict=False)
 
 
-def read(sources: Sequence[Source], notes: Notes) -> tuple[pd.DataFrame, list[Numbers | Words]]:
+def read(sources: Sequence[Source], notes: Notes) -> tuple[pd.DataFrame, list[Numbers | WordColumn]]:
     """Return new rows as they are written, and the columns to predict from.
 
     Args:
@@ -58,7 +58,7 @@ def read(sources: Sequence[Source], notes: Notes) -> tuple[pd.DataFrame, list[Nu
         for note in notes["features"]
     ]
     for column, note in zip(columns, notes["features"], strict=True):
-        if isinstance(column, Words):
+        if isinstance(column, WordColumn):
             _warn_of_unknown(column, category_numbers(column, note))
     return as_written(sources, notes), columns
 
@@ -95,7 +95,7 @@ def _numbers(rows: Rows | None, note: Notes) -> Numbers:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # of words, which are refused here
         column = as_column(rows, name)
-    if isinstance(column, Words):
+    if isinstance(column, WordColumn):
         raise _no_number(rows, name, column.first_row(column.words[0]), column.words[0])
     return column
 
@@ -107,17 +107,17 @@ def _no_number(rows: Rows, name: str, row: int, word: str) -> DataError:
     )
 
 
-def _words(rows: Rows, note: Notes, missing: Sequence[str]) -> Words:
+def _words(rows: Rows, note: Notes, missing: Sequence[str]) -> WordColumn:
     """Return a column of categories. A word such as NA means a missing value unless the training rows had it."""
     name = note["column"]
     if _is_empty(rows, name):
-        return Words(name, np.full(len(rows), -1), [])
+        return WordColumn(name, np.full(len(rows), -1), [])
     column, lacking = as_words(rows, name), set(missing) - set(note["categories"])
     code_K = np.array([*(-1 if word in lacking else k for k, word in enumerate(column.words)), -1])
     return replace(column, code_n=code_K[column.code_n])
 
 
-def category_numbers(column: Words, note: Notes) -> np.ndarray:
+def category_numbers(column: WordColumn, note: Notes) -> np.ndarray:
     """Return each row's category among those of the training rows, int64, counted from 1; 0 for unknown ones."""
     number = {word: i + 1 for i, word in enumerate(note["categories"])}
     respelled = {integer(tidy(word)): i for word, i in number.items() if word is not None}
@@ -129,7 +129,7 @@ def category_numbers(column: Words, note: Notes) -> np.ndarray:
     return np.array([*number_K, number.get(None, 0)])[column.code_n]
 
 
-def _warn_of_unknown(column: Words, number_n: np.ndarray) -> None:
+def _warn_of_unknown(column: WordColumn, number_n: np.ndarray) -> None:
     words = [*map(repr, column.words), "no value"]
     unknown = [words[code] for code in np.unique(column.code_n[number_n == 0])]
     if unknown:
@@ -159,13 +159,13 @@ def with_predictions(frame: pd.DataFrame, out_n: np.ndarray, y_note: Notes) -> p
     """
     name = predicted_name(y_note)
     if "classes" not in y_note:
-        return _appended(frame, {name: out_n})
+        return _append_columns(frame, {name: out_n})
     share_n = out_n.max(1)
     labels = _labels(np.where(np.isnan(share_n), -1, out_n.argmax(1)), y_note)
-    return _appended(frame, {name: labels, f"{name}, probability": share_n})
+    return _append_columns(frame, {name: labels, f"{name}, probability": share_n})
 
 
-def _appended(frame: pd.DataFrame, columns: Mapping[str, Any]) -> pd.DataFrame:
+def _append_columns(frame: pd.DataFrame, columns: Mapping[str, Any]) -> pd.DataFrame:
     """Return rows with more columns at their end. A column that has such a name already is kept under another."""
     return frame.rename(columns={name: free_name(name, frame.columns) for name in columns}).assign(**columns)
 

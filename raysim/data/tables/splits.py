@@ -14,7 +14,7 @@ from raysim.data.common.examples import draw_test_examples
 from raysim.data.common.usage import LeftOut
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Missing
-from raysim.files.tables.columns import Numbers, Words, as_column
+from raysim.files.tables.columns import Numbers, WordColumn, as_column
 from raysim.files.tables.names import TOTAL
 from raysim.files.tables.rows import Rows
 
@@ -79,10 +79,10 @@ def split(
     if share:
         client_n = clients.code_n if clients else np.zeros(len(rows), np.int64)
         tested_n = draw_test_examples(
-            used_n, client_n, y.code_n if isinstance(y, Words) else y.value_n, share, seed
+            used_n, client_n, y.code_n if isinstance(y, WordColumn) else y.value_n, share, seed
         )
     elif isinstance(test, str):
-        tested_n = _marked(rows, as_column(rows, test))
+        tested_n = _test_mask(rows, as_column(rows, test))
     train_m, test_m = np.flatnonzero(used_n & ~tested_n), np.flatnonzero(used_n & tested_n)
     if not (len(train_m) and len(test_m)):
         what = "test" if len(train_m) else "training"
@@ -127,7 +127,7 @@ def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str,
         if missing == "drop":
             used_n &= ~missing_n
         elif missing == "refuse" or i < len(needed):
-            raise _missing(rows, name, missing_n, fillable=i >= len(needed))
+            raise _missing_error(rows, name, missing_n, fillable=i >= len(needed))
     if missing == "drop":
         _warn_of_names(rows, counts)
     if not used_n.any():
@@ -138,7 +138,7 @@ def _complete(columns: Columns, missing: Missing) -> tuple[np.ndarray, dict[str,
     return used_n, counts
 
 
-def _missing(rows: Rows, name: str, missing_n: np.ndarray, *, fillable: bool) -> DataError:
+def _missing_error(rows: Rows, name: str, missing_n: np.ndarray, *, fillable: bool) -> DataError:
     more = int(missing_n.sum()) - 1
     others = f", and {more:,} more of this column" if more else ""
     advice = "Set Table.missing='drop' to leave such rows out"
@@ -163,7 +163,7 @@ def _warn_of_names(rows: Rows, columns: Iterable[str]) -> None:
             )
 
 
-def _refuse_totals(rows: Rows, columns: list[Numbers | Words], used_n: np.ndarray) -> None:
+def _refuse_totals(rows: Rows, columns: list[Numbers | WordColumn], used_n: np.ndarray) -> None:
     """Refuse a last row that holds the sums of the rows above it, as in spreadsheets."""
     numbers = [c.value_n for c in columns if isinstance(c, Numbers) and c.kind != "boolean"]
     for start, end in itertools.pairwise(rows.start):
@@ -177,7 +177,7 @@ def _refuse_totals(rows: Rows, columns: list[Numbers | Words], used_n: np.ndarra
             if not (np.isnan(value_n[last]) or np.isnan(value_n[start:last]).all())
         ]
         labelled = any(
-            isinstance(c, Words) and c.code_n[last] >= 0 and TOTAL.match(c.words[c.code_n[last]])
+            isinstance(c, WordColumn) and c.code_n[last] >= 0 and TOTAL.match(c.words[c.code_n[last]])
             for c in columns
         )
         if any(sums) and (labelled or (all(sums) and len(sums) > 1)):
@@ -186,7 +186,7 @@ def _refuse_totals(rows: Rows, columns: list[Numbers | Words], used_n: np.ndarra
             )
 
 
-def _large_enough(rows: Rows, clients: Words, used_n: np.ndarray, min_rows: int | None) -> np.ndarray:
+def _large_enough(rows: Rows, clients: WordColumn, used_n: np.ndarray, min_rows: int | None) -> np.ndarray:
     """Return the used rows of clients with at least ``min_rows`` of them; None refuses clients with a single one."""
     code_n = clients.code_n
     size_N = np.bincount(code_n[used_n], minlength=len(clients.words))
@@ -209,9 +209,9 @@ def _large_enough(rows: Rows, clients: Words, used_n: np.ndarray, min_rows: int 
     return enough_n
 
 
-def _marked(rows: Rows, column: Numbers | Words) -> np.ndarray:
+def _test_mask(rows: Rows, column: Numbers | WordColumn) -> np.ndarray:
     """Return the test rows, [n] bool, by a column of booleans, 0 and 1, or the words train and test."""
-    if isinstance(column, Words):
+    if isinstance(column, WordColumn):
         values = {"train": 0, "test": 1}
         meant_K = np.array([*(values.get(word.strip().lower(), -1) for word in column.words), -1])
         meant_n = meant_K[column.code_n]

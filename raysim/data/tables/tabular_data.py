@@ -14,7 +14,7 @@ from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.common.owners import value_of_owners
 from raysim.data.common.spelling import warn_of_letter_case
-from raysim.data.common.usage import LeftOut, counted
+from raysim.data.common.usage import LeftOut, record_usage
 from raysim.data.image_folder import files_below
 from raysim.data.tables.fields import (
     DataFrame,
@@ -27,7 +27,7 @@ from raysim.data.tables.fields import (
     TestFile,
 )
 from raysim.data.tokenizers import AnyTokenizer
-from raysim.files.file_paths import matching
+from raysim.files.file_paths import matching_paths
 from raysim.files.folder_names import expanded
 from raysim.files.tables.endings import EXCEL
 from raysim.files.tables.names import position_of
@@ -190,7 +190,9 @@ class Table(Data):
     def _with_files_counted(self, made: Dataset) -> Dataset:
         """Count the files of folders, of which only Parquet files are read."""
         paths = (self.path, self.test.path if isinstance(self.test, TestFile) else None)
-        places = [place for path in paths if isinstance(path, str) for place in matching(expanded(path))]
+        places = [
+            place for path in paths if isinstance(path, str) for place in matching_paths(expanded(path))
+        ]
         below = {file: file.relative_to(place) for place in places for file in files_below(place)}
         if not below:
             return made
@@ -199,7 +201,9 @@ class Table(Data):
         notes = sum(f.suffix == ".md" or any(part.startswith("_") for part in f.parts) for f in others)
         advice = "If they hold rows, save them as Parquet with that ending."
         missed = LeftOut("that do not end in .parquet", len(others) - notes, advice)
-        return counted(made, str(places[0]), "files", len(read), missed, LeftOut("with notes or logs", notes))
+        return record_usage(
+            made, str(places[0]), "files", len(read), missed, LeftOut("with notes or logs", notes)
+        )
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""
@@ -238,7 +242,7 @@ class Table(Data):
         """Read the columns that are needed."""
         from raysim.data.tables.columns import Columns, as_target
         from raysim.data.tables.rows import default_features, open_sources
-        from raysim.files.tables.columns import Words, as_column, as_texts, as_words
+        from raysim.files.tables.columns import WordColumn, as_column, as_texts, as_words
         from raysim.files.tables.rows import Rows
         from raysim.files.tables.sources import Progress
 
@@ -270,6 +274,6 @@ class Table(Data):
             as_texts(rows.sources, self._texts) if self._texts else None,
         )
         for column in (columns.clients, columns.y, *columns.features):
-            if isinstance(column, Words):
+            if isinstance(column, WordColumn):
                 warn_of_letter_case(f"Column {column.name!r}", column.words)
         return columns

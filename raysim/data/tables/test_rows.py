@@ -15,9 +15,9 @@ from raysim.data.tables.encoding import encode_new, vocabulary_of
 from raysim.data.tables.fields import DataFrame
 from raysim.data.tables.new_rows import complete
 from raysim.data.tables.rows import open_sources
-from raysim.data.tokens.token_rows import padded, to_classify
+from raysim.data.tokens.token_rows import pad_tokens, to_classify
 from raysim.evaluation.class_names import class_numbers, has_classes
-from raysim.files.tables.columns import Numbers, Texts, Words, as_column, as_texts, as_words
+from raysim.files.tables.columns import Numbers, Texts, WordColumn, as_column, as_texts, as_words
 from raysim.files.tables.rows import Rows, without_fields
 from raysim.files.tables.sources import Progress
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
 
 
-def encoded(given: str | pd.DataFrame, table: Table, like: Dataset) -> tuple[np.ndarray, np.ndarray]:
+def encode_test_rows(given: str | pd.DataFrame, table: Table, like: Dataset) -> tuple[np.ndarray, np.ndarray]:
     """Return inputs and targets of new rows. Missing values are treated as ``Table.missing`` says.
 
     Args:
@@ -64,7 +64,7 @@ def encoded(given: str | pd.DataFrame, table: Table, like: Dataset) -> tuple[np.
         return _tokens(texts, used_m, table, like), _targets(y, used_m, like)
 
 
-def _complete_rows(rows: Rows, needed: list[Numbers | Words | Texts], table: Table) -> np.ndarray:
+def _complete_rows(rows: Rows, needed: list[Numbers | WordColumn | Texts], table: Table) -> np.ndarray:
     """Return the positions of the rows that have a value in each of these columns."""
     used_n = np.ones(len(rows), bool)
     for column in needed:
@@ -79,7 +79,7 @@ def _complete_rows(rows: Rows, needed: list[Numbers | Words | Texts], table: Tab
     return np.flatnonzero(used_n)
 
 
-def _targets(y: Numbers | Words, used_m: np.ndarray, like: Dataset) -> np.ndarray:
+def _targets(y: Numbers | WordColumn, used_m: np.ndarray, like: Dataset) -> np.ndarray:
     if isinstance(y, Numbers):
         return y.value_n[used_m].astype(np.float32)[:, None]
     if not has_classes(like):
@@ -106,4 +106,4 @@ def _tokens(texts: Texts, used_m: np.ndarray, table: Table, like: Dataset) -> np
             "the experiment's own table.",
             stacklevel=2,
         )
-    return padded(tokens, vocabulary.padding, mask=vocabulary.mask, width=width)[0]
+    return pad_tokens(tokens, vocabulary.padding, mask=vocabulary.mask, width=width)[0]

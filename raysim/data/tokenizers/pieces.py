@@ -61,7 +61,7 @@ class Words(Tokenizer):
 
     def restored(self, words: Sequence[str]) -> Vocabulary:
         """Number the words as before."""
-        return _numbered(re.compile(self.pattern).findall, words[len(SPECIAL) :], self.mask)
+        return _vocabulary_of(re.compile(self.pattern).findall, words[len(SPECIAL) :], self.mask)
 
     def for_transformers(self, words: Sequence[str]) -> Any:
         """Return the vocabulary of an earlier ``fit`` as a tokenizer of ``transformers``."""
@@ -90,7 +90,7 @@ class Characters(Tokenizer):
 
     def restored(self, words: Sequence[str]) -> Vocabulary:
         """Number the characters as before."""
-        return _numbered(list, words[len(SPECIAL) :], self.mask)
+        return _vocabulary_of(list, words[len(SPECIAL) :], self.mask)
 
     def for_transformers(self, words: Sequence[str]) -> Any:
         """Return the vocabulary of an earlier ``fit`` as a tokenizer of ``transformers``."""
@@ -103,10 +103,10 @@ def _by_frequency(
     """Number the most frequent pieces that ``split`` returns, up to ``size`` tokens in total."""
     counts = Counter(itertools.chain.from_iterable(map(split, texts)))
     ordered = sorted(counts, key=lambda piece: (-counts[piece], piece))
-    return _numbered(split, ordered if size is None else ordered[: size - len(SPECIAL)], mask)
+    return _vocabulary_of(split, ordered if size is None else ordered[: size - len(SPECIAL)], mask)
 
 
-def _numbered(split: Callable[[str], Iterable[str]], kept: Sequence[str], mask: bool) -> Vocabulary:
+def _vocabulary_of(split: Callable[[str], Iterable[str]], kept: Sequence[str], mask: bool) -> Vocabulary:
     number = {piece: i for i, piece in enumerate(kept, len(SPECIAL))}
 
     def encode(text: str) -> np.ndarray:

@@ -11,13 +11,13 @@ from typing import Any
 
 from raysim.core.interfaces import DataError
 from raysim.data.common.extras import import_optional
-from raysim.data.tokenizers.pretrained import encoded
+from raysim.data.tokenizers.pretrained import tokenise_texts
 
 TRIED = ("A first text.", ' Then "Another", it\'s longer:  12345 cafés!\n\n\tIt ends 日本語 🙂 so\n')
 _ENDS = ("<|endoftext|>", "<|end_of_text|>", "</s>", "<eos>", "[EOS]", "[SEP]")
 
 
-def wrapped(backend: Any, **special: Any) -> Any:
+def as_transformers(backend: Any, **special: Any) -> Any:
     """Return a tokenizer of ``tokenizers`` as one of ``transformers``, whose outputs a language model takes."""
     return import_optional("transformers", "hf").PreTrainedTokenizerFast(
         tokenizer_object=backend,
@@ -35,7 +35,7 @@ def of_words(words: Sequence[str], pattern: str, between: str, **special: str) -
     backend.pre_tokenizer = library.pre_tokenizers.Split(library.Regex(pattern), "removed", invert=True)
     if not between:  # without a decoder, tokens are joined by spaces
         backend.decoder = library.decoders.Fuse()
-    return wrapped(backend, **special)
+    return as_transformers(backend, **special)
 
 
 def of_characters(characters: Sequence[str], **special: str) -> Any:
@@ -67,7 +67,7 @@ def bare(tokenizer: Any) -> Any:
     parts |= dict.fromkeys(("post_processor", "truncation", "padding"))
     special = {name: getattr(tokenizer, name) for name in ("eos_token", "unk_token", "pad_token")}
     backend = library.Tokenizer.from_str(json.dumps(parts))
-    return wrapped(backend, **{name: token for name, token in special.items() if token})
+    return as_transformers(backend, **{name: token for name, token in special.items() if token})
 
 
 def digest(tokenizer: Any) -> str:
@@ -76,7 +76,7 @@ def digest(tokenizer: Any) -> str:
     tried = list[Any]()
     for text in TRIED:
         try:
-            tried += encoded(tokenizer, [text])
+            tried += tokenise_texts(tokenizer, [text])
         except DataError:  # it has no token for unknown characters
             tried.append(None)
     return hashlib.sha256(json.dumps([vocabulary, tried, tokenizer.eos_token_id]).encode()).hexdigest()

@@ -17,7 +17,7 @@ from raysim.data.common.extras import import_optional, require_one
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded
-from raysim.files.text_files import decoded
+from raysim.files.text_files import decode_text
 
 _AT_ONCE = 4096  # texts; the tokenizer's records of a text take far more memory than its tokens
 
@@ -58,8 +58,8 @@ class Pretrained(Tokenizer):
         ends = [] if end is None else [end]
         padding = next((i for i in (tokenizer.pad_token_id, end) if i is not None), 0)
 
-        def joined(texts: Sequence[str]) -> list[np.ndarray]:
-            return [np.array([*i, *ends], np.int64) for i in encoded(tokenizer, texts)]
+        def encode_with_end(texts: Sequence[str]) -> list[np.ndarray]:
+            return [np.array([*i, *ends], np.int64) for i in tokenise_texts(tokenizer, texts)]
 
         def single(texts: Sequence[str], length: int) -> list[np.ndarray]:
             parts = (texts[at : at + _AT_ONCE] for at in range(0, len(texts), _AT_ONCE))
@@ -68,7 +68,9 @@ class Pretrained(Tokenizer):
 
         source = str(expanded(self.folder).absolute()) if self.folder else tokenizer.name_or_path
         unknown = tokenizer.unk_token_id
-        return Vocabulary(size_of(tokenizer), padding, self.mask, joined, single, (), source, unknown)
+        return Vocabulary(
+            size_of(tokenizer), padding, self.mask, encode_with_end, single, (), source, unknown
+        )
 
     def for_transformers(self, words: Sequence[str]) -> Any:
         """Return a copy of the tokenizer, whose end-of-text token is the one that joined texts get."""
@@ -94,13 +96,13 @@ class Pretrained(Tokenizer):
         return _read(transformers.AutoTokenizer, str(place), f"{place.absolute()} holds no tokenizer")
 
 
-def named(source: str) -> Pretrained:
+def tokenizer_from(source: str) -> Pretrained:
     """Return the tokenizer that a user names on the command line, by a path or else by its name on the hub."""
     local = expanded(source).exists() or source.startswith((".", "~")) or Path(source).is_absolute()
     return Pretrained(folder=source) if local else Pretrained(hub=source)
 
 
-def encoded(tokenizer: Any, texts: Sequence[str]) -> list[list[int]]:
+def tokenise_texts(tokenizer: Any, texts: Sequence[str]) -> list[list[int]]:
     """Return the tokens of whole texts, without special tokens around them."""
     return _ids(tokenizer, texts, add_special_tokens=False, verbose=False)
 
@@ -137,7 +139,7 @@ def _read(kind: Any, source: Any, wrong: str) -> Any:
 def _of_file(file: Path) -> Any:
     try:
         return _as_transformers(
-            import_optional("tokenizers", "hf").Tokenizer.from_str(decoded(file.read_bytes()))
+            import_optional("tokenizers", "hf").Tokenizer.from_str(decode_text(file.read_bytes()))
         )
     except Exception as error:  # tokenizers raises plain exceptions
         raise DataError(f"{file.absolute()} is not a tokenizer.json ({error}).") from error

@@ -34,7 +34,7 @@ class Bytes(Tokenizer):
 
     def fit(self, texts: Sequence[str]) -> Vocabulary:
         """Return the vocabulary, which does not depend on the texts."""
-        return plain(256, _PADDING, self.mask, _END, _encoded)
+        return plain(256, _PADDING, self.mask, _END, _encode_bytes)
 
     def for_transformers(self, words: Sequence[str]) -> Any:
         """Return the same as a tokenizer of ``transformers``: it knows no character, and so falls back on bytes."""
@@ -44,8 +44,8 @@ class Bytes(Tokenizer):
         backend.decoder = library.decoders.Sequence(
             [library.decoders.ByteFallback(), library.decoders.Fuse()]
         )
-        return portable.wrapped(backend)
+        return portable.as_transformers(backend)
 
 
-def _encoded(text: str) -> np.ndarray:
+def _encode_bytes(text: str) -> np.ndarray:
     return np.frombuffer(text.encode(errors="replace"), np.uint8).astype(np.int64)

@@ -17,7 +17,7 @@ import pyarrow as pa
 from raysim.core.interfaces import DataError
 from raysim.files import text_files
 from raysim.files.file_paths import existing_files
-from raysim.files.tables.decoding import UNDECODED, UNREADABLE, decompressed
+from raysim.files.tables.decoding import UNDECODED, UNREADABLE, decompress_stream
 from raysim.files.tables.endings import COMPRESSED, JSON_LINES, PARQUET
 from raysim.files.tables.formats import format_in
 from raysim.files.tables.structure import structure_of
@@ -36,14 +36,14 @@ _PATIENCE = 1000  # rows at a file's beginning that may lack the column: some wr
 _KINDS = "text (.txt, .md), JSON Lines or Parquet"
 
 
-class Source(NamedTuple):
+class DocumentFile(NamedTuple):
     """A file of documents: a text is one document, and the other kinds have one in each row."""
 
     file: Path
     kind: Kind
 
 
-def sources(paths: Sequence[str], without: Path | None = None) -> tuple[list[Source], list[Path]]:
+def sources(paths: Sequence[str], without: Path | None = None) -> tuple[list[DocumentFile], list[Path]]:
     """Return the files of documents at some paths in their order, and the other files in their folders.
 
     Args:
@@ -53,19 +53,19 @@ def sources(paths: Sequence[str], without: Path | None = None) -> tuple[list[Sou
     Raises:
         DataError: a path has no documents, or a file is named twice.
     """
-    found, others = dict[Path, Source](), list[Path]()
+    found, others = dict[Path, DocumentFile](), list[Path]()
     skipped = lambda file: without is not None and file.resolve().is_relative_to(without.resolve())
     for path in paths:
         places = existing_files(path, f"Name local files of {_KINDS}, or their folder.")
-        here = list[Source]()
+        here = list[DocumentFile]()
         for place in itertools.filterfalse(skipped, places):
             if not place.is_dir():
-                here.append(Source(place, _kind(place) or _unlisted_kind(place)))
+                here.append(DocumentFile(place, _file_format(place) or _guess_format(place)))
                 continue
             kinds: dict[Path, Kind | None] = {
-                file: _kind(file) for file in _below(place) if not skipped(file)
+                file: _file_format(file) for file in _below(place) if not skipped(file)
             }
-            here += [Source(file, kind) for file, kind in kinds.items() if kind]
+            here += [DocumentFile(file, kind) for file, kind in kinds.items() if kind]
             others += [file for file, kind in kinds.items() if not kind]
         if not here:
             raise DataError(
@@ -94,8 +94,8 @@ def _below(folder: Path) -> Iterator[Path]:
             yield place
 
 
-def _kind(file: Path) -> Kind | None:
-    """Return the kind of a file with a usual ending; else None."""
+def _file_format(file: Path) -> Kind | None:
+    """Return the format of a file with a usual ending; else None."""
     name = file.name.lower()
     if name.endswith(PARQUET):
         return "Parquet"
@@ -103,7 +103,7 @@ def _kind(file: Path) -> Kind | None:
         return "JSON Lines"
     if not name.endswith((*_TEXT, *_JSON)):
         return None
-    first = _beginning(file)
+    first = _read_start(file)
     if format_in(first) == "JSON Lines":
         return "JSON Lines"
     if is_named_as_text(file):
@@ -112,16 +112,16 @@ def _kind(file: Path) -> Kind | None:
     return "JSON Lines" if len(first) == _BLOCK else None
 
 
-def _unlisted_kind(file: Path) -> Kind:
-    """Return the kind of a file that the user named, by its content."""
-    if format_in(_beginning(file)) in ("JSON", "JSON Lines"):
+def _guess_format(file: Path) -> Kind:
+    """Return the format of a file that the user named, by its content."""
+    if format_in(_read_start(file)) in ("JSON", "JSON Lines"):
         return "JSON Lines"
     if structure := structure_of(file):
         raise DataError(f"{file} is {structure}, not {_KINDS}. Save its texts in one of these formats.")
     return "text"
 
 
-def _beginning(file: Path) -> str:
+def _read_start(file: Path) -> str:
     try:
         with file.open("rb") as raw, _text(file, raw) as text:
             return text.read(_BLOCK)
@@ -131,7 +131,7 @@ def _beginning(file: Path) -> str:
 
 def _text(file: Path, raw: IO[bytes]) -> IO[str]:
     """Decode a file. Lines end in a line feed, and invalid bytes become characters that ``UNDECODED`` finds."""
-    stream = io.BufferedReader(decompressed(file, raw))
+    stream = io.BufferedReader(decompress_stream(file, raw))
     return io.TextIOWrapper(stream, text_files.encoding_of(stream.peek(4)[:4]), "surrogateescape")
 
 
@@ -147,7 +147,7 @@ def _not_text(file: Path, line: int) -> DataError:
     )
 
 
-class Reader:
+class DocumentReader:
     """Reads the documents of files.
 
     Args:
@@ -163,7 +163,7 @@ class Reader:
         self.share: Callable[[], float] = lambda: 0.0
         self.empty = Counter[Path]()
 
-    def documents(self, source: Source) -> Iterator[Iterator[str]]:
+    def documents(self, source: DocumentFile) -> Iterator[Iterator[str]]:
         """Yield each document as its consecutive blocks, which must be read before the next document.
 
         Raises:
@@ -193,7 +193,9 @@ class Reader:
         if number:
             self._require_column(source.file, list(names))
 
-    def rows(self, source: Source, columns: list[str] | None = None) -> Iterator[tuple[str, dict[str, Any]]]:
+    def rows(
+        self, source: DocumentFile, columns: list[str] | None = None
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the rows of a JSON Lines or Parquet file with their places, and with at least these columns."""
         try:
             if source.kind == "Parquet":
@@ -210,7 +212,7 @@ class Reader:
                 "documents with --text."
             )
 
-    def _watched(self, file: Path, raw: IO[bytes]) -> IO[str]:
+    def _track_progress(self, file: Path, raw: IO[bytes]) -> IO[str]:
         size = max(1, file.stat().st_size)
         self.share = lambda: 1.0 if raw.closed else raw.tell() / size
         return _text(file, raw)
@@ -218,7 +220,7 @@ class Reader:
     def _blocks(self, file: Path) -> Iterator[str]:
         line = 1
         try:
-            with file.open("rb") as raw, self._watched(file, raw) as text:
+            with file.open("rb") as raw, self._track_progress(file, raw) as text:
                 for number, block in enumerate(iter(lambda: text.read(_BLOCK), "")):
                     if bad := UNDECODED.search(block) or re.search("\0", block):
                         raise _not_text(file, line + block.count("\n", 0, bad.start()))
@@ -230,7 +232,7 @@ class Reader:
             raise _unreadable(file, error) from None
 
     def _of_lines(self, file: Path) -> Iterator[tuple[str, dict[str, Any]]]:
-        with file.open("rb") as raw, self._watched(file, raw) as text:
+        with file.open("rb") as raw, self._track_progress(file, raw) as text:
             for number, line in enumerate(text, 1):
                 if UNDECODED.search(line):
                     raise _not_text(file, number)

@@ -21,7 +21,7 @@ from raysim.data.text import Text
 from raysim.data.tokens.token_rows import windows
 from raysim.files.folder_names import expanded
 from raysim.files.on_driver import on_driver
-from raysim.files.text_files import decoded
+from raysim.files.text_files import decode_text
 
 FAULTS = "a byte order mark, speakers' names, or headings that were taken for speakers"
 
@@ -44,7 +44,7 @@ def _up_to_third(data: Text) -> Dataset:
 
 def _fourth(data: Text) -> Dataset:
     content = expanded(data.path).read_bytes()
-    text = decoded(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
+    text = decode_text(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
     text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")
     return _dataset(data, text, r"(?m)^(?:\A|[^\S\n]*\n)([^\n:]{1,40}):[^\S\n]*\n", unify_spelling)
 

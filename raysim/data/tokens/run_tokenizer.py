@@ -8,7 +8,7 @@ from typing import Any
 from raysim.core.interfaces import DataError
 from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokenizers.pieces import SPECIAL
-from raysim.data.tokenizers.pretrained import encoded
+from raysim.data.tokenizers.pretrained import tokenise_texts
 
 _NONE = "The run's data name none that transformers has."
 
@@ -44,7 +44,7 @@ def of_run(data: Any, notes: Mapping[str, Any]) -> Any:
             wanted = vocabulary.joined([text])[0].tolist()
         except DataError:  # it has no token for unknown characters
             continue
-        if encoded(theirs, [text])[0] not in (wanted, wanted[:-1]):  # the last one may end the text
+        if tokenise_texts(theirs, [text])[0] not in (wanted, wanted[:-1]):  # the last one may end the text
             raise DataError(f"transformers splits texts in another way than this {type(ours).__name__}.")
     return theirs
 

@@ -111,7 +111,7 @@ class TokenFile:
         size = self.dtype.itemsize
         runs = [os.pread(descriptor, length * size, self.offset + at * size) for at in start_n.tolist()]
         if any(len(run) < length * size for run in runs):
-            raise self._changed()
+            raise self._changed_error()
         return np.frombuffer(b"".join(runs), self.dtype).reshape(-1, length)
 
     def _sample(self, descriptor: int) -> tuple[np.ndarray, np.ndarray]:
@@ -128,10 +128,10 @@ class TokenFile:
         facts = os.fstat(descriptor)
         state = (os.getpid(), facts.st_dev, facts.st_ino, facts.st_size, facts.st_mtime_ns)
         if state != self._compared and _digest(descriptor, self._sample(descriptor)[1]) != self.digest:
-            raise self._changed()
+            raise self._changed_error()
         self._compared = state
 
-    def _changed(self) -> DataError:
+    def _changed_error(self) -> DataError:
         return DataError(
             f"{self.path} on {platform.node()} differs from the file that the experiment started with. Every machine "
             "that computes must have the same data at that path, until the run ends."

@@ -86,7 +86,7 @@ class Record:
             for start in range(0, count, self.shard)
         }
 
-    def lacking(self, folder: Path) -> list[Path]:
+    def missing_shards(self, folder: Path) -> list[Path]:
         """Return the shards that are missing or too short."""
         sizes = {folder / name: _HEADER + n * self.dtype.itemsize for name, n in self.shards().items()}
         return [file for file, size in sizes.items() if not file.is_file() or file.stat().st_size < size]
@@ -127,7 +127,7 @@ def _name(part: str, number: int) -> str:
     return f"{part}-{number:05}.npy"
 
 
-def finished(folders: Iterable[Path]) -> dict[Path, Record]:
+def finished_records(folders: Iterable[Path]) -> dict[Path, Record]:
     """Return the records of those folders that have one.
 
     Raises:

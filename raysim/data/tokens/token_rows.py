@@ -10,8 +10,8 @@ from typing import Any
 import numpy as np
 
 from raysim.core.interfaces import DataError, Dataset, Input
-from raysim.data.common.examples import Examples, make_dataset
-from raysim.data.common.usage import LeftOut, counted
+from raysim.data.common.examples import RawExamples, make_dataset
+from raysim.data.common.usage import LeftOut, record_usage
 from raysim.data.tokenizers.tokenizer import Tokenizer, Vocabulary
 from raysim.network.packed_inputs import pack
 
@@ -29,8 +29,8 @@ def windows(stream: np.ndarray, length: int) -> np.ndarray:
 
 def text_dataset(
     source: str,
-    train: Examples,
-    test: Examples,
+    train: RawExamples,
+    test: RawExamples,
     tokenizer: Tokenizer,
     length: int,
     *,
@@ -59,7 +59,7 @@ def text_dataset(
         size_N = np.concatenate([train_N, test_N])
         long_N = size_N > length
         advice = f"Choose a length below {length}."
-        return counted(
+        return record_usage(
             made,
             source,
             "tokens",
@@ -70,7 +70,9 @@ def text_dataset(
     n = len(train.x)
     place = lambda i: train.place(i) if i < n else test.place(i - n)
     tokens, notes = to_classify([*train.x, *test.x], place, vocabulary, length)
-    x, inputs = padded(tokens, vocabulary.padding, mask=vocabulary.mask and len(set(map(len, tokens))) > 1)
+    x, inputs = pad_tokens(
+        tokens, vocabulary.padding, mask=vocabulary.mask and len(set(map(len, tokens))) > 1
+    )
     return make_dataset(
         source,
         dataclasses.replace(train, x=x[:n]),
@@ -83,8 +85,8 @@ def text_dataset(
 
 
 def next_tokens(
-    source: str, texts: Examples, vocabulary: Vocabulary, length: int
-) -> tuple[Examples, np.ndarray]:
+    source: str, texts: RawExamples, vocabulary: Vocabulary, length: int
+) -> tuple[RawExamples, np.ndarray]:
     """Join each client's texts and cut them into windows: x is a window, y the window shifted by one token.
 
     Args:
@@ -115,7 +117,7 @@ def next_tokens(
             f"Choose a length below {longest}."
         )
     owners = None if texts.clients is None else np.repeat(names, [len(row) for row in rows])
-    made = Examples(cut[:, :-1], cut[:, 1:], lambda i: f"window {i}", owners, texts.client_names)
+    made = RawExamples(cut[:, :-1], cut[:, 1:], lambda i: f"window {i}", owners, texts.client_names)
     return made, np.array([len(stream) for stream in streams])
 
 
@@ -156,7 +158,7 @@ def _warn_of_unknown(share: float) -> None:
         )
 
 
-def padded(
+def pad_tokens(
     tokens: Sequence[np.ndarray], padding: int, *, mask: bool, width: int = 1
 ) -> tuple[np.ndarray, tuple[Input, ...]]:
     """Return one row of tokens per text, padded to the longest.

@@ -23,7 +23,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.common.usage import held_out
 from raysim.data.tokenizers import Pretrained, portable
-from raysim.data.tokenizers.pretrained import encoded, named, size_of
+from raysim.data.tokenizers.pretrained import size_of, tokenise_texts, tokenizer_from
 from raysim.data.tokens import documents
 from raysim.data.tokens.token_folder import TOKENIZER, Record
 from raysim.files.staging import staged_folder
@@ -77,16 +77,16 @@ def tokenize(
     sources, others = documents.sources(paths, without=folder)
     if others:
         warnings.warn(
-            f"{len(others):,} files are left out, as they do not look like documents: {_listed(others)}.",
+            f"{len(others):,} files are left out, as they do not look like documents: {_name_a_few(others)}.",
             stacklevel=2,
         )
     earlier = Record.of(folder)
-    reader = documents.Reader(column or (earlier.column if earlier else "text"))
+    reader = documents.DocumentReader(column or (earlier.column if earlier else "text"))
     with contextlib.ExitStack() as stack:
         stream = stack.enter_context(contextlib.closing(_Stream(sources, reader)))
         if earlier is None:
             _begin(folder, tokenizer or USUAL, reader.column)
-        stack.enter_context(_writing(folder))
+        stack.enter_context(_lock_folder(folder))
         record = Record.of(folder)  # another process may have written until now
         assert record is not None
         own = Pretrained(folder=str(folder / TOKENIZER)).loaded()
@@ -109,7 +109,7 @@ class _Stream:
         digest: of the pieces so far.
     """
 
-    def __init__(self, sources: Sequence[documents.Source], reader: documents.Reader) -> None:
+    def __init__(self, sources: Sequence[documents.DocumentFile], reader: documents.DocumentReader) -> None:
         self.digest = hashlib.sha256()
         self._reader = reader
         self._bytes = sum(source.file.stat().st_size for source in sources)
@@ -117,7 +117,7 @@ class _Stream:
         self._rest = self._all(sources)
         first = next(self._rest, None)  # so that a wrong column is refused before a folder is made
         if first is None:
-            raise DataError(f"There is no text in {_listed([source.file for source in sources])}.")
+            raise DataError(f"There is no text in {_name_a_few([source.file for source in sources])}.")
         self._pieces = itertools.chain([first], self._rest)
 
     def __iter__(self) -> _Stream:
@@ -137,7 +137,7 @@ class _Stream:
         read = self._done + self._current * self._reader.share()
         return f"{read / self._bytes:.0%} of {self._bytes / 1e6:,.1f} MB"
 
-    def _all(self, sources: Sequence[documents.Source]) -> Generator[_Piece]:
+    def _all(self, sources: Sequence[documents.DocumentFile]) -> Generator[_Piece]:
         validation, test = held_out([source.file.absolute() for source in sources])
         parts = dict.fromkeys(test, "test") | dict.fromkeys(validation, "val")
         for source in sources:
@@ -178,14 +178,14 @@ def _batches(pieces: Iterable[_Piece]) -> Iterator[list[_Piece]]:
 def _tokens(tokenizer: Any, pieces: Sequence[_Piece]) -> np.ndarray:
     """Return the tokens of pieces. Some tokenizers mark where a text begins, so each is read after its context."""
     tokens = list[int]()
-    together = encoded(tokenizer, [piece.before + piece.text for piece in pieces])
+    together = tokenise_texts(tokenizer, [piece.before + piece.text for piece in pieces])
     end = tokenizer.eos_token_id
     for piece, own in zip(pieces, together, strict=True):
-        context = encoded(tokenizer, [piece.before])[0] if piece.before else []
+        context = tokenise_texts(tokenizer, [piece.before])[0] if piece.before else []
         if own[: len(context)] == context:
             tokens += own[len(context) :]
         else:  # a token spans the cut
-            tokens += encoded(tokenizer, [piece.text])[0]
+            tokens += tokenise_texts(tokenizer, [piece.text])[0]
         if piece.last:
             tokens.append(end)
     return np.array(tokens, np.int64)
@@ -196,12 +196,12 @@ def _tokens(tokenizer: Any, pieces: Sequence[_Piece]) -> np.ndarray:
 
 def _begin(folder: Path, name: str, column: str) -> None:
     with staged_folder(folder) as place:
-        tokenizer = portable.write(portable.with_end(named(name).loaded()), place / TOKENIZER)
+        tokenizer = portable.write(portable.with_end(tokenizer_from(name).loaded()), place / TOKENIZER)
         Record(size_of(tokenizer), name, portable.digest(tokenizer), column, SHARD).write(place)
 
 
 @contextlib.contextmanager
-def _writing(folder: Path) -> Iterator[None]:
+def _lock_folder(folder: Path) -> Iterator[None]:
     """Keep other processes out of the folder. The system ends the lock when a process is killed."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
@@ -221,7 +221,7 @@ def _writing(folder: Path) -> Iterator[None]:
 
 
 def _require_same_tokenizer(folder: Path, record: Record, own: Any, name: str | None) -> None:
-    given = [portable.with_end(named(name).loaded())] if name else []
+    given = [portable.with_end(tokenizer_from(name).loaded())] if name else []
     if any(portable.digest(tokenizer) != record.tokenizer_digest for tokenizer in (own, *given)):
         raise DataError(
             f"{folder} was begun with another tokenizer: {record.tokenizer}, as it was then. Delete the folder, or "
@@ -231,7 +231,7 @@ def _require_same_tokenizer(folder: Path, record: Record, own: Any, name: str | 
 
 def _skip_done(folder: Path, record: Record, stream: _Stream, progress: Callable[[str], None]) -> None:
     """Read the pieces that the folder has, and require that they are the same as then."""
-    if lacking := record.lacking(folder):
+    if lacking := record.missing_shards(folder):
         raise DataError(f"{lacking[0]} is missing or cut short. Delete {folder}, and begin again.")
     for _ in _batches(itertools.islice(stream, record.pieces)):
         progress(f"Comparing with what {folder} has: {stream.position()}")
@@ -263,11 +263,11 @@ def _continue(
     record.write(folder)
 
 
-def _warn_of_losses(record: Record, reader: documents.Reader) -> None:
+def _warn_of_losses(record: Record, reader: documents.DocumentReader) -> None:
     if reader.empty:
         warnings.warn(
             f"{reader.empty.total():,} rows have no text in {reader.column!r} and are left out, in "
-            f"{_listed(list(reader.empty))}.",
+            f"{_name_a_few(list(reader.empty))}.",
             stacklevel=3,
         )
     share = record.unknown / sum(record.tokens.values())
@@ -279,5 +279,5 @@ def _warn_of_losses(record: Record, reader: documents.Reader) -> None:
         )
 
 
-def _listed(files: Sequence[Path]) -> str:
+def _name_a_few(files: Sequence[Path]) -> str:
     return ", ".join(map(str, files[:3])) + (" and others" if len(files) > 3 else "")

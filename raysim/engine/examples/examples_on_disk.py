@@ -17,7 +17,7 @@ import torch
 from torch import Tensor
 
 from raysim.core.interfaces import Dataset
-from raysim.engine.batches import Batches, Examples
+from raysim.engine.batches import Batches, ShardedSet
 from raysim.engine.examples.file_array import AnyArray, CorpusArray, FileArray, LazyArray
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
@@ -25,7 +25,7 @@ from raysim.network.tensors import as_tensor
 AHEAD = 4 << 20  # bytes of inputs that are read ahead; at least one batch
 
 
-class StreamedExamples(Examples):
+class StreamedExamples(ShardedSet):
     """The training set with its inputs in a file or in memory, and its batches on a device.
 
     Targets are in memory, unless they are read with the inputs from the user's data sets. Then ``y`` has no values.
@@ -116,7 +116,7 @@ class StreamedExamples(Examples):
 
 def examples_of(
     dataset: Dataset, shards: Shards, device: torch.device | str = "cpu", streamed: bool = False
-) -> Examples:
+) -> ShardedSet:
     """The training set on a device.
 
     Args:
@@ -127,12 +127,12 @@ def examples_of(
     """
     if streamed or isinstance(dataset.x_train, FileArray):
         return StreamedExamples(dataset.x_train, dataset, shards, torch.device(device))
-    return Examples(
+    return ShardedSet(
         as_tensor(dataset.x_train, device), as_tensor(dataset.y_train, device), shards, dataset.augment
     )
 
 
-class Gathered(NamedTuple):
+class LoadedExamples(NamedTuple):
     """The examples of some clients of a block, in memory.
 
     Args:
@@ -148,17 +148,19 @@ class Gathered(NamedTuple):
     index_KCB: np.ndarray
 
 
-def gathered(batches: Batches) -> Iterator[Gathered]:
+def gather_examples(batches: Batches) -> Iterator[LoadedExamples]:
     """The examples of a block's clients in a round, some clients at a time, for loops that train client by client."""
     examples, index_KCB = batches.examples, np.zeros(batches.index_KCB.shape, np.int64)
     for number, (a, b, example_n, place_KCB) in enumerate(_shares(batches)):
         index_KCB[:, a:b] = place_KCB
-        x, y = examples.take(torch.from_numpy(example_n), then=lambda n=number: _following(batches, n + 1))
-        yield Gathered((a, b), x, y, index_KCB)
+        x, y = examples.take(
+            torch.from_numpy(example_n), then=lambda n=number: _next_examples(batches, n + 1)
+        )
+        yield LoadedExamples((a, b), x, y, index_KCB)
 
 
-def _following(batches: Batches | None, first: int) -> Iterator[Tensor]:
-    """The examples of each share from ``first`` on, then those of the next blocks."""
+def _next_examples(batches: Batches | None, first: int) -> Iterator[Tensor]:
+    """Yield the example positions of each range of clients from ``first`` on, then those of the next blocks."""
     while batches is not None:
         for number, (_, _, example_n, _) in enumerate(_shares(batches)):
             if number >= first:

@@ -39,7 +39,7 @@ class FileArray:
         self, file: RowFile, order_n: AnyOrder | None = None, changes: tuple[Change, ...] = ()
     ) -> None:
         self.file, self.order_n, self.changes = file, order_n, changes
-        one = self._changed(file.read(np.zeros(1, np.int64)))
+        one = self._apply_changes(file.read(np.zeros(1, np.int64)))
         self.shape = (file.shape[0] if order_n is None else len(order_n), *one.shape[1:])
         self.dtype, self.ndim, self.size = one.dtype, one.ndim, int(np.prod(self.shape, dtype=np.int64))
 
@@ -60,7 +60,7 @@ class FileArray:
         each = max(1, PIECE // max(1, abs(self.file.strides[0])))
         for begin in range(0, len(at_n), each):
             some = slice(begin, begin + each)
-            out[some] = self._changed(self.file.read(at_n[some]))
+            out[some] = self._apply_changes(self.file.read(at_n[some]))
         return out
 
     def __getitem__(self, key: Any) -> np.ndarray:
@@ -130,7 +130,7 @@ class FileArray:
             raise IndexError(f"there are {len(self)} rows, but the index has one beyond them")
         return index_n if self.order_n is None else self.order_n[index_n]
 
-    def _changed(self, rows: np.ndarray) -> np.ndarray:
+    def _apply_changes(self, rows: np.ndarray) -> np.ndarray:
         for change in self.changes:
             rows = change(rows)
         return rows
@@ -193,7 +193,9 @@ class LazyArray(FileArray):
         arrays = (self, *beside)
         like = change(*(np.zeros((1, *a.shape[1:]), a.dtype) for a in arrays))[:0]
         assert self.order_n is not None
-        return self._with(functools.partial(_applied, change, [a.read for a in arrays]), like, self.order_n)
+        return self._with(
+            functools.partial(_read_and_change, change, [a.read for a in arrays]), like, self.order_n
+        )
 
     def _with(
         self, read: Change, like: np.ndarray, order_n: AnyOrder, highest: int | None = None
@@ -268,7 +270,7 @@ class CorpusArray(LazyArray):
         return CorpusArray(read, like, order_n, highest, self.files)
 
 
-def _applied(change: Callable[..., np.ndarray], reads: list[Change], at_n: np.ndarray) -> np.ndarray:
+def _read_and_change(change: Callable[..., np.ndarray], reads: list[Change], at_n: np.ndarray) -> np.ndarray:
     return change(*(read(at_n) for read in reads))
 
 

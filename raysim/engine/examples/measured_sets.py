@@ -10,10 +10,10 @@ import torch
 from torch import Tensor
 
 from raysim.core.interfaces import Dataset, NamedSet
-from raysim.engine.batches import Examples
+from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import StreamedExamples
 from raysim.engine.examples.file_array import AnyArray, CorpusArray, FileArray, LazyArray
-from raysim.engine.machine.alignment import ALIGN, aligned
+from raysim.engine.machine.alignment import ALIGN, align_tensor
 from raysim.engine.machine.memory import bytes_of_outputs, outputs_at_once
 from raysim.engine.round_plan import Shards
 from raysim.network.tensors import as_tensor
@@ -36,11 +36,11 @@ class MeasuredSets:
             streamed.
     """
 
-    def __init__(self, dataset: Dataset, examples: Examples, streamed: bool = False) -> None:
+    def __init__(self, dataset: Dataset, examples: ShardedSet, streamed: bool = False) -> None:
         x, y = dataset.x_test, as_tensor(dataset.y_test, "cpu" if streamed else examples.device)
         stays = streamed or isinstance(x, FileArray)
         self._sets: dict[str, tuple[Tensor | AnyArray, Tensor | LazyArray]] = {
-            TEST: (x if stays else aligned(as_tensor(x, examples.device)), y)
+            TEST: (x if stays else align_tensor(as_tensor(x, examples.device)), y)
         }
         for part, named in named_sets(dataset).items():  # always streamed, so that they cost a GPU no memory
             self._sets[part] = named.x, as_tensor(named.y)
@@ -73,7 +73,7 @@ class MeasuredSets:
             else:
                 x = examples.x[a:b]
                 # A second copy on a GPU would cost its memory.
-                x = aligned(x) if x.device.type == "cpu" else x
+                x = align_tensor(x) if x.device.type == "cpu" else x
             self._sets[part] = x, y
         return self._sets[part]
 
@@ -83,7 +83,7 @@ def named_sets(dataset: Dataset) -> dict[str, NamedSet]:
     return {f"{TEST} {name}": named for name, named in dataset.test_sets.items()}
 
 
-def tested(dataset: Dataset) -> dict[str, np.ndarray]:
+def targets_by_set(dataset: Dataset) -> dict[str, np.ndarray]:
     """The targets of the test set and of all further ones."""
     return {TEST: dataset.y_test} | {part: named.y for part, named in named_sets(dataset).items()}
 
@@ -102,7 +102,7 @@ def chunks(dataset: Dataset, shards: Shards, part: str) -> list[int]:
         start_N = shards.held[part].start_N
         number = int(start_N[-1] - start_N[0])
     else:
-        number = len(tested(dataset)[part])
+        number = len(targets_by_set(dataset)[part])
     return list(range(-(-number // examples_in_chunk(dataset))))
 
 
@@ -114,7 +114,7 @@ def examples_in_chunk(dataset: Dataset) -> int:
 
 
 @dataclass(frozen=True)
-class Scores:
+class EvalResults:
     """A model's results on some examples.
 
     Args:
@@ -129,12 +129,12 @@ class Scores:
     out_n: np.ndarray | None = None
 
     @classmethod
-    def of(cls, loss_n: Tensor, hits_n: Tensor | None, out_n: Tensor | None) -> Scores:
+    def of(cls, loss_n: Tensor, hits_n: Tensor | None, out_n: Tensor | None) -> EvalResults:
         """Scores from tensors on any device."""
         return cls(*(None if t is None else t.cpu().numpy() for t in (loss_n, hits_n, out_n)))  # type: ignore[arg-type]
 
     @classmethod
-    def joined(cls, parts: Sequence[Scores]) -> Scores:
+    def from_parts(cls, parts: Sequence[EvalResults]) -> EvalResults:
         """The scores of several parts, one after the other."""
         columns = [[getattr(part, name) for part in parts] for name in ("loss_n", "hits_n", "out_n")]
         return cls(*(None if column[0] is None else np.concatenate(column) for column in columns))  # type: ignore[arg-type]

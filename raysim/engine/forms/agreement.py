@@ -18,7 +18,7 @@ from raysim.core import streams
 from raysim.core.gpu_arithmetic import Arithmetic, gpu_arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
-from raysim.engine.batches import Examples
+from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.forms import Form, Loop
 from raysim.engine.machine.stacks import out_of_memory
@@ -31,7 +31,7 @@ from raysim.network.tensors import as_tensor
 
 LOSS, GRADIENT = 1e-3, 1e-2
 """Relative tolerances for a stack: errors are far larger than rounding."""
-PIECE = 1 << 20  # numbers of a gradient that are kept for the comparison; see ``_folded``
+PIECE = 1 << 20  # numbers of a gradient that are kept for the comparison; see ``_count_sketch``
 WITHOUT_RULE = "torch has no batching rule for "
 
 
@@ -62,7 +62,7 @@ def failure_on(
     return ""
 
 
-def can_stack(network: NetworkFunction, examples: Examples, form: Form, target: str = "") -> bool:
+def can_stack(network: NetworkFunction, examples: ShardedSet, form: Form, target: str = "") -> bool:
     """Return whether a network can train in a form that takes all clients at once; warn if it cannot.
 
     Devices have kernels of their own, and some lack a batching rule. So the device that trains makes the final
@@ -95,7 +95,7 @@ def can_stack(network: NetworkFunction, examples: Examples, form: Form, target: 
     return False
 
 
-def disagreement(network: NetworkFunction, examples: Examples, form: Form) -> str | None:
+def disagreement(network: NetworkFunction, examples: ShardedSet, form: Form) -> str | None:
     """Return the reason why a network cannot train as a stack, for a warning; None if it can.
 
     With autocast, gradients are not compared with those of single clients.
@@ -160,7 +160,7 @@ ORDERS = ([0, 1], [1, 0], [1])
 """Stacks of rows to test, in two orders and two sizes."""
 
 
-def _two_clients(network: NetworkFunction, examples: Examples) -> tuple[Tensor, Batch]:
+def _two_clients(network: NetworkFunction, examples: ShardedSet) -> tuple[Tensor, Batch]:
     """Two rows of different parameters, and a batch with the first four examples of two clients.
 
     The second client's last example is padding, which a loop leaves out, unless the loss takes a batch as a whole.
@@ -195,7 +195,7 @@ def _in_order(form: Form, x_2P: Tensor, batch: Batch, order: list[int]) -> tuple
         swap()
 
 
-def _folded(rows_CP: Tensor) -> Tensor:
+def _count_sketch(rows_CP: Tensor) -> Tensor:
     """Return the sum of the rows' pieces with random signs, [C, at most PIECE].
 
     This count sketch keeps lengths and distances, typically within a thousandth. Every number still counts.
@@ -221,13 +221,13 @@ class _Alone(NamedTuple):
         """Compute them in a loop."""
         loop = Loop(network)
         each = (loop.gradient(x_CP[c : c + 1], batch.rows(c, c + 1)) for c in range(len(x_CP)))
-        found = [(loss_1, _folded(grad_1P)) for loss_1, grad_1P in each]
+        found = [(loss_1, _count_sketch(grad_1P)) for loss_1, grad_1P in each]
         loss_C, grad_CP = map(torch.cat, zip(*found, strict=True))
         return cls(loss_C, grad_CP, loss_C.isfinite() & grad_CP.isfinite().all(1))
 
     def distances(self, order: list[int], got: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
         """The distances to the losses and to the gradients of a stack with the clients ``order``, [C] each."""
-        return (self.loss_C[order] - got[0]).abs(), (self.grad_CP[order] - _folded(got[1])).norm(dim=1)
+        return (self.loss_C[order] - got[0]).abs(), (self.grad_CP[order] - _count_sketch(got[1])).norm(dim=1)
 
     def is_close(
         self, order: list[int], far: Sequence[Tensor], noise: Sequence[Tensor] | None = None

@@ -68,7 +68,7 @@ class Compiled(Stacked):
             return lacks_triton()
         return ""
 
-    def uncompiled(self) -> Form:
+    def eager_form(self) -> Form:
         """The form ``stacked``."""
         return Stacked(self.network, self.objective)
 
@@ -122,7 +122,7 @@ class Compiled(Stacked):
     ) -> tuple[list[tuple[Tensor | None, ...]], Tensor | None]:
         """The batches of some steps, padded to one shape, and a mask of the clients that train; None if all do."""
         kept = [batches.at(k, keep=True) for k in steps]
-        padded = [_padded(self.perturbed(x_CP[: len(b.y_CB)], b), len(x_CP)) for b in kept]
+        padded = [_pad_batch(self.perturbed(x_CP[: len(b.y_CB)], b), len(x_CP)) for b in kept]
         if batches.steps_C.min() >= batches.steps:
             return padded, None
         number_C = torch.arange(len(x_CP), device=x_CP.device)
@@ -174,7 +174,7 @@ def _rows(linear: Tensor | None, x_CP: Tensor) -> Tensor:
     return torch.zeros_like(x_CP) if linear is None else linear.expand_as(x_CP).contiguous()
 
 
-def _padded(batch: Batch, rows: int) -> tuple[Tensor | None, ...]:
+def _pad_batch(batch: Batch, rows: int) -> tuple[Tensor | None, ...]:
     """The batch with rows for idle clients, which repeat the first client's examples; a mask drops their steps."""
     fill = [*range(len(batch.y_CB)), *[0] * (rows - len(batch.y_CB))]
     parts = (batch.x_CB, batch.y_CB, batch.weight_CB, batch.key_C)

@@ -79,7 +79,7 @@ class Form(Gradients):
 
     # ---- local training --------------------------------------------------------------------------------------
 
-    def uncompiled(self) -> Form:
+    def eager_form(self) -> Form:
         """This form, or one that computes the same without compiling: for an optimiser that exists for one round."""
         return self
 
@@ -100,11 +100,11 @@ class Form(Gradients):
         if training.change:
             x_CP.sub_(begin)
         reported = {name: state[name][:, 0].clone() for name in step.optimizer.reported}
-        reported |= self._counted(step.optimizer, training.batches)
-        return training.trained(mean_loss(total_C, training.batches) | reported)
+        reported |= self._passes_report(step.optimizer, training.batches)
+        return training.build_result(mean_loss(total_C, training.batches) | reported)
 
-    def _counted(self, optimizer: Optimizer, batches: Batches) -> dict[str, Tensor]:
-        """Return the report ``PASSES``, if ``train_steps`` has counted them."""
+    def _passes_report(self, optimizer: Optimizer, batches: Batches) -> dict[str, Tensor]:
+        """Return the report ``PASSES`` if ``train_steps`` has counted the clients' passes; else an empty dict."""
         if self._passes_C is None:
             return {}
         more = self.objective.gradients if self.objective else 0

@@ -23,8 +23,8 @@ from raysim.core import streams
 from raysim.core.losses import CrossEntropy, SquaredError, name_of
 from raysim.core.optimizer import Objective, Rows
 from raysim.core.plugin import ConfigError
-from raysim.engine.batches import Batches, Examples
-from raysim.engine.examples.examples_on_disk import gathered
+from raysim.engine.batches import Batches, ShardedSet
+from raysim.engine.examples.examples_on_disk import gather_examples
 from raysim.engine.forms.accumulation import key_of
 from raysim.engine.forms.form import Form, mean_loss
 from raysim.engine.forms.fused_formulas import (
@@ -49,7 +49,7 @@ from raysim.network.batch import Batch
 from raysim.network.chain import chain_of
 from raysim.network.function import NetworkFunction
 from raysim.network.tracing.recording import NoStages, find_stages
-from raysim.network.tracing.stages import Dropout, Embedding, Graph, Selection, Shift
+from raysim.network.tracing.stages import Dropout, Embedding, Gather, Graph, TokenShift
 
 if TYPE_CHECKING:
     from raysim.engine.fused.program import Program
@@ -212,7 +212,7 @@ class Fused(Form):
             numbers_differ = isinstance(step.lr, Tensor) or getattr(step.optimizer, VARIED, ())
             state = step.optimizer.init(x_CP if numbers_differ else x_CP[:1])
         total_C = self._run(x_CP, _starts(training), state, training.batches, step)
-        return training.trained(mean_loss(total_C, training.batches))
+        return training.build_result(mean_loss(total_C, training.batches))
 
     def train_steps(
         self, x_CP: Tensor, state: Rows, batches: Batches, step: LocalStep, start_P: Tensor | None
@@ -244,7 +244,7 @@ class Fused(Form):
         loss_C = np.empty(C, np.float32)
         starts = _starts(training)
         given = starts.address_C, np.float32(alpha) * training.weight_C.numpy(), total_P, loss_C
-        for clients, arrays, index_KCB in self._seen(batches, program):
+        for clients, arrays, index_KCB in self._example_arrays(batches, program):
             network = program.with_memory(max(TOGETHER, index_KCB.shape[2]))
             sum_gradients(network, tuple(arrays), (index_KCB[0], size_C), *given, clients)
         return Trained({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
@@ -256,7 +256,7 @@ class Fused(Form):
         program = self._program(batches.keys) if known else None
         return program is not None and self._arrays(batches.examples, program) is not None
 
-    def _arrays(self, examples: Examples, program: Program) -> _Arrays | None:
+    def _arrays(self, examples: ShardedSet, program: Program) -> _Arrays | None:
         """The training set in the loops' layout, made once; None if its types or shapes do not fit them."""
         if getattr(self, "_read", (None,))[0] is not examples:
             x = examples.x
@@ -264,7 +264,7 @@ class Fused(Form):
             if not examples.in_memory:
                 x, y = examples.at(torch.zeros(1, dtype=torch.int64))  # one example shows type and shape
             elif not x.is_floating_point():
-                x = _counted(x, self._graph)
+                x = _tokens_as_floats(x, self._graph)
             self._read = examples, self._laid_out(x, y, program)
         return self._read[1]
 
@@ -319,13 +319,13 @@ class Fused(Form):
             whole_gradient,
         )
         key_CKD = program.keys(_step_keys(batches, batches_per_step) if program.dropouts else None)
-        for clients, arrays, index_KCB in self._seen(batches, program):
+        for clients, arrays, index_KCB in self._example_arrays(batches, program):
             given = tuple(arrays), (index_KCB, size_CK, steps_C, key_CKD), *arguments
             _train(program, at_once, given, clients)
         formulas.finish(steps_C)
         return torch.from_numpy(loss_C)
 
-    def _seen(
+    def _example_arrays(
         self, batches: Batches, program: Program
     ) -> Iterator[tuple[tuple[int, int], _Arrays, np.ndarray]]:
         """Ranges of clients, arrays that hold their examples, and the examples of each step, [K, C, B]."""
@@ -334,7 +334,7 @@ class Fused(Form):
         if batches.examples.in_memory:
             yield (0, len(batches.steps_C)), arrays, batches.index_KCB.contiguous().numpy()
             return
-        for clients, x, y, index_KCB in gathered(batches):
+        for clients, x, y, index_KCB in gather_examples(batches):
             arrays = self._laid_out(x, y, program)
             if arrays is None:
                 raise ValueError(
@@ -386,15 +386,15 @@ class _Arrays(NamedTuple):
     y_NO: np.ndarray
 
 
-def _counted(x: Tensor, graph: Graph) -> Tensor:
+def _tokens_as_floats(x: Tensor, graph: Graph) -> Tensor:
     """Tokens as float32, shifted as the network does; unchanged if one is not in its embedding, for torch to refuse."""
     shifted = x.reshape(len(x), -1)
     columns = {0: np.arange(shifted.shape[1])}  # of the results that are tokens
     for result, (stage, inputs) in enumerate(graph.nodes, 1):
-        if isinstance(stage, Shift):
+        if isinstance(stage, TokenShift):
             shifted = shifted + torch.tensor(stage.offset)
             columns[result] = columns[0]
-        elif isinstance(stage, Selection) and inputs[0] in columns:
+        elif isinstance(stage, Gather) and inputs[0] in columns:
             columns[result] = columns[inputs[0]][stage.index]
         elif isinstance(stage, Embedding):
             lowest, highest = shifted[:, columns[inputs[0]]].aminmax()

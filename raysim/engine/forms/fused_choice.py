@@ -16,7 +16,7 @@ from raysim.engine.forms.fused import stages_of
 from raysim.engine.forms.fused_formulas import has_formula
 from raysim.network.function import NetworkFunction
 from raysim.network.tracing.recording import NoStages
-from raysim.network.tracing.stages import FROZEN, Convolution, Linear, Stage
+from raysim.network.tracing.stages import FROZEN, Convolution, LinearStage, Stage
 
 COMPILED_FROM = 1.5e9
 """Operations in a round, about 30 ms, above which loading compiled loops pays off.
@@ -54,7 +54,7 @@ def against_fused(network: NetworkFunction, local: Local, batch: float) -> str:
     if part := local.objective or next((o for o in optimizers if not has_formula(o, lr_changes)), None):
         return f"the compiled loops have no formula for {type(part).__name__}"
     moments = sum(rows.shape[1] > 1 for rows in local.optimizer.init(torch.zeros(1, 2)).values())
-    if _saved(stages, batch, moments) <= 0:
+    if _time_saved(stages, batch, moments) <= 0:
         return f"torch's kernels are as fast for layers this large, on batches of {batch:,.0f}"
     return ""
 
@@ -74,17 +74,17 @@ def suits_fused(network: NetworkFunction, local: Local, batch: float, passes: fl
     if against_fused(network, local, batch):
         return False
     products = sum(
-        stage.products for stage in stages_of(network).stages if isinstance(stage, (Linear, Convolution))
+        stage.products for stage in stages_of(network).stages if isinstance(stage, (LinearStage, Convolution))
     )
     work = passes * (6 * products + STEP / max(batch, 1))
     return work >= (FROM_THE_LOOP if otherwise == "loop" or network.P > TINY else COMPILED_FROM)
 
 
-def _saved(stages: Sequence[Stage], batch: float, moments: int) -> float:
-    """Return what the loops save in a client's step; below zero where torch is faster."""
+def _time_saved(stages: Sequence[Stage], batch: float, moments: int) -> float:
+    """Return the time, in operations, that ``fused`` saves in a client's step; below zero if torch is faster."""
     saved = STEP * max(1, len(stages) / STAGES)
     for stage in stages:
-        if isinstance(stage, Linear):
+        if isinstance(stage, LinearStage):
             vectors = 1 if stage.weight <= FROZEN else 1 + moments
             saved += APART * stage.products * (PASSES * vectors - batch)
         elif isinstance(stage, Convolution):

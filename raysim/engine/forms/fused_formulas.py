@@ -104,7 +104,7 @@ class Formulas:
                 for p, part in enumerate(optimizer.parts)
                 for i in part.layers
             )
-            state = self._joined(optimizer, state, P)
+            state = self._join_moments(optimizer, state, P)
         else:
             parts, runs = [(optimizer, state)], [(T, 0, 0)]
         self._frozen = {columns.stop for columns in step.frozen or ()}
@@ -134,7 +134,7 @@ class Formulas:
         ]
         return runs_R4, np.ascontiguousarray(np.stack([of_parts[p] for _, p, _ in self._runs], 1))
 
-    def _joined(self, optimizer: ByLayer, state: Rows, P: int) -> Rows:
+    def _join_moments(self, optimizer: ByLayer, state: Rows, P: int) -> Rows:
         """Copy the moments of all parts into whole rows."""
         joined: Rows = {}
         for columns, own in zip(optimizer.columns, optimizer.state_of(state), strict=True):

@@ -87,7 +87,7 @@ class Gradients:
     @torch.no_grad()
     def outputs(self, x_CP: Tensor, x_CB: Tensor) -> Tensor:
         """Every row's outputs for its by_layer inputs [C, B, ...], outside training: [C, B, ...]."""
-        return torch.stack([self.network.predicted(x_P, x_B) for x_P, x_B in zip(x_CP, x_CB, strict=True)])
+        return torch.stack([self.network.eval_outputs(x_P, x_B) for x_P, x_B in zip(x_CP, x_CB, strict=True)])
 
     def each_once(self, batch: Batch) -> Tensor:
         """Weights [C, B] for the sum of a client's losses. Padding matters only where examples are mixed."""

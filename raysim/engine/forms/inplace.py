@@ -84,7 +84,7 @@ class InPlace(Form):
         common = training.change and training.begin.dim() == 1
         total_C = self.change_steps(training) if common else None
         if total_C is not None:
-            return training.trained(mean_loss(total_C, training.batches))
+            return training.build_result(mean_loss(total_C, training.batches))
         return super().train(training)
 
     def train_steps(

@@ -74,7 +74,7 @@ class Loop(Form):
         reported = {name: torch.empty_like(total_C) for name in first.reported}
         x_P = x_1P[0]
         rows = zip(x_CP, training.begin.expand_as(x_CP), total_C, strict=True)
-        with network.parameters.at(network.named(x_P), train=True) as parameters:
+        with network.parameters.at(network.split_row(x_P), train=True) as parameters:
             for c, (end_P, begin_P, total) in enumerate(rows):
                 now = step.rows(c, c + 1)
                 x_P.copy_(begin_P)
@@ -94,7 +94,7 @@ class Loop(Form):
                     end_P.copy_(x_P)
                 for name, value_C in reported.items():
                     value_C[c] = state[name][0, 0]
-        return training.trained(mean_loss(total_C, batches) | reported)
+        return training.build_result(mean_loss(total_C, batches) | reported)
 
     def _pieces_for(self, optimizer: Optimizer, device: torch.device) -> Pieces | LayerPieces:
         if isinstance(optimizer, ByLayer):
@@ -127,7 +127,7 @@ class Loop(Form):
                 loss, gradients, after_S = network.gradients(parameters, x_B, y_B, key, loss_at=loss_at)
             else:
                 batches = batches_of(network, x_B, y_B, key, at_once)
-                loss, gradients, after_S = self._accumulated(parameters, x_1P, batches, loss_at)
+                loss, gradients, after_S = self._sum_gradients(parameters, x_1P, batches, loss_at)
             self.unused = [(slice(None), network.columns[name]) for name in network.unused]
             skipped = self.without_gradient(step.optimizer, x_1P, state) if skips else ()
             pieces.update(cut, gradients, step.at(k))
@@ -135,7 +135,7 @@ class Loop(Form):
             finish_step(step, x_1P, skipped, after_S)
             total.add_(loss)
 
-    def _accumulated(
+    def _sum_gradients(
         self,
         parameters: dict[str, Tensor],
         x_1P: Tensor,
@@ -190,7 +190,7 @@ class Loop(Form):
         key_C = self.network.ready_for(batch, alone=True)
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
-            with network.parameters.at(network.named(x_P)) as state:
+            with network.parameters.at(network.split_row(x_P)) as state:
                 losses.append(network.loss_at(state, *of_client, _at(key_C, c)))
         return torch.stack(losses)
 
@@ -201,7 +201,7 @@ class Loop(Form):
         network.ready_for(batch, alone=True)
         losses = []
         for c, (x_P, of_client) in enumerate(zip(x_CP, _clients(batch), strict=True)):
-            with network.parameters.at(network.named(x_P)) as state, loss.of_client(c) as loss_at:
+            with network.parameters.at(network.split_row(x_P)) as state, loss.of_client(c) as loss_at:
                 losses.append(loss_at(state, *of_client, _at(batch.key_C, c)))
         return torch.stack(losses)
 
@@ -213,9 +213,9 @@ class Loop(Form):
 
         def of_client(c: int, x_P: Tensor) -> Tensor:
             x_B = batch.x_CB[c].detach().requires_grad_()
-            with torch.enable_grad(), network.parameters.at(network.named(x_P)):
+            with torch.enable_grad(), network.parameters.at(network.split_row(x_P)):
                 total = network.loss_at(
-                    network.named(x_P), x_B, batch.y_CB[c], one_CB[c], _at(key_C, c), by_example=True
+                    network.split_row(x_P), x_B, batch.y_CB[c], one_CB[c], _at(key_C, c), by_example=True
                 )
                 return torch.autograd.grad(total, x_B, materialize_grads=True)[0]
 

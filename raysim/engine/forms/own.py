@@ -26,10 +26,10 @@ from raysim.engine.own.additions import Additions
 from raysim.engine.own.calling import Caller
 from raysim.engine.own.client import Client
 from raysim.engine.own.client_loaders import ClientLoaders
-from raysim.engine.own.function_device import Devices, FunctionDevice
+from raysim.engine.own.function_device import DevicePair, FunctionDevice
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.received import Received
-from raysim.engine.own.stepping import Stepper
+from raysim.engine.own.stepping import TorchStepper
 from raysim.engine.training.local_training import LocalStep, LocalTraining, Trained, state_name
 from raysim.engine.work import PASSES, STEPS
 from raysim.network.function import NetworkFunction, tensor_named
@@ -83,7 +83,7 @@ class Own(Loop):
         self._caller = Caller(local, loaders) if local.train else None
         self._devices = FunctionDevice(network.device, arithmetic, loaders.has_arrays, trains=True)
         self._trains_copies = False
-        self._stepper = Stepper(local, network) if isinstance(local.optimizer, OwnOptimizer) else None
+        self._stepper = TorchStepper(local, network) if isinstance(local.optimizer, OwnOptimizer) else None
         self._has_moved = False
         self._tries = 2  # the first call may leave traces of imports
         self._keeps = local.remembers
@@ -123,7 +123,7 @@ class Own(Loop):
                     states.store(clients.state, c, kept, device)
         names = dict.fromkeys(name for numbers in found for name in numbers)
         of = lambda name: torch.tensor([numbers.get(name, math.nan) for numbers in found], device=device)
-        return training.trained({name: of(name) for name in names})
+        return training.build_result({name: of(name) for name in names})
 
     def _train(
         self,
@@ -137,7 +137,7 @@ class Own(Loop):
         """Train the block's client c. Return its model, what it keeps, and its metrics; see ``Caller.call``."""
         attempt = functools.partial(self._train_on, training, c, begin_P, key, steps, watched)
         if self._caller is None:
-            return attempt(Devices(self.network.device, self.network.device))
+            return attempt(DevicePair(self.network.device, self.network.device))
         return self._devices.call(attempt)
 
     def _train_on(
@@ -148,7 +148,7 @@ class Own(Loop):
         key: Tensor,
         steps: Iterator[tuple[Tensor, Tensor, Any]],
         watched: bool,
-        devices: Devices,
+        devices: DevicePair,
         repeated: bool = False,
     ) -> tuple[nn.Module, dict[str, Any], dict[str, float]]:
         model, tensors = self._modules.new(begin_P, devices.model)
@@ -159,17 +159,17 @@ class Own(Loop):
         additions = Additions(self._modules, tensors, step.term, step.pull)
         global_generators.seed(key)
         if self._caller is None:
-            with torch.enable_grad(), self._modules.seeded(model, key):
+            with torch.enable_grad(), self._modules.seed_module(model, key):
                 numbers = self._with_optimizer(model, client, steps, step, additions, kept)
             self._modules.check_rest(model)
         else:
             hooks = additions.in_steps(self._trains_copies)
-            initial = functools.partial(self.network.named, begin_P)
-            seeded = self._modules.seeded(model, key)
+            initial = functools.partial(self.network.split_row, begin_P)
+            seeded = self._modules.seed_module(model, key)
             with (
                 torch.enable_grad(),
                 seeded,
-                hooks.hooked(),
+                hooks.install_hooks(),
                 additions.forgotten_on_error(),
                 self._lend_optimizer(model, client, step, kept) as made,
             ):
@@ -177,7 +177,7 @@ class Own(Loop):
             self._modules.unmerge(model)
             self._modules.check_rest(model)
             # Only the end of a call shows whether it trains a copy in the model's place. The last call is the guess.
-            if hooks.misplaced and not repeated:
+            if hooks.is_misplaced and not repeated:
                 self._trains_copies = not self._trains_copies
                 additions.forget()
                 return self._train_on(training, c, begin_P, key, steps, watched, devices, repeated=True)

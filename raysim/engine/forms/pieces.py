@@ -101,7 +101,7 @@ class LayerPieces:
         views, parts = pieces
         optimizer = self._optimizer
         grads = _writable(gradients[: len(views)], self._hooked)
-        joined = finish_gradient(step, views, grads, optimizer.columns[-1].stop, optimizer.joined)
+        joined = finish_gradient(step, views, grads, optimizer.columns[-1].stop, optimizer.join_gradients)
         optimizer.take(parts, joined, step.lr)
 
 

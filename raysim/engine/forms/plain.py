@@ -31,7 +31,9 @@ class Plain(Loop):
         for c in range(len(training.x_CP)):
             with self._one_copy():
                 reports.append(Form.train(self, _of_client(training, c)).reports)
-        return training.trained({name: torch.cat([each[name] for each in reports]) for name in reports[0]})
+        return training.build_result(
+            {name: torch.cat([each[name] for each in reports]) for name in reports[0]}
+        )
 
 
 def _of_client(training: LocalTraining, c: int) -> LocalTraining:

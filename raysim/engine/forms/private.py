@@ -110,7 +110,7 @@ class Private(Loop):
             (x_B, y_B), key = _examples(sampler, index_B[first : first + at_once]), None
             if of_rule or self.network.draws or examples.augment or self.objective:
                 key = streams.key(int(drawn.key_C[c]), first).to(x_P.device)
-                x_B = self._changed(x_P, Batch(x_B[None], y_B[None], key_C=key[None]), sampler)
+                x_B = self._perturb_inputs(x_P, Batch(x_B[None], y_B[None], key_C=key[None]), sampler)
             if of_rule:
                 assert key is not None
                 batch = (x_B, y_B, key)
@@ -122,7 +122,7 @@ class Private(Loop):
             loss += self._sums.add(grad_P, x_P, x_B, y_B, own, sampler.privacy.clip, scale)
         return loss
 
-    def _changed(self, x_P: Tensor, batch: Batch, sampler: Sampler) -> Tensor:
+    def _perturb_inputs(self, x_P: Tensor, batch: Batch, sampler: Sampler) -> Tensor:
         """Return one client's inputs after augmentation and objective, [B, ...].
 
         Each example is handed to them as a client of its own, so that they cannot mix examples, as mixup would.

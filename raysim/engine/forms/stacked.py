@@ -48,7 +48,7 @@ class Stacked(Form):
     def gradient(self, x_CP: Tensor, batch: Batch) -> tuple[Tensor, Tensor]:
         """Return losses and gradients from one backward pass for all rows."""
         key_C = self.network.ready_for(batch, alone=False)
-        batch = self._weighted(batch)
+        batch = self._with_weights(batch)
         axes = _client_axes(batch, key_C)
         rows = (x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
         if not self.network.statistics:
@@ -64,7 +64,7 @@ class Stacked(Form):
     def value(self, x_CP: Tensor, batch: Batch) -> Tensor:
         """Return the losses from one forward pass for all rows."""
         key_C = self.network.ready_for(batch, alone=False)
-        batch = self._weighted(batch)
+        batch = self._with_weights(batch)
         value = vmap(self._loss, in_dims=_client_axes(batch, key_C))
         return value(x_CP, batch.x_CB, batch.y_CB, batch.weight_CB, key_C)
 
@@ -76,7 +76,7 @@ class Stacked(Form):
         gradient = vmap(grad(self._sum_at), in_dims=(0, 0, 0, 0, None if key_C is None else 0))
         return gradient(batch.x_CB, x_CP, batch.y_CB, one_CB, key_C)
 
-    def _weighted(self, batch: Batch) -> Batch:
+    def _with_weights(self, batch: Batch) -> Batch:
         """The batch with weights, if the network has running statistics: in a stack that is the faster way."""
         if batch.weight_CB is not None or not self.network.statistics:
             return batch
@@ -87,21 +87,21 @@ class Stacked(Form):
     def outputs(self, x_CP: Tensor, x_CB: Tensor) -> Tensor:
         """Return the outputs from one forward pass for all rows."""
         self.network.ready_for(Batch(x_CB, x_CB), alone=False)
-        return vmap(lambda x_P, x_B: self.network.outputs(self.network.named(x_P), x_B, None))(x_CP, x_CB)
+        return vmap(lambda x_P, x_B: self.network.outputs(self.network.split_row(x_P), x_B, None))(x_CP, x_CB)
 
     def _loss(
         self, x_P: Tensor, x_B: Tensor, y_B: Tensor, weight_B: Tensor | None, key: Tensor | None
     ) -> Tensor:
-        return self.network.loss_at(self.network.named(x_P), x_B, y_B, weight_B, key)
+        return self.network.loss_at(self.network.split_row(x_P), x_B, y_B, weight_B, key)
 
     def _loss_and_statistics(
         self, x_P: Tensor, x_B: Tensor, y_B: Tensor, weight_B: Tensor | None, key: Tensor | None
     ) -> tuple[Tensor, Tensor]:
-        state = self.network.named(x_P)
+        state = self.network.split_row(x_P)
         return self.network.loss_at(state, x_B, y_B, weight_B, key), self.network.running.after(state)
 
     def _sum_at(self, x_B: Tensor, x_P: Tensor, y_B: Tensor, one_B: Tensor, key: Tensor | None) -> Tensor:
-        return self.network.loss_at(self.network.named(x_P), x_B, y_B, one_B, key, by_example=True)
+        return self.network.loss_at(self.network.split_row(x_P), x_B, y_B, one_B, key, by_example=True)
 
 
 def _client_axes(batch: Batch, key_C: Tensor | None) -> tuple[int | None, ...]:

@@ -21,7 +21,7 @@ from raysim.engine.forms.gradients import Gradients, Saved
 from raysim.engine.private.lots import Lot
 from raysim.engine.terms import Term
 from raysim.engine.training.arithmetic import is_zero
-from raysim.engine.training.local_training import LocalStep, held
+from raysim.engine.training.local_training import LocalStep, freeze_columns
 from raysim.engine.work import FORWARD
 from raysim.network.batch import Batch
 
@@ -143,7 +143,9 @@ class BatchObjective:
         with contextlib.ExitStack() as stack:
             if self.step.frozen:  # the state too, which may hold another point, as in schedule-free methods
                 for rows in (x_CP, *state.values()):
-                    stack.enter_context(held(rows, self.step.frozen if rows.shape == x_CP.shape else ()))
+                    stack.enter_context(
+                        freeze_columns(rows, self.step.frozen if rows.shape == x_CP.shape else ())
+                    )
             loss_C = optimizer.step(self, x_CP, state, self.step.lr)
             finish_step(self.step, x_CP, self.skipped, self.after_CS)
         return loss_C if self.loss_C is None else self.loss_C

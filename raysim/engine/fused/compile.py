@@ -63,7 +63,7 @@ def separate(*arguments: Any) -> Callable[[Callable[..., Any]], Any]:
     return decorate
 
 
-def kept(function: Callable[..., Any]) -> Callable[..., Any]:
+def entry_point(function: Callable[..., Any]) -> Callable[..., Any]:
     """Decorator of functions that are called from Python; they are cached with everything that they call."""
     with _in_folder():
         compiled: Any = njit(cache=FOLDER is not None, **OPTIONS)(function)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from numba import types
 
-from raysim.engine.fused.compile import kept
+from raysim.engine.fused.compile import entry_point
 
 _pread = types.ExternalFunction("pread", types.intp(types.int32, types.intp, types.intp, types.int64))
 
 
-@kept
+@entry_point
 def read_rows(file, offset, stride, at_n, address, width):
     """Read rows to an address in memory; adjacent rows are read at once.
 

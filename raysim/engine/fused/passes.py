@@ -63,8 +63,8 @@ def at(now, place, i):
 
 
 @inlined
-def seen(now, place, i, size):
-    """View the numbers at a place in memory, for example i."""
+def view_at(now, place, i, size):
+    """Return a view of example i's numbers at a place in memory."""
     return numbers_at(at(now, place, i), size)
 
 

@@ -29,10 +29,10 @@ from raysim.engine.fused.layers.moving import arrange
 from raysim.engine.fused.passes import PASS
 from raysim.engine.fused.tiles import LANES
 from raysim.network.tracing import stages
-from raysim.network.tracing.stages import Activation, Convolution, Dropout, Graph, Linear, Pooling, Stage
+from raysim.network.tracing.stages import Activation, Convolution, Dropout, Graph, LinearStage, Pooling, Stage
 
 PLACE: dict[type, Callable[..., None]] = {
-    stages.Linear: linear.place,
+    stages.LinearStage: linear.place,
     stages.Convolution: convolution.place,
     stages.Pooling: pooling.place,
     stages.Normalisation: normalisation.place,
@@ -40,10 +40,10 @@ PLACE: dict[type, Callable[..., None]] = {
     stages.Dropout: dropout.place,
     stages.Softmax: softmax.place,
     stages.Embedding: embedding.place,
-    stages.Selection: moving.place_selection,
+    stages.Gather: moving.place_selection,
     stages.Concatenation: moving.place_concatenation,
     stages.Combination: joining.place,
-    stages.Shift: lambda builder, stage: None,  # the form shifts the training set once
+    stages.TokenShift: lambda builder, stage: None,  # the form shifts the training set once
 }
 """Kind of stage -> the function that adds it."""
 SPARSE = 0.4
@@ -129,7 +129,7 @@ def _place_chain(builder: Builder, chain: list[Stage], first: Values, *others: V
         stage = todo.pop(0)
         if isinstance(stage, Convolution) and todo and _pools(todo[0], stage.outputs):
             more = [todo.pop(0)]
-        elif isinstance(stage, Linear):
+        elif isinstance(stage, LinearStage):
             more = [_mostly_zeros(todo)]
         PLACE[type(stage)](builder, stage, *more)
         more = []

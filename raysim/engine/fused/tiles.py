@@ -170,7 +170,7 @@ def add_rows(context: Any, columns: Any, rows: Any, x: Any, y: Any) -> Any:
 
 
 @intrinsic
-def weighted(context: Any, columns: Any, items: Any, factors: Any, number: Any, x: Any, y: Any) -> Any:
+def sum_scaled_rows(context: Any, columns: Any, items: Any, factors: Any, number: Any, x: Any, y: Any) -> Any:
     """Y[c] <- Σ_i factors[i] x[items[i] + c] for a ``number`` of i, and these columns c, 8 at a time."""
 
     def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import numpy as np
 
 from raysim.engine.fused.arrays import address, claim, copy, numbers_at
-from raysim.engine.fused.compile import inlined, inner, kept
+from raysim.engine.fused.compile import entry_point, inlined, inner
 from raysim.engine.fused.losses import mean_loss
 from raysim.engine.fused.passes import backward, forward
 from raysim.engine.fused.steps import finish, step
@@ -86,7 +86,7 @@ def whole_gradient(network, examples, places, room, keys_AD, at, term, grad):
     return loss
 
 
-@kept
+@entry_point
 def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, part):
     """Take all steps of some clients.
 
@@ -166,7 +166,7 @@ def end_of_group(start_C, size_C, first, last, most):
     return end
 
 
-@kept
+@entry_point
 def sum_gradients(network, examples, batch, start_C, factor_C, total_P, loss_C, part):
     """Add the gradients of some clients, each at its own model and times its factor, without a row for each.
 

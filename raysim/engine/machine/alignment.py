@@ -12,7 +12,7 @@ from torch import Tensor
 ALIGN = 64  # bytes: a cache line, and the widest vector registers
 
 
-def aligned(tensor: Tensor) -> Tensor:
+def align_tensor(tensor: Tensor) -> Tensor:
     """The tensor, or a copy if its memory does not begin at a multiple of ALIGN."""
     return tensor.clone() if tensor.data_ptr() % ALIGN else tensor
 

@@ -61,7 +61,7 @@ def _create_cuda_generators() -> None:
 def restored() -> Iterator[None]:
     """Undo at the end of the context whatever was drawn in it."""
     _create_cuda_generators()
-    with torch_generator.held():
+    with torch_generator.hold_lock():
         generators = (torch.default_generator, *torch.cuda.default_generators)
         of_torch = [generator.get_state() for generator in generators]
         of_numpy, of_python = _LEGACY.get_state(legacy=False), random.getstate()

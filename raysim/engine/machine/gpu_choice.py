@@ -94,13 +94,13 @@ def operations(network: NetworkFunction, dataset: Dataset, as_released: bool = F
         weights = list(network.module.parameters())
         return len(weights), 2 * sum(weight.numel() for weight in weights)
     x_P, inputs = network.initial(), as_tensor(dataset.x_train[:1])
-    with _counting(as_released) as counter:
-        network.predicted(x_P, inputs)
+    with _count_operations(as_released) as counter:
+        network.eval_outputs(x_P, inputs)
     return counter.number, counter.flops
 
 
 @contextlib.contextmanager
-def _counting(as_released: bool) -> Iterator[_Operations]:
+def _count_operations(as_released: bool) -> Iterator[_Operations]:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # torch warns about settings of Intel GPUs
         # oneDNN would compute a recurrent layer as one operation, without a formula for its size.
@@ -117,9 +117,9 @@ def _forward_and_back(network: NetworkFunction, dataset: Dataset, as_released: b
     """Return the floating-point operations of both passes for one example."""
     network.train(False)
     with (
-        network.parameters.at(network.named(network.initial()), train=True) as state,
+        network.parameters.at(network.split_row(network.initial()), train=True) as state,
         torch.enable_grad(),
-        _counting(as_released) as counter,
+        _count_operations(as_released) as counter,
     ):
         total = network.outputs(state, as_tensor(dataset.x_train[:1]), None).square().sum()
         if total.requires_grad:

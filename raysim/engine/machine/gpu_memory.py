@@ -49,7 +49,7 @@ def usable(device: torch.device) -> int | None:
     return int(min(total * torch.cuda.get_per_process_memory_fraction(device.index), total - CONTEXT))
 
 
-def allocated(device: torch.device) -> int:
+def allocated_bytes(device: torch.device) -> int:
     """Bytes of this process's tensors on a GPU; 0 for a CPU."""
     return torch.cuda.memory_allocated(device) if device.type == "cuda" else 0
 
@@ -79,9 +79,9 @@ def emptying_cache() -> Iterator[None]:
         empty_cache()
 
 
-def taken(device: torch.device, work: Callable[[], T]) -> tuple[T, int]:
+def measure_peak(device: torch.device, work: Callable[[], T]) -> tuple[T, int]:
     """Run some work; return its result and the peak of the additional GPU memory that it used, in bytes."""
-    before = allocated(device)
+    before = allocated_bytes(device)
     torch.cuda.reset_peak_memory_stats(device)
     return work(), torch.cuda.max_memory_allocated(device) - before
 

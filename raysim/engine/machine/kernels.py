@@ -111,19 +111,19 @@ def unlike(found: list[dict[str, str]]) -> str | None:
     )
 
 
-def _changed(before: dict[str, str], now: dict[str, str]) -> list[str]:
+def _changed_keys(before: dict[str, str], now: dict[str, str]) -> list[str]:
     return [name for name in {**before, **now} if before.get(name) != now.get(name)]
 
 
 def _pairs(before: dict[str, str], now: dict[str, str]) -> str:
     return ", ".join(
         f"{name} {before.get(name, 'unknown')} -> {now.get(name, 'unknown')}"
-        for name in _changed(before, now)
+        for name in _changed_keys(before, now)
     )
 
 
 def _advice(before: dict[str, str], now: dict[str, str]) -> str:
-    if any(name in ON_GPUS for name in _changed(before, now)):
+    if any(name in ON_GPUS for name in _changed_keys(before, now)):
         return "GPUs give the same bits only if their model, driver, libraries and precision are the same."
     return f"For the same bits on every x86-64 CPU, set {portable.ASKED}=1 before the run begins."
 

@@ -27,7 +27,7 @@ _TOO_LARGE = re.compile(
 """Messages of torch and numpy for sizes that exceed memory, in errors of several types."""
 
 
-def installed() -> float:
+def physical_bytes() -> float:
     """Bytes of this machine's memory; infinite if unknown."""
     with contextlib.suppress(AttributeError, ValueError, OSError):
         return float(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"))
@@ -36,12 +36,16 @@ def installed() -> float:
 
 def physical() -> float:
     """Bytes of memory that this process may use: the machine's, or the limit of its container or job."""
-    return min(installed(), job_memory.limit())
+    return min(physical_bytes(), job_memory.limit())
 
 
 def owner() -> str:
     """Return what has the memory of ``physical``, for messages."""
-    return "this job" if job_memory.limit() < installed() and "SLURM_JOB_ID" in os.environ else "this machine"
+    return (
+        "this job"
+        if job_memory.limit() < physical_bytes() and "SLURM_JOB_ID" in os.environ
+        else "this machine"
+    )
 
 
 def require(what: str, needed: float, advice: str) -> None:

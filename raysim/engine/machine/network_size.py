@@ -115,7 +115,7 @@ class _WithoutValues(TorchFunctionMode):
         return func(*args, **(kwargs | {"device": "meta"} if func in _SIZED else kwargs))
 
 
-def _counted(build: Callable[[], nn.Module]) -> Size:
+def _count_parameters(build: Callable[[], nn.Module]) -> Size:
     """Build on the meta device. If that fails, as it does where values are needed, count what exists by then."""
     gc.freeze()  # hides all earlier objects
     try:
@@ -137,7 +137,7 @@ def _counted_apart(build: Callable[[], nn.Module]) -> Size:
         if not child:
             try:
                 _detach(writer.fileno())
-                writer.send(_counted(build))
+                writer.send(_count_parameters(build))
             finally:
                 os.kill(os.getpid(), signal.SIGKILL)  # without running the parent's clean-up
         try:

@@ -24,7 +24,7 @@ ORDER = 48  # bytes for each example that a client sees in a round, while the or
 MOST_NUMBERS = 2**31 - 1  # in the output of a convolution: CUDA's depthwise kernel has 32-bit indices
 
 
-class Cost(NamedTuple):
+class MemoryCost(NamedTuple):
     """The memory that clients take for some work.
 
     Args:
@@ -72,7 +72,7 @@ def stack_size(
     return lambda a, b: cost.most(int(size_C[a:b].max()))
 
 
-def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]) -> Cost:
+def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState]) -> MemoryCost:
     """Measure typical and large clients in two local steps."""
     usable = gpu_memory.usable(host.device) or 0
     host.release()
@@ -82,10 +82,10 @@ def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState])
     for first in (len(by_size) // 2, 0):
         few = _few(host, plan, by_size[first : first + FEW])
         gc.collect()  # memory freed during the work would reduce the measurement
-        with host.uncompiled(), warnings.catch_warnings(), _outputs_of_convolutions(host) as numbers:
+        with host.suspend_compiling(), warnings.catch_warnings(), _outputs_of_convolutions(host) as numbers:
             warnings.simplefilter("ignore")
             try:
-                state, bytes_taken = gpu_memory.taken(host.device, functools.partial(work, few))
+                state, bytes_taken = gpu_memory.measure_peak(host.device, functools.partial(work, few))
                 kept, each = max(kept, state.numbers // len(few.ids_C)), bytes_taken / len(few.ids_C)
                 del state
             except Exception as error:  # any other error will recur with the clients that cause it
@@ -93,11 +93,13 @@ def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState])
         host.release()
         numbers_each.append(max(numbers, default=0))
         sizes.append(int(few.weight_C.max()))
-        bytes_each.append(each + ORDER * int(_seen(host, few.ids_C).max()))
-    drawn = ORDER * min(DRAW, int(_seen(host, by_size).sum()))  # at once, for clients of later stacks too
+        bytes_each.append(each + ORDER * int(_examples_seen(host, few.ids_C).max()))
+    drawn = ORDER * min(
+        DRAW, int(_examples_seen(host, by_size).sum())
+    )  # at once, for clients of later stacks too
     free = int(ROOM * usable) - baseline - drawn - host.rows.bytes_on_device(kept)
     typical_and_large = ((each[0], each[1]) for each in (sizes, bytes_each, numbers_each))
-    return Cost(max(free, usable // 10), *typical_and_large)
+    return MemoryCost(max(free, usable // 10), *typical_and_large)
 
 
 @contextlib.contextmanager
@@ -125,7 +127,7 @@ def _few(host: Host, plan: RoundPlan, ids_C: np.ndarray) -> RoundPlan:
     return RoundPlan(plan.round, ids_C, weight_C, bounds, 0, 1, plan.lr, tasks, data_round=plan.began(0))
 
 
-def _seen(host: Host, ids_C: np.ndarray) -> np.ndarray:
+def _examples_seen(host: Host, ids_C: np.ndarray) -> np.ndarray:
     """The number of examples that each client sees in a round, [C]."""
     local, size_C = host.local, host.examples.shards.sizes_N[ids_C]
     return local.steps_of(size_C) * np.minimum(size_C, local.examples_per_step or size_C)

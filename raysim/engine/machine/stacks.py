@@ -108,11 +108,11 @@ class Stacks:
     def _free(self) -> bool:
         """Free all reclaimable memory; return whether the garbage collector released tensors on a GPU."""
         self.release()
-        before = gpu_memory.allocated(self.device)
+        before = gpu_memory.allocated_bytes(self.device)
         gc.collect()
         if self.device.type == "cuda":
             torch.cuda.empty_cache()
-        return gpu_memory.allocated(self.device) < before
+        return gpu_memory.allocated_bytes(self.device) < before
 
 
 def _end(a: int, end: int, most: int, together: int) -> int:

@@ -63,9 +63,9 @@ class CoreStepper(Stepper):
             trim()  # the copies of model and state take the place of the gradients of training
         if _is_usual(optimizer, x_P, grad_P) and torch.get_num_threads() == 1:
             if isinstance(optimizer, DividesItsStep):
-                return self._in_jobs(optimizer, x_P, grad_P, _begun(optimizer, x_P, state), lr)
+                return self._in_jobs(optimizer, x_P, grad_P, _complete_state(optimizer, x_P, state), lr)
             if by_coordinate(optimizer, x_P.device):
-                return self._in_slices(optimizer, x_P, grad_P, _begun(optimizer, x_P, state), lr)
+                return self._in_slices(optimizer, x_P, grad_P, _complete_state(optimizer, x_P, state), lr)
         return super().step(optimizer, x_P, grad_P, state, lr)
 
     def _in_slices(
@@ -142,13 +142,15 @@ class DeviceStepper(CoreStepper):
     ) -> Stepped:
         kept = self._host.server
 
-        def copied(row: Tensor) -> Tensor:
+        def copy_row(row: Tensor) -> Tensor:
             return row.to(self._host.device, copy=True).unsqueeze(0)
 
-        x_1P = copied(kept.instead_of(x_P))
-        before = _begun(optimizer, x_1P[0], state.tensors if isinstance(state, StateOnDevice) else state)
-        rows = {name: copied(before[name]) for name in _state_names(optimizer, x_P)}
-        optimizer.update(x_1P, copied(grad_P), rows, lr)
+        x_1P = copy_row(kept.instead_of(x_P))
+        before = _complete_state(
+            optimizer, x_1P[0], state.tensors if isinstance(state, StateOnDevice) else state
+        )
+        rows = {name: copy_row(before[name]) for name in _state_names(optimizer, x_P)}
+        optimizer.update(x_1P, copy_row(grad_P), rows, lr)
         new_P = on_host(x_1P[0])
         kept.state = StateOnDevice(before | {name: value[0] for name, value in rows.items()})
         if self._keeps_model:
@@ -169,8 +171,8 @@ def _state_names(optimizer: Optimizer, x_P: Tensor) -> list[str]:
     return list(optimizer.init(x_P[:1].unsqueeze(0)))
 
 
-def _begun(optimizer: Optimizer, x_P: Tensor, state: Mapping[str, Tensor]) -> Rows:
-    """Return the state, with initial values for the entries that it lacks."""
+def _complete_state(optimizer: Optimizer, x_P: Tensor, state: Mapping[str, Tensor]) -> Rows:
+    """Return the optimiser's state, with initial values for the entries that it lacks."""
     if state.keys() >= set(_state_names(optimizer, x_P)):
         return dict(state)
     return {name: value[0] for name, value in optimizer.init(x_P.unsqueeze(0)).items()} | dict(state)

@@ -16,7 +16,7 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.own.copies import Copies
 from raysim.engine.own.modules import Modules
 from raysim.engine.terms import Pull, Shift, Term
-from raysim.network.shared_state import as_real, converted
+from raysim.network.shared_state import as_real, cast_part
 
 Chosen = dict[int, Tensor]
 """Parameters of the model or of a copy, by their index among the tensors of a row."""
@@ -60,7 +60,7 @@ class Additions:
         for i, p in chosen.items():
             if p.requires_grad:
                 part = grad_1P[0, columns[i]].view(network.shapes[i])
-                more = converted("", part, p.dtype).to(p)
+                more = cast_part("", part, p.dtype).to(p)
                 p.grad = _sum(p, more, sparse=isinstance(optimizer, torch.optim.SparseAdam))
         return self.term.whole_value(x_1P)[0]
 
@@ -81,7 +81,7 @@ class Additions:
         x_1P = self._row(moved)
         pull.apply(x_1P)
         network = self._modules.network
-        parts = list(network.named(x_1P[0]).values())
+        parts = list(network.split_row(x_1P[0]).values())
         for i, tensor in moved.items():
             # Through .data, since another optimiser's backward pass may still hold running statistics.
             real = as_real(tensor.data)
@@ -112,9 +112,9 @@ class Additions:
             return
         trained = self._modules.tensors(model)[: len(self._trained)]
         if steps.applied:
-            right = steps.copies is None or steps.copies.confirmed(trained, self._alike)
+            right = steps.copies is None or steps.copies.is_consistent(trained, self._alike)
         else:
-            initial = self._modules.network.named(begin_P).values()
+            initial = self._modules.network.split_row(begin_P).values()
             pairs = zip(map(as_real, trained), initial, strict=False)
             right = all(torch.equal(p, begin.to(p)) for p, begin in pairs)
         if not right:
@@ -168,12 +168,12 @@ class Steps:
         self._used: dict[int, tuple[Any, weakref.ref[Tensor], int]] = {}
 
     @property
-    def misplaced(self) -> bool:
-        """Whether ``of_copies`` was wrong. Copies that train beside the model, as in meta-learning, get nothing."""
+    def is_misplaced(self) -> bool:
+        """Whether ``of_copies`` was wrong. Copies trained beside the model (meta-learning) get no term or pull."""
         return self._any_step and self._own_step == (self.copies is not None)
 
     @contextlib.contextmanager
-    def hooked(self) -> Iterator[None]:
+    def install_hooks(self) -> Iterator[None]:
         """Apply the additions in the steps of every torch optimiser inside the context."""
         if self._additions.term is None and self._additions.pull is None:
             yield

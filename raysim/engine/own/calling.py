@@ -115,19 +115,21 @@ class Caller:
         key = training.batches.key_C[c]
         size = loaders.size(TRAIN, client.id)
         with contextlib.ExitStack() as stack:
-            stack.enter_context(generators.seeded(self._generators, key, "function"))
+            stack.enter_context(generators.seed_all(self._generators, key, "function"))
             loader = stack.enter_context(
-                loaders.opened(TRAIN, client.id, key, items, training.batches.examples)
+                loaders.open_loader(TRAIN, client.id, key, items, training.batches.examples)
             )
             held = {
-                argument: stack.enter_context(loaders.opened(part, client.id, streams.key(key, part), items))
+                argument: stack.enter_context(
+                    loaders.open_loader(part, client.id, streams.key(key, part), items)
+                )
                 for argument, part in self._held.items()
             }
             batch = loaders.batch(loader, client.id)
             passes = Passes(batch)
             reach = [self._code, loader, held]
             before = watched and _traces(reach)
-            with passes.counting(model):
+            with passes.count_calls(model):
                 returned = self._function(model, loader, client=client, device=client.device, **held, **made)
             self.has_left_traces = watched and _traces(reach) != before
         if not passes.steps:
@@ -144,7 +146,7 @@ class Caller:
         """Return the steps that a client has taken, and their examples."""
         local = self._local
         data = getattr(loader, "dataset", None)
-        drawn, seen = data.drawn(batch) if isinstance(data, StoredItems) else (0, 0)
+        drawn, seen = data.drawn_counts(batch) if isinstance(data, StoredItems) else (0, 0)
         in_epoch = length_of(loader) or -(-size // batch)
         declared = client.steps if local.steps else (local.epochs or 1) * in_epoch
         steps = passes.steps or passes.gradients or drawn or declared

@@ -15,7 +15,7 @@ from raysim.core import streams
 from raysim.core.common.unread import why_unread
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
-from raysim.engine.batches import Examples
+from raysim.engine.batches import ShardedSet
 from raysim.engine.examples.examples_on_disk import examples_of
 from raysim.engine.examples.measured_sets import CHUNK, TEST, named_sets
 from raysim.engine.own import generators
@@ -53,7 +53,7 @@ class ClientLoaders:
         self._shards = {TRAIN: shards, **shards.held}
         self._local = local
         self._inputs = inputs
-        self._on_cpu: Examples | None = None
+        self._on_cpu: ShardedSet | None = None
         self._unread = bool(why_unread(dataset))
         self._has_own_items = dataset.items is not None or dataset.test_items is not None
 
@@ -91,13 +91,13 @@ class ClientLoaders:
         return -(-size // (length_of(loader) or 1))
 
     @contextlib.contextmanager
-    def opened(
+    def open_loader(
         self,
         part: str,
         client: int | None,
         key: Tensor,
         device: torch.device = CPU,
-        examples: Examples | None = None,
+        examples: ShardedSet | None = None,
     ) -> Iterator[Any]:
         """Yield the loader for one call of a function; None if there are no such examples.
 
@@ -119,7 +119,7 @@ class ClientLoaders:
             loader = loader_of(
                 loader, batch_size, trains and bool(self._local.shuffle), key, trains and drops
             )
-        with generators.seeded(generators.found_in(loader) if self._has_own_items else {}, key):
+        with generators.seed_all(generators.found_in(loader) if self._has_own_items else {}, key):
             yield loader
 
     def _needs_batches(self, data: Any) -> bool:
@@ -132,7 +132,7 @@ class ClientLoaders:
         return indexed and self._local.batch_size is not None
 
     def _data(
-        self, part: str, client: int | None, key: Tensor, device: torch.device, examples: Examples | None
+        self, part: str, client: int | None, key: Tensor, device: torch.device, examples: ShardedSet | None
     ) -> Any:
         dataset = self._dataset
         if part == TEST:
@@ -162,7 +162,7 @@ class ClientLoaders:
 
         return StoredItems(take, rows, self._inputs)
 
-    def _training_rows(self, examples: Examples, rows: range, key: Tensor) -> StoredItems:
+    def _training_rows(self, examples: ShardedSet, rows: range, key: Tensor) -> StoredItems:
         def take(at: list[int], step: int) -> tuple[Tensor, Tensor]:
             index_B = torch.tensor(at, device=examples.device if examples.in_memory else "cpu")
             x_B, y_B = examples.take(index_B, keep=True)

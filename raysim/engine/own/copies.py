@@ -34,8 +34,8 @@ class Copies:
             self._uses[index] += 1
         return self._index[parameter]
 
-    def confirmed(self, trained: list[Tensor], alike: Callable[[int, int], bool]) -> bool:
-        """Return False if a copy's values ended in another parameter than it was taken for.
+    def is_consistent(self, trained: list[Tensor], alike: Callable[[int, int], bool]) -> bool:
+        """Return False if a copy's trained values ended up in another parameter than its presumed original.
 
         Args:
             trained: the model's parameters after training.

@@ -34,7 +34,7 @@ _TRAINS_ON = {
 }
 
 
-class Devices(NamedTuple):
+class DevicePair(NamedTuple):
     """Where a function gets its model, and the items of raysim's arrays. The user's own items are never moved."""
 
     model: torch.device
@@ -57,13 +57,13 @@ class FunctionDevice:
         self._trains = trains
         self._strictly = Strictly(GPU)
         self._has_worked = False
-        self._order = [Devices(CPU, CPU), Devices(GPU, CPU)]
+        self._order = [DevicePair(CPU, CPU), DevicePair(GPU, CPU)]
         if device.type != "cpu":
             # Items on the CPU are what plain PyTorch has: only they can be pinned, or read by a loader's workers.
             items = (device, CPU) if has_arrays else (device,)
-            self._order = [*(Devices(device, each) for each in items), Devices(CPU, CPU)]
+            self._order = [*(DevicePair(device, each) for each in items), DevicePair(CPU, CPU)]
 
-    def call(self, attempt: Callable[[Devices], T]) -> T:
+    def call(self, attempt: Callable[[DevicePair], T]) -> T:
         """Return the result of the first attempt that does not fail because of a device.
 
         The devices of the first call that works come first from then on. Later calls do not change the order, since a
@@ -84,13 +84,13 @@ class FunctionDevice:
             return result
         raise _with_cure(errors[0], _ON_BOTH)
 
-    def _call_on(self, devices: Devices, attempt: Callable[[Devices], T]) -> T:
+    def _call_on(self, devices: DevicePair, attempt: Callable[[DevicePair], T]) -> T:
         with gpu_arithmetic(devices.model, self._arithmetic):
             if self._trains and devices.model != CPU:
                 return self._strictly(attempt, devices)
             return attempt(devices)
 
-    def _note(self, devices: Devices, errors: list[Exception]) -> None:
+    def _note(self, devices: DevicePair, errors: list[Exception]) -> None:
         if not self._has_worked:
             self._order.sort(key=lambda each: each != devices)
             self._has_worked = True

@@ -29,7 +29,7 @@ Found = dict[int | str, Any]
 
 
 @contextlib.contextmanager
-def seeded(found: Found, key: Tensor, purpose: str = "loader") -> Iterator[None]:
+def seed_all(found: Found, key: Tensor, purpose: str = "loader") -> Iterator[None]:
     """Seed generators inside the context, and restore them afterwards."""
     with contextlib.ExitStack() as undo:
         for place, each in found.items():

@@ -52,8 +52,8 @@ class StoredItems(Dataset):
         self._batches, self._in_batches = self._batches + 1, self._in_batches + len(indices)
         return items
 
-    def drawn(self, batch_size: int) -> tuple[int, int]:
-        """Return the batches and the examples that were drawn. Single items count as whole batches of this size."""
+    def drawn_counts(self, batch_size: int) -> tuple[int, int]:
+        """Return how many batches and examples were drawn. Single items count in whole batches of this size."""
         more = self._singles // batch_size  # a look at the first item is no step
         return self._batches + more, self._in_batches + more * batch_size
 

@@ -93,9 +93,9 @@ class Modules:
         if self._computes_in_switch:
             module.train()
 
-    def seeded(self, module: nn.Module, key: Tensor) -> AbstractContextManager[None]:
-        """Return a context in which a module's own generators are seeded. All copies begin with the same states."""
-        return generators.seeded(
+    def seed_module(self, module: nn.Module, key: Tensor) -> AbstractContextManager[None]:
+        """Return a context in which a module's generators are seeded. All copies begin with the same states."""
+        return generators.seed_all(
             generators.found_in(module) if self._holds_generators else {}, key, "network"
         )
 
@@ -118,12 +118,12 @@ class Modules:
 
     def write(self, x_P: Tensor, tensors: list[Tensor]) -> None:
         """Copy a row into a module's tensors."""
-        self.write_named(self.network.named(x_P), tensors)
+        self.write_named(self.network.split_row(x_P), tensors)
 
     @torch.no_grad()
     def write_named(self, parts: Mapping[str, Tensor], tensors: list[Tensor]) -> None:
         """Copy the parts of a row into a module's tensors."""
-        named = self.network.parameters.typed(parts)
+        named = self.network.parameters.cast_parts(parts)
         for name in self.network.unset:  # its shape may change
             tensors[self.network.names.index(name)].data = named[name]
         torch._foreach_copy_(tensors, list(named.values()))
@@ -131,7 +131,7 @@ class Modules:
     @torch.no_grad()
     def read(self, tensors: list[Tensor], x_P: Tensor) -> None:
         """Copy a module's tensors into a row, from any device and precision."""
-        for (name, part), tensor in zip(self.network.named(x_P).items(), tensors, strict=True):
+        for (name, part), tensor in zip(self.network.split_row(x_P).items(), tensors, strict=True):
             part.copy_(self.network.part(name, tensor))
 
     def check_rest(self, module: nn.Module) -> None:
@@ -149,7 +149,7 @@ class Modules:
             first_set = [name for name in changed if self._is_first_set(module, name)]
             unset = tuple((name, tuple(averaged[name].shape)) for name in first_set)
             found = SharedState(tuple(unfrozen), tuple(changed), unset=unset)
-            raise StateChanged((changed or unfrozen)[0], self._state.joined(found))
+            raise StateChanged((changed or unfrozen)[0], self._state.merged_with(found))
         for name, tensor in averaged.items():
             if not tensor.is_floating_point() and not fits_a_row(tensor):
                 warnings.warn(
@@ -162,7 +162,7 @@ class Modules:
         """Raise StateChanged if a parameter outside the row has got a gradient: the network has unfrozen it."""
         unfrozen = [name for name in self._frozen if getattr(_find(module, name), "grad", None) is not None]
         if unfrozen:
-            raise StateChanged(unfrozen[0], self._state.joined(SharedState(unfrozen=tuple(unfrozen))))
+            raise StateChanged(unfrozen[0], self._state.merged_with(SharedState(unfrozen=tuple(unfrozen))))
 
     def _require_set(self, module: nn.Module) -> None:
         """Take buffers out of the rows if this client has no values for them, since they then have no mean."""
@@ -172,7 +172,7 @@ class Modules:
             if buffer is None or not is_set(buffer, self.network.parameters.unset[name], shape):
                 irregular.append(name)
         if irregular:
-            raise StateChanged(irregular[0], self._state.joined(SharedState(irregular=tuple(irregular))))
+            raise StateChanged(irregular[0], self._state.merged_with(SharedState(irregular=tuple(irregular))))
 
     def _is_first_set(self, module: nn.Module, name: str) -> bool:
         """Return whether training has given a buffer values that rows can hold, in place of some that they cannot."""

@@ -62,7 +62,7 @@ class Passes:
         return 1 + FORWARD * (self.forward / self.backward - 1) if self.backward else 1.0
 
     @contextlib.contextmanager
-    def counting(self, model: nn.Module) -> Iterator[None]:
+    def count_calls(self, model: nn.Module) -> Iterator[None]:
         """Count the calls of a network inside the context."""
         vars(model)[MARK] = True
         self._model = model
@@ -74,7 +74,7 @@ class Passes:
         _counting.append(self)
         trained = [p for p in model.parameters() if p.requires_grad]
         handles = [
-            p.register_hook(unserializable_hook(functools.partial(self._reached, end)))
+            p.register_hook(unserializable_hook(functools.partial(self._count_gradient, end)))
             for end, p in enumerate(trained[:1] + trained[-1:])
         ]
         try:
@@ -96,7 +96,7 @@ class Passes:
             self.copies = [module, *(other for other in self.copies if other is not module)][:COPIES]
         return MARK in vars(module) or (is_copy and self.counts_copies)
 
-    def called(self, args: Any, kwargs: Any, out: Any) -> None:
+    def count_forward(self, args: Any, kwargs: Any, out: Any) -> None:
         """Count a forward pass, and later the backward passes through its outputs."""
         examples = next((len(t) for t in _tensors((args, kwargs)) if t.dim()), self._batch)
         self.forward += examples
@@ -107,7 +107,7 @@ class Passes:
         elif outputs:
             register_multi_grad_hook(outputs, back, mode="any")
 
-    def _reached(self, end: int, gradient: Any) -> None:
+    def _count_gradient(self, end: int, gradient: Any) -> None:
         self._gradients[end] += 1
 
     def _back(self, examples: int, gradient: Any) -> None:
@@ -129,7 +129,7 @@ def count_copies() -> None:
 
 def _hook(module: nn.Module, args: Any, kwargs: Any, out: Any) -> None:
     if not torch.compiler.is_compiling() and _counting[-1].note(module):
-        _counting[-1].called(args, kwargs, out)
+        _counting[-1].count_forward(args, kwargs, out)
 
 
 def _tensors(value: Any, depth: int = 4) -> Iterator[Tensor]:

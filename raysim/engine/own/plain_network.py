@@ -136,24 +136,24 @@ class PlainNetwork(NetworkFunction):
             if not (self._normalises and isinstance(layer, Norm)):
                 layer.training = False
 
-    def _returned(
+    def _raw_output(
         self, state: dict[str, Tensor], x_B: Tensor, key: Tensor | None, real_B: Tensor | None
     ) -> Any:
         if self.parameters.present is None:
             with self.with_values(state) as present:
-                return self._returned(present, x_B, key, real_B)
+                return self._raw_output(present, x_B, key, real_B)
         self.running.begin(None)
         self._switch()
         args, named = arguments(self.inputs(x_B.clone()))  # it may write to its inputs
         key = streams.key(EVALUATION) if key is None else key.cpu()
-        with self._trainable(), global_generators.seeded(key), self._modules.seeded(self.module, key):
+        with self._trainable(), global_generators.seeded(key), self._modules.seed_module(self.module, key):
             if state is self.parameters.present:
                 return self.module(*args, **named)
             return call_with(self.module, self._other_parameters(state), args, named)
 
     def _other_parameters(self, state: dict[str, Tensor]) -> dict[str, Tensor]:
         """Return the trained tensors of a state under all their names. Buffers stay the copy's, since they change."""
-        typed = self.parameters.typed(state)
+        typed = self.parameters.cast_parts(state)
         tensors = {name: typed[name] for name in self.columns}
         return tensors | {alias: tensors[name] for alias, name in self.tied.items()}
 
@@ -199,7 +199,7 @@ class PlainNetwork(NetworkFunction):
         loss_at: ClientLoss | None = None,
     ) -> Tensor:
         """See ``NetworkFunction``. In local training, ``x_P`` gets the changes that the call makes to parameters."""
-        values = self.named(x_P.detach())
+        values = self.split_row(x_P.detach())
         with self.with_values(values) as state:
             module = self.module
             module.zero_grad()
@@ -209,7 +209,7 @@ class PlainNetwork(NetworkFunction):
         tensors = dict(zip(self.names, self._modules.tensors(module), strict=True))
         self.unused = [name for name in self.columns if tensors[name].grad is None]
         with torch.no_grad():
-            self._read_gradient(tensors, self.named(grad_P))
+            self._read_gradient(tensors, self.split_row(grad_P))
             if module is self._kept:
                 trained = [tensors[name] for name in self.columns]
                 torch._foreach_copy_([values[name] for name in self.columns], trained)

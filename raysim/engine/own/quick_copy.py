@@ -40,7 +40,7 @@ def copier(module: nn.Module) -> Callable[[], nn.Module]:
     def copy() -> nn.Module:
         new: dict[int, Any] = {id(None): None}
         for tensor in tensors:
-            new[id(tensor)] = _copied(tensor)
+            new[id(tensor)] = _copy_tensor(tensor)
         for layer in layers:
             new[id(layer)] = object.__new__(type(layer))
         for layer, names in zip(layers, containers, strict=True):
@@ -56,7 +56,7 @@ def copier(module: nn.Module) -> Callable[[], nn.Module]:
     return copy
 
 
-def _copied(tensor: Tensor) -> Tensor:
+def _copy_tensor(tensor: Tensor) -> Tensor:
     if not isinstance(tensor, nn.Parameter):
         return tensor.clone()
     return nn.Parameter(tensor.data.clone() if tensor.requires_grad else tensor.data, tensor.requires_grad)

@@ -11,7 +11,7 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.own.modules import Modules
 from raysim.engine.own.passes import MARK
 from raysim.engine.rule_loss import BlockLoss
-from raysim.network.tensors import moved
+from raysim.network.tensors import move_tensors
 from raysim.network.view import ModuleNet
 
 IGNORED = (
@@ -41,10 +41,10 @@ class Received:
         self._values: list[Any] = []
         if loss is not None:
             entries = loss.values.entries(int(loss.place_C[0]))
-            values = loss.values.filled(entries, lambda _, x_P: self._frozen(x_P))
-            self._values = values if device == modules.network.device else moved(values, device)
+            values = loss.values.for_client(entries, lambda _, x_P: self._frozen_net(x_P))
+            self._values = values if device == modules.network.device else move_tensors(values, device)
 
-    def _frozen(self, x_P: Tensor) -> ModuleNet:
+    def _frozen_net(self, x_P: Tensor) -> ModuleNet:
         module, _ = self._modules.new(x_P, self._device)
         vars(module)[MARK] = True
         module.eval()

@@ -106,9 +106,9 @@ class _Reader:
             self.other_network = type(value).__name__
         elif depth and (entries := _entries(value)) is not None:
             prefix = "" if name in ("", "metrics") else f"{name}_"
-            return self._joined([(f"{prefix}{key}", part) for key, part in entries.items()], depth)
+            return self._read_entries([(f"{prefix}{key}", part) for key, part in entries.items()], depth)
         elif depth and not name and self._is_tuple(value):
-            return self._joined(self._named(value), depth)
+            return self._read_entries(self._name_parts(value), depth)
         elif depth and self._is_history(value):
             epochs = [self.read(part, name, depth - 1) for part in value]
             columns = dict.fromkeys(column for epoch in epochs for column in epoch)
@@ -133,7 +133,7 @@ class _Reader:
             return False
         return all(number(part) is not None or not isinstance(part, (Tensor, np.ndarray)) for part in value)
 
-    def _named(self, parts: Any) -> list[tuple[str, Any]]:
+    def _name_parts(self, parts: Any) -> list[tuple[str, Any]]:
         """Name the parts of a tuple: an integer counts examples, and other numbers are the loss and the accuracy."""
         names = [""] * len(parts)
         numeric = [i for i, part in enumerate(parts) if self._is_numeric(part)]
@@ -162,7 +162,7 @@ class _Reader:
             self._is_history(value) and all(number(v) is not None for v in value)
         )
 
-    def _joined(self, entries: list[tuple[str, Any]], depth: int) -> Numbers:
+    def _read_entries(self, entries: list[tuple[str, Any]], depth: int) -> Numbers:
         found: Numbers = {}
         # Plain numbers come first, so that nothing nested takes their columns.
         for name, value in sorted(entries, key=lambda entry: number(entry[1]) is None):

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from raysim.network.shared_state import as_real, converted, loads_any_shape
+from raysim.network.shared_state import as_real, cast_part, loads_any_shape
 
 _WRAPPERS = re.compile(r"^((module|_module|_orig_mod)\.)+")  # of DataParallel, Opacus and torch.compile
 _AVERAGED = "n_averaged"  # the count that AveragedModel has beside its copy of the model
@@ -99,7 +99,7 @@ def load(
     states = [state, *(each for each in (layer.state_dict() for layer in layers) if _is_like(each, state))]
     is_a_network = any(all(_equal(weights[n], each[n].to(state[n])) for n in names) for each in states)
     if not is_a_network:
-        begin = {name: converted("", initial[name], state[name].dtype) for name in names}
+        begin = {name: cast_part("", initial[name], state[name].dtype) for name in names}
         begin_P, returned_P = _row(begin, names), _row(weights, names)
         trained = next((each for each in states if not torch.equal(_row(each, names), begin_P)), None)
         if trained is None:

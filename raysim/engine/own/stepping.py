@@ -21,7 +21,7 @@ from raysim.engine.training.local_training import LocalStep
 from raysim.network.function import NetworkFunction
 
 
-class Stepper:
+class TorchStepper:
     """Creates the user's optimiser and scheduler for each client, and takes the steps.
 
     Args:
@@ -117,7 +117,7 @@ class Stepper:
 
     def create(self, model: nn.Module, client: Client, lr: float, kept: dict[str, Any]) -> tuple[Any, Any]:
         """Return the optimiser and the scheduler or None, with the state that the client has kept."""
-        optimizer: Any = _checked("optimizer", lambda: self._optimizer(model, client, lr))
+        optimizer: Any = _create_checked("optimizer", lambda: self._optimizer(model, client, lr))
         own = {id(p) for p in model.parameters()}
         if not any(id(p) in own for group in optimizer.param_groups for p in group["params"]):
             raise ConfigError(
@@ -125,7 +125,7 @@ class Stepper:
                 "so the client would learn nothing. Write lambda model: torch.optim.SGD(model.parameters(), ...)."
             )
         make = self._scheduler
-        scheduler = make and _checked("scheduler", lambda: make(optimizer, client=client))
+        scheduler = make and _create_checked("scheduler", lambda: make(optimizer, client=client))
         if isinstance(scheduler, ReduceLROnPlateau) and not self._local.train:
             raise ConfigError(
                 "Local.scheduler takes a step after every batch, but ReduceLROnPlateau needs a validation loss. Use "
@@ -176,8 +176,8 @@ def _numbers_in(part: Any) -> list[Any]:
     return [v for v in values if is_number(v) or (isinstance(v, tuple) and all(map(is_number, v)))]
 
 
-def _checked(field: str, create: Callable[[], Any]) -> Any:
-    """Return what the user's code creates for a field of ``Local``, if it has the methods of its kind."""
+def _create_checked(field: str, create: Callable[[], Any]) -> Any:
+    """Create the user's optimiser or scheduler for a field of ``Local``, and check that it is one."""
     try:
         made = create()
     except (TypeError, ValueError) as error:

@@ -55,8 +55,8 @@ class ClippedSums:
         autocast, network.autocast = network.autocast, False  # bfloat16 is too coarse to compare
         try:
             x_P, activations = trial_parameters(network), int(network.activations())
-            for way in () if network.hooked else (self.by_layer, self.stacked):
-                if numbers := self._tried(way, x_P, x_n, y_n):
+            for way in () if network.hooked else (self.by_layer, self.by_vmap):
+                if numbers := self._try_way(way, x_P, x_n, y_n):
                     self.way = way
                     self.at_once = max(1, NUMBERS[network.device.type] // (activations + numbers))
                     break
@@ -105,7 +105,7 @@ class ClippedSums:
                 own = streams.key(key, number)
                 if stacks and loss.observed.stacks:
                     try:
-                        found = self.stacked(x_P, x_n, y_n, own, loss_at)
+                        found = self.by_vmap(x_P, x_n, y_n, own, loss_at)
                     except Exception as error:  # the loop raises it again if the function itself is wrong
                         if out_of_memory(error):
                             raise
@@ -120,12 +120,12 @@ class ClippedSums:
     @functools.cached_property
     def _can_stack(self) -> bool:
         network = self.network
-        return not network.hooked and bool(self._tried(self.stacked, trial_parameters(network), *self._few))
+        return not network.hooked and bool(self._try_way(self.by_vmap, trial_parameters(network), *self._few))
 
     def _add(self, total_P: Tensor, found: Found, clip: float, scale: float) -> Tensor:
         loss, gradients = found
         factor_B = (clip / _norms(gradients.values())).clamp_(max=1).mul_(scale)
-        totals = self.network.named(total_P)
+        totals = self.network.split_row(total_P)
         for name, of_examples in gradients.items():
             of_examples.add_to(totals[name], factor_B)
         return loss
@@ -139,14 +139,14 @@ class ClippedSums:
             raise Unsuited
         network.train(True)
         network.on_cpu.active = not network.facts.replaced  # replaced functions have no formulas
-        with network.parameters.at(network.named(x_P), train=True) as state:
+        with network.parameters.at(network.split_row(x_P), train=True) as state:
             loss = lambda: network.loss_at(state, x_B, y_B, None, key, by_example=True) * len(y_B)
             return network.strictly(example_gradients, loss, state, len(y_B))
 
-    def stacked(
+    def by_vmap(
         self, x_P: Tensor, x_B: Tensor, y_B: Tensor, key: Tensor | None, loss_at: ClientLoss | None = None
     ) -> Found:
-        """Return the gradients of examples that are each a batch of their own."""
+        """Return the summed loss and per-example gradients, by ``vmap`` over batches of one example."""
         network = self.network
         network.train(True)
         network.on_cpu.active = False
@@ -155,7 +155,7 @@ class ClippedSums:
         each = vmap(grad_and_value(loss), in_dims=(None, 0, 0, None if key is None else 0))
         # Torch's recurrent layers for CPUs cannot share their weights among the members of a stack.
         with stackable(network.device, network.autocast, "cuda" if network.recurrent else network.target):
-            grads, loss_B = network.strictly(each, network.named(x_P), x_B, y_B, _keys(key, len(y_B)))
+            grads, loss_B = network.strictly(each, network.split_row(x_P), x_B, y_B, _keys(key, len(y_B)))
         return loss_B.sum(), {name: Dense(grad_B) for name, grad_B in grads.items()}
 
     def in_a_loop(
@@ -165,17 +165,17 @@ class ClippedSums:
         network = self.network
         network.train(True)
         network.on_cpu.active = True
-        with network.parameters.at(network.named(x_P), train=True) as state:
+        with network.parameters.at(network.split_row(x_P), train=True) as state:
             loss, grads, _ = network.gradients(state, x_1, y_1, key, loss_at=loss_at)
         return loss.detach(), {name: Dense(g.unsqueeze(0)) for name, g in zip(state, grads, strict=True)}
 
     # ---- the trial ---------------------------------------------------------------------------------------------
 
-    def _tried(self, way: Way, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> int:
-        """Return the numbers that a way stores for an example's gradient; 0 if it fails or differs from autograd."""
+    def _try_way(self, way: Way, x_P: Tensor, x_n: Tensor, y_n: Tensor) -> int:
+        """Return how many numbers a method stores per example's gradient; 0 if it fails or differs from autograd."""
         network = self.network
         key = streams.key(0, "clipped", device=network.device) if network.draws else None
-        if way == self.stacked and NUMBERS[network.device.type] < 2 * network.P:
+        if way == self.by_vmap and NUMBERS[network.device.type] < 2 * network.P:
             return 0
         try:
             with warnings.catch_warnings():
@@ -189,7 +189,7 @@ class ClippedSums:
                 apart_P = self._by_autograd(way, x_P, x_n, y_n, key, unit_n, b)
                 norm = torch.linalg.vector_norm(apart_P)
                 for name, of_examples in gradients.items():
-                    of_examples.add_to(network.named(apart_P)[name], -unit_n)
+                    of_examples.add_to(network.split_row(apart_P)[name], -unit_n)
                 if not torch.linalg.vector_norm(apart_P) + (norm_n[b] - norm).abs() <= CLOSE * norm:
                     return 0
         except Exception as error:  # the network passed its checks, so the way caused this error

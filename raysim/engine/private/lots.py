@@ -15,7 +15,7 @@ from torch import Tensor
 
 from raysim.core import streams
 from raysim.core.local import Local
-from raysim.engine.batches import Batches, Examples
+from raysim.engine.batches import Batches, ShardedSet
 from raysim.engine.private.draws import poisson_batch
 from raysim.network.batch import Batch
 
@@ -49,7 +49,7 @@ class Sampler:
         key_C: their keys for this exchange. Noise that is used twice could be subtracted.
     """
 
-    def __init__(self, local: Local, examples: Examples, ids_C: np.ndarray, key_C: Tensor) -> None:
+    def __init__(self, local: Local, examples: ShardedSet, ids_C: np.ndarray, key_C: Tensor) -> None:
         assert local.privacy is not None
         self.local, self.privacy, self.examples = local, local.privacy, examples
         self._start_C, self._size_C = examples.shards.start_N[ids_C], examples.shards.sizes_N[ids_C]

@@ -31,7 +31,7 @@ class KindRows(RowStore):
         self._kind_N = kind_N
         super().__init__(stores[0].device)
 
-    def _named(self, entries: Callable[[RowStore], Mapping[str, T]]) -> dict[str, T]:
+    def _by_stored_name(self, entries: Callable[[RowStore], Mapping[str, T]]) -> dict[str, T]:
         named = {}
         for kind, store in enumerate(self._stores):
             named |= {stored_name(kind, name): value for name, value in entries(store).items()}
@@ -44,12 +44,12 @@ class KindRows(RowStore):
     @property
     def tensors(self) -> dict[str, Tensor]:  # type: ignore[override]
         """The memory of all rows."""
-        return self._named(lambda store: store.tensors)
+        return self._by_stored_name(lambda store: store.tensors)
 
     @property
     def widths(self) -> dict[str, int]:  # type: ignore[override]
         """Their lengths."""
-        return self._named(lambda store: store.widths)
+        return self._by_stored_name(lambda store: store.widths)
 
     def clear(self) -> None:
         """See ``RowStore``."""
@@ -75,17 +75,17 @@ class KindRows(RowStore):
         """Return False, since such rows are never mixed."""
         return False
 
-    def keeping(self) -> np.ndarray:
+    def ids_with_rows(self) -> np.ndarray:
         """See ``RowStore``."""
-        return np.sort(np.concatenate([store.keeping() for store in self._stores]))
+        return np.sort(np.concatenate([store.ids_with_rows() for store in self._stores]))
 
     def peek(self, ids: Sequence[int] | np.ndarray, owners: Sequence[str] | None = None) -> Kept:
         """See ``RowStore``."""
-        return self._named(lambda store: store.peek(ids, owners))
+        return self._by_stored_name(lambda store: store.peek(ids, owners))
 
     def give(self, ids: Sequence[int] | np.ndarray) -> Kept:
         """See ``RowStore``."""
-        return self._named(lambda store: store.give(ids))
+        return self._by_stored_name(lambda store: store.give(ids))
 
     def take(self, ids: np.ndarray, rows: Kept) -> None:
         """See ``RowStore``."""

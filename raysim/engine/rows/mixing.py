@@ -68,7 +68,7 @@ def mix(store: RowStore, name: str, mixing: Mixing, halo_ids: np.ndarray, halo_H
         halo_ids: neighbours on other hosts.
         halo_HP: their rows, [H, P].
     """
-    slots = store.holding(mixing.ids_C, name)
+    slots = store.require_slots(mixing.ids_C, name)
     old, new = store.tensors[name], store.spare(name)
     order = np.argsort(slots)
     mixing, slots = mixing.part(order), slots[order]
@@ -77,13 +77,13 @@ def mix(store: RowStore, name: str, mixing: Mixing, halo_ids: np.ndarray, halo_H
     np.logical_or.at(outer, np.repeat(np.arange(len(slots)), np.diff(mixing.start_C)), far)
     inner, edge = np.flatnonzero(~outer), np.flatnonzero(outer)
     part = mixing.part(inner)
-    _mix_rows(new, slots[inner], old, store.holding(part.neighbour_E, name), part)
+    _mix_rows(new, slots[inner], old, store.require_slots(part.neighbour_E, name), part)
     if len(edge):
         part = mixing.part(edge)
         near = np.setdiff1d(part.neighbour_E, halo_ids)
         assert halo_HP is not None
         table = old.new_zeros(len(near) + len(halo_ids), old.shape[1])
-        table[: len(near)] = old[torch.from_numpy(store.holding(near, name))]
+        table[: len(near)] = old[torch.from_numpy(store.require_slots(near, name))]
         table[len(near) :, : halo_HP.shape[1]] = halo_HP
         ids = np.concatenate([near, halo_ids])
         by_id = np.argsort(ids)

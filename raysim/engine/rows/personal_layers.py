@@ -26,7 +26,7 @@ from raysim.engine.client_state import ClientState
 from raysim.engine.formulas import needs_loss
 from raysim.engine.layout import Layout, Training
 from raysim.engine.terms import Pull, Shift, Term
-from raysim.engine.training.local_training import held
+from raysim.engine.training.local_training import freeze_columns
 from raysim.network.function import NetworkFunction
 from raysim.network.view import head_names
 
@@ -133,8 +133,8 @@ class PersonalLayers(Layout):
         self.initial_K = network.initial()[self.own_K]
         """Initial values of the clients' own parameters."""
 
-    def own(self, state: ClientState) -> Tensor:
-        """Return the own parameters of some clients, [C, K], which may be written in place."""
+    def personal_rows(self, state: ClientState) -> Tensor:
+        """Return the personal parameters of some clients, [C, K], which may be written in place."""
         return state.rows(ROWS, self.initial_K)
 
     def shared(self, whole: Tensor) -> Tensor:
@@ -143,19 +143,19 @@ class PersonalLayers(Layout):
 
     def whole(self, rows: Tensor, state: ClientState) -> Tensor:
         """See ``Layout``."""
-        return self.joined(rows, self.own(state))
+        return self.join_rows(rows, self.personal_rows(state))
 
     def store(self, whole_CP: Tensor, state: ClientState) -> Tensor:
         """See ``Layout``."""
-        self.own(state).copy_(whole_CP[:, self.own_K])
+        self.personal_rows(state).copy_(whole_CP[:, self.own_K])
         return self.shared(whole_CP)
 
     def change(self, train: Training, start: Tensor, state: ClientState) -> Tensor:
         """See ``Layout``."""
         return self.store(train(self.whole(start, state), change=False), state).sub_(start)
 
-    def joined(self, shared: Tensor, own: Tensor) -> Tensor:
-        """Whole rows, in new memory.
+    def join_rows(self, shared: Tensor, own: Tensor) -> Tensor:
+        """Join shared and personal parameters into whole rows, in new memory.
 
         Args:
             shared: shared parameters, [S] for all clients or [C, S].
@@ -192,23 +192,23 @@ class PersonalLayers(Layout):
                 "Averaging or another rule, or leave keep out."
             )
         if isinstance(pull, Shift):
-            pull = Shift.by(self._widened(pull.towards))
+            pull = Shift.by(self._zero_pad(pull.towards))
         elif pull is not None:
-            pull = Pull(self._numbers(pull.strength), self._widened(pull.towards))
+            pull = Pull(self._numbers(pull.strength), self._zero_pad(pull.towards))
         if term is not None:
-            centres = tuple((self._numbers(s), self._widened(z)) for s, z in term.centres)
-            linear = None if term.linear is None else self._widened(term.linear)
+            centres = tuple((self._numbers(s), self._zero_pad(z)) for s, z in term.centres)
+            linear = None if term.linear is None else self._zero_pad(term.linear)
             term = Term(self._numbers(term.scale), linear, centres)
         return super().spread(optimizer, term, pull)
 
     def _numbers(self, value: float | Tensor) -> Tensor:
         """A number or a column [C, 1], repeated for every shared parameter; zero for the others."""
         column = value if isinstance(value, Tensor) else torch.tensor([value], device=self.own_K.device)
-        return self._widened(column.to(torch.float32).expand(*column.shape[:-1], len(self.shared_S)))
+        return self._zero_pad(column.to(torch.float32).expand(*column.shape[:-1], len(self.shared_S)))
 
-    def _widened(self, shared: Tensor) -> Tensor:
+    def _zero_pad(self, shared: Tensor) -> Tensor:
         """Rows of shared parameters extended to whole rows, with zeros for the others."""
-        return self.joined(shared, shared.new_zeros(len(self.own_K)))
+        return self.join_rows(shared, shared.new_zeros(len(self.own_K)))
 
 
 STEP, HEAD = "head_step", "head."
@@ -250,7 +250,7 @@ class HeadFirst(Optimizer):
         """Take the optimiser's step and undo it for the part that must not move. All clients are at the same step."""
         head = int(state[STEP][0, 0]) < self.steps
         mine = {n.removeprefix(HEAD): r for n, r in state.items() if n != STEP and n.startswith(HEAD) == head}
-        with held(x_CP, self.body if head else self.head):
+        with freeze_columns(x_CP, self.body if head else self.head):
             self.optimizer.update(x_CP, grad_CP, mine, lr)
         state[STEP] += 1
 

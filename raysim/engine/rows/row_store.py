@@ -71,7 +71,7 @@ class RowStore:
 
     def look(self, ids_C: np.ndarray, name: str) -> Tensor:
         """Rows ``name`` of clients that all have them, to read only."""
-        return self._at(name, self.holding(ids_C, name))[0]
+        return self._at(name, self.require_slots(ids_C, name))[0]
 
     def _at(self, name: str, slots: np.ndarray) -> tuple[Tensor, Tensor | None]:
         width = self.widths[name]
@@ -85,7 +85,7 @@ class RowStore:
         rows_CP = fill.to(self.device).expand(len(ids_C), -1).clone()
         if name not in self.tensors:
             return rows_CP
-        slots = self._found(ids_C)
+        slots = self._find_slots(ids_C)
         held_C = (slots >= 0) & self._held[name][slots]
         if held_C.all():
             return self._at(name, slots)[0].clone()
@@ -109,17 +109,17 @@ class RowStore:
         """Return the clients' slots."""
         return np.fromiter((self.slot[i] for i in ids.tolist()), np.int64, len(ids))
 
-    def _found(self, ids: np.ndarray) -> np.ndarray:
+    def _find_slots(self, ids: np.ndarray) -> np.ndarray:
         """The clients' slots; -1 for clients without one."""
         return np.fromiter((self.slot.get(i, -1) for i in ids.tolist()), np.int64, len(ids))
 
-    def holding(self, ids: np.ndarray, name: str) -> np.ndarray:
+    def require_slots(self, ids: np.ndarray, name: str) -> np.ndarray:
         """The slots of clients that all have a row ``name``.
 
         Raises:
             ConfigError: one of them has no such row.
         """
-        slots = self._found(ids)
+        slots = self._find_slots(ids)
         held = self._in_use(slots, name)
         if not held.all():
             without = ids[~held]
@@ -134,7 +134,7 @@ class RowStore:
 
     def pick(self, name: str, ids: np.ndarray) -> Tensor:
         """A copy of rows ``name`` of clients that all have one, [len(ids), width]."""
-        index = torch.from_numpy(self.holding(ids, name)).to(self.home)
+        index = torch.from_numpy(self.require_slots(ids, name)).to(self.home)
         return self.tensors[name].index_select(0, index)[:, : self.widths[name]]
 
     def spare(self, name: str) -> Tensor:
@@ -152,14 +152,14 @@ class RowStore:
 
     # ---- to other hosts and to disk --------------------------------------------------------------------------
 
-    def keeping(self) -> np.ndarray:
+    def ids_with_rows(self) -> np.ndarray:
         """Ids of the clients that have any row, in increasing order."""
         held = np.any(list(self._held.values()), axis=0) if self._held else np.empty(0, bool)
         return np.array(sorted(i for i, s in self.slot.items() if s < len(held) and held[s]), np.int64)
 
     def holds(self, ids: np.ndarray, name: str) -> np.ndarray:
         """Return whether each of these clients has a row ``name``, bool."""
-        return self._in_use(self._found(ids), name)
+        return self._in_use(self._find_slots(ids), name)
 
     def give(self, ids: Sequence[int] | np.ndarray) -> Kept:
         """Return the rows of these clients for another host, and delete them here."""
@@ -171,7 +171,7 @@ class RowStore:
 
     def peek(self, ids: Sequence[int] | np.ndarray, owners: Sequence[str] | None = None) -> Kept:
         """Copies of the rows of these clients, in their order; with ``owners``, those named so up to the first dot."""
-        slots, copies = self._found(np.array(ids)), {}
+        slots, copies = self._find_slots(np.array(ids)), {}
         for name, tensor in self.tensors.items():
             if owners is not None and name.partition(".")[0] not in owners:
                 continue

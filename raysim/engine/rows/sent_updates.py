@@ -28,7 +28,9 @@ class SentUpdates:
         rows = list(rows_CP.to("cpu", copy=True)) if whole else [None] * len(norms)
         self._sent |= dict(zip(tasks, zip(norms, rows, strict=True), strict=True))
 
-    def compared(self, round: int, tasks: list[Task], step_P: Tensor) -> tuple[list[float], list[float]]:
+    def norms_and_cosines(
+        self, round: int, tasks: list[Task], step_P: Tensor
+    ) -> tuple[list[float], list[float]]:
         """Norm and cosine with ``step_P`` of what each client sent; NaN for one that sent no such row."""
         sent = self._sent if round == self._round else {}
         entries = [sent.get(task, (math.nan, None)) for task in tasks]

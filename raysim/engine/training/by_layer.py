@@ -105,7 +105,7 @@ class ByLayer(Optimizer):
         return {
             f"{p}.{name}": rows
             for p, part in enumerate(self.parts)
-            for name, rows in part.optimizer.init(_joined(self._views(x_CP, part))).items()
+            for name, rows in part.optimizer.init(_concat_views(self._views(x_CP, part))).items()
         }
 
     def by_part(self, state: Rows) -> list[Rows]:
@@ -119,11 +119,11 @@ class ByLayer(Optimizer):
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: Any) -> None:
         """Take one step; overwrites the gradient."""
-        self.take(self.cut(x_CP, state), self.joined([grad_CP[:, part] for part in self.columns]), lr)
+        self.take(self.cut(x_CP, state), self.join_gradients([grad_CP[:, part] for part in self.columns]), lr)
 
-    def joined(self, gradients: Sequence[Tensor]) -> list[Tensor]:
+    def join_gradients(self, gradients: Sequence[Tensor]) -> list[Tensor]:
         """Return the gradient of each part, from one [C, size] for each parameter."""
-        return [_joined([gradients[i] for i in part.layers]) for part in self.parts]
+        return [_concat_views([gradients[i] for i in part.layers]) for part in self.parts]
 
     def cut(self, x_CP: Tensor, state: Rows) -> list[tuple[list[Tensor], Rows]]:
         """Return for each part views of its parameters, and its state."""
@@ -137,7 +137,7 @@ class ByLayer(Optimizer):
     ) -> None:
         """Take a step in what ``cut`` returned, with the gradient of each part."""
         for part, (views, state), grad in zip(self.parts, cut, gradients, strict=True):
-            x = _joined(views)
+            x = _concat_views(views)
             part.optimizer.update(x, grad, state, lr[part.group] if isinstance(lr, tuple) else lr)
             if len(views) > 1:
                 torch._foreach_copy_(views, x.split_with_sizes(part.sizes, 1))
@@ -156,7 +156,7 @@ class ByLayer(Optimizer):
         return [x_CP[:, self.columns[i]] for i in part.layers]
 
 
-def _joined(views: Sequence[Tensor]) -> Tensor:
+def _concat_views(views: Sequence[Tensor]) -> Tensor:
     return views[0] if len(views) == 1 else torch.cat(list(views), 1)
 
 

@@ -117,7 +117,7 @@ class LocalStep:
 
 
 @contextmanager
-def held(x_CP: Tensor, frozen: Sequence[slice]) -> Iterator[None]:
+def freeze_columns(x_CP: Tensor, frozen: Sequence[slice]) -> Iterator[None]:
     """Undo a step in some columns. Weight decay and momentum would move them even without a gradient."""
     before = [x_CP[:, columns].clone() for columns in frozen]
     yield
@@ -212,7 +212,7 @@ class LocalTraining:
         """True if the rows that clients start from are those that are trained."""
         return isinstance(self.start, Tensor) and self.start.data_ptr() == self.x_CP.data_ptr()
 
-    def trained(self, reports: dict[str, Tensor]) -> Trained:
+    def build_result(self, reports: dict[str, Tensor]) -> Trained:
         """The result once ``x_CP`` holds the trained rows."""
         if self.weight_C is None:
             return Trained(reports, None)

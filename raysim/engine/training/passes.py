@@ -15,7 +15,7 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.host import Host
 from raysim.engine.machine import global_generators
 from raysim.engine.machine.stacks import out_of_memory
-from raysim.engine.rule_loss import Values
+from raysim.engine.rule_loss import RuleValues
 from raysim.network.layers.stacked_functions import stackable
 from raysim.network.scores import labels_of
 from raysim.network.view import Net
@@ -32,7 +32,7 @@ NO_LABELS = (
 
 def outputs_on(host: Host, x_CP: Tensor, x_N: Tensor) -> Tensor:
     """Return the outputs of whole models on the same inputs, [C, N, ...]."""
-    form = host.form.uncompiled()
+    form = host.form.eager_form()
     together = len(x_CP) if form.stacks else 1
     size = max(16, AT_ONCE[host.device.type] // together)
     pieces = [form.outputs(x_CP, x_B.expand(len(x_CP), *x_B.shape).contiguous()) for x_B in x_N.split(size)]
@@ -40,7 +40,12 @@ def outputs_on(host: Host, x_CP: Tensor, x_N: Tensor) -> Tensor:
 
 
 def sums_over_examples(
-    host: Host, ids_C: np.ndarray, key_C: Tensor, x_CP: Tensor, function: Callable[..., Any], values: Values
+    host: Host,
+    ids_C: np.ndarray,
+    key_C: Tensor,
+    x_CP: Tensor,
+    function: Callable[..., Any],
+    values: RuleValues,
 ) -> tuple[Any, float]:
     """Return the result of ``Cohort.sum`` at whole models, and the forward passes of each example.
 
@@ -61,7 +66,12 @@ def sums_over_examples(
 
 
 def _sum_by_client(
-    host: Host, ids_C: np.ndarray, key_C: Tensor, x_CP: Tensor, function: Callable[..., Any], values: Values
+    host: Host,
+    ids_C: np.ndarray,
+    key_C: Tensor,
+    x_CP: Tensor,
+    function: Callable[..., Any],
+    values: RuleValues,
 ) -> tuple[Any, float]:
     network = host.network
     start_N = host.examples.shards.start_N
@@ -73,7 +83,7 @@ def _sum_by_client(
         index_n = torch.arange(int(start_N[i]), int(start_N[i + 1]))
         with (
             global_generators.seeded(key_C[c]),
-            network.parameters.at(network.named(x_CP[c])) as state,
+            network.parameters.at(network.split_row(x_CP[c])) as state,
             values.of_client(c) as own,
         ):
             net = Net(network, state, values.head)
@@ -90,7 +100,7 @@ def _sum_by_client(
 
 
 def _sum_in_stack(
-    host: Host, ids_C: np.ndarray, x_CP: Tensor, function: Callable[..., Any], values: Values
+    host: Host, ids_C: np.ndarray, x_CP: Tensor, function: Callable[..., Any], values: RuleValues
 ) -> tuple[Any, float]:
     """Compute the sums of all clients at once, on padded batches."""
     network = host.network
@@ -101,7 +111,7 @@ def _sum_in_stack(
     passed = []
 
     def of_client(x_P: Tensor, x_B: Tensor, y_B: Tensor, real_B: Tensor, entries: list[Tensor]) -> Any:
-        net = Net(network, network.named(x_P), values.head)
+        net = Net(network, network.split_row(x_P), values.head)
         own = values.in_stack(entries)
         rows = function(net, x_B, y_B, *own)
         passed.append(_examples_passed(net, own, values))
@@ -123,7 +133,7 @@ def _sum_in_stack(
     return total, sum(passed) / largest
 
 
-def _examples_passed(net: Net, own: list[Any], values: Values) -> int:
+def _examples_passed(net: Net, own: list[Any], values: RuleValues) -> int:
     """Return how many examples have passed a client's network, and the frozen models among its values."""
     nets = [net, *(own[place] for place in values.frozen)]
     return sum(each.calls.forward + each.calls.trained for each in nets)

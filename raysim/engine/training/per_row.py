@@ -17,8 +17,8 @@ from raysim.core.plugin import Plugin
 VARIED = "_varied"  # attribute of a plug-in: names of its fields that hold columns
 
 
-def varied(plugin: Any, **fields: Any) -> Any:
-    """A copy of a plug-in with columns, or plug-ins that hold columns, in these fields. Its fields are not checked."""
+def with_columns(plugin: Any, **fields: Any) -> Any:
+    """Copy a plug-in, with per-row values [C, 1] or plug-ins that hold them in these fields. Nothing is checked."""
     changed = object.__new__(type(plugin))  # without values derived from the plain numbers
     for f in dataclasses.fields(plugin):
         object.__setattr__(changed, f.name, fields.get(f.name, getattr(plugin, f.name)))
@@ -38,4 +38,4 @@ def cut(value: Any, a: int, b: int) -> Any:
     names = getattr(value, VARIED, ())
     if not names or not isinstance(value, Plugin):
         return value
-    return varied(value, **{name: cut(getattr(value, name), a, b) for name in names})
+    return with_columns(value, **{name: cut(getattr(value, name), a, b) for name in names})

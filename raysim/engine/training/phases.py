@@ -13,7 +13,7 @@ from torch import Tensor
 
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError
-from raysim.engine.batches import Batches, Examples
+from raysim.engine.batches import Batches, ShardedSet
 from raysim.engine.host import Host
 from raysim.engine.round_plan import Shards, Tasks
 from raysim.engine.work import Extra
@@ -33,7 +33,7 @@ class Phase:
     """
 
     local: Local
-    given: Examples | None
+    given: ShardedSet | None
 
     @classmethod
     def of(
@@ -98,7 +98,7 @@ class Phase:
             return batches
         return batches.from_batch(local, examples.shards.start_N[owner_C], first_C, order_C)
 
-    def _source(self, host: Host, ids_C: np.ndarray) -> tuple[Examples, np.ndarray]:
+    def _source(self, host: Host, ids_C: np.ndarray) -> tuple[ShardedSet, np.ndarray]:
         """Return the examples, and each client's shard of them."""
         if self.given is None:
             return host.examples, ids_C
@@ -149,7 +149,7 @@ def given_inputs(host: Host, x_N: Tensor, what: str) -> Tensor:
     return x_N.detach().to(host.device, few.dtype if x_N.is_floating_point() else x_N.dtype).contiguous()
 
 
-def _examples(host: Host, on: Given) -> Examples:
+def _examples(host: Host, on: Given) -> ShardedSet:
     if not isinstance(on, (tuple, list)) or len(on) != 2:
         raise ConfigError(f"Cohort.train needs on=(inputs, targets), got {type(on).__name__}.")
     x_N = given_inputs(host, on[0], "Cohort.train(on=...)")
@@ -158,7 +158,7 @@ def _examples(host: Host, on: Given) -> Examples:
         raise ConfigError(
             f"Cohort.train(on=...) got {len(x_N)} inputs, but targets of shape {list(y_N.shape)}."
         )
-    return Examples(x_N, y_N.detach().to(host.device).contiguous(), Shards(np.array([0, len(x_N)])))
+    return ShardedSet(x_N, y_N.detach().to(host.device).contiguous(), Shards(np.array([0, len(x_N)])))
 
 
 def frozen_columns(

@@ -51,7 +51,7 @@ class Numbers:
 
 
 @dataclass(frozen=True)
-class Words:
+class WordColumn:
     """A column of words.
 
     Args:
@@ -121,7 +121,7 @@ def as_texts(sources: Sequence[Source], names: Sequence[str]) -> Texts:
     return Texts(names[0], np.array(joined, object))
 
 
-def as_column(rows: Rows, name: str) -> Numbers | Words:
+def as_column(rows: Rows, name: str) -> Numbers | WordColumn:
     """Return a column as numbers or words, by its values.
 
     Raises:
@@ -134,7 +134,7 @@ def as_column(rows: Rows, name: str) -> Numbers | Words:
     if pa.types.is_temporal(values.type) and values.null_count < len(values):
         row = pc.index(values.is_valid(), True).as_py()
         raise _dates(rows, name, row, values[row])
-    kind = _kind(values.type)
+    kind = _number_type(values.type)
     if kind is None:
         words = _words(rows, name)
         _refuse_mixed(rows, words)
@@ -155,7 +155,7 @@ def as_column(rows: Rows, name: str) -> Numbers | Words:
     return numbers
 
 
-def as_words(rows: Rows, name: str) -> Words:
+def as_words(rows: Rows, name: str) -> WordColumn:
     """Return a column of any type as words.
 
     Raises:
@@ -167,7 +167,7 @@ def as_words(rows: Rows, name: str) -> Words:
     return column
 
 
-def _words(rows: Rows, name: str) -> Words:
+def _words(rows: Rows, name: str) -> WordColumn:
     values = rows.table[name]
     if pa.types.is_floating(values.type):
         values = pa.chunked_array([pa.array(values.to_numpy(), from_pandas=True)])  # makes NaN null
@@ -199,11 +199,11 @@ def _words(rows: Rows, name: str) -> Words:
     ordered = sorted(spellings, key=lambda word: (int(word) if integers else 0, key(word)))
     place = {word: i for i, word in enumerate(ordered)} | ({"": -1} if blank else {})
     rank = np.array([*(place[clean[word]] for word in written), -1])
-    return Words(name, rank[coded.indices.fill_null(-1).to_numpy()], ordered, several)
+    return WordColumn(name, rank[coded.indices.fill_null(-1).to_numpy()], ordered, several)
 
 
-def _kind(kind: pa.DataType) -> Literal["real", "whole", "boolean"] | None:
-    """Return the kind of numbers of a type, None for words."""
+def _number_type(kind: pa.DataType) -> Literal["real", "whole", "boolean"] | None:
+    """Return which numbers an Arrow type holds: real, whole or boolean. Return None for text."""
     if pa.types.is_boolean(kind):
         return "boolean"
     if pa.types.is_integer(kind):
@@ -211,7 +211,7 @@ def _kind(kind: pa.DataType) -> Literal["real", "whole", "boolean"] | None:
     return "real" if pa.types.is_floating(kind) or pa.types.is_decimal(kind) else None
 
 
-def _check_identifiers(rows: Rows, column: Words) -> None:
+def _check_identifiers(rows: Rows, column: WordColumn) -> None:
     """Refuse long integers that were stored as floats, if that splits or merges them; warn if it may."""
     words, types = column.words, rows.types[column.name]
     digits = {word: length for word in words if (length := lost_digits(word))}
@@ -237,7 +237,7 @@ def _check_identifiers(rows: Rows, column: Words) -> None:
     warnings.warn(f"{said}, so different ones may count as one. {cure}", stacklevel=3)
 
 
-def _refuse_mixed(rows: Rows, column: Words) -> None:
+def _refuse_mixed(rows: Rows, column: WordColumn) -> None:
     """Refuse words that are dates, formatted numbers, or numbers mixed with other words, unless named as categories."""
     matches, text = pc.match_substring_regex, pa.array(column.words)  # type: ignore[attr-defined]  # made at import
     like = lambda pattern: matches(text, pattern).to_numpy(zero_copy_only=False)
@@ -296,7 +296,7 @@ def not_a_number(word: str, row: int) -> tuple[str, str]:
     return "a word among numbers", "Correct it" + ("" if row else ", or delete the row if it holds units")
 
 
-def _warn_of_amounts(rows: Rows, column: Words) -> None:
+def _warn_of_amounts(rows: Rows, column: WordColumn) -> None:
     """Warn of words that become categories although they are probably amounts, dates or errors."""
     words, error = column.words, next(filter(_ERROR.fullmatch, column.words), None)
     if error:

@@ -13,8 +13,16 @@ from pathlib import Path
 import pyarrow as pa
 
 from raysim.core.plugin import DataError
-from raysim.files.tables.decoding import BLOCK, UNDECODED, UNREADABLE, encoding_of, is_utf8, lines, opened
-from raysim.files.tables.dialect import ABOVE, CsvFormat, Record, filled, names, regularity, share_of_numbers
+from raysim.files.tables.decoding import BLOCK, UNDECODED, UNREADABLE, encoding_of, is_utf8, lines, open_bytes
+from raysim.files.tables.dialect import (
+    ABOVE,
+    CsvFormat,
+    Record,
+    filled_positions,
+    names,
+    regularity,
+    share_of_numbers,
+)
 from raysim.files.tables.first_row import holds_values
 from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress
@@ -47,7 +55,7 @@ class CsvFile(TextTable):
             self._find_header()
             self._find_stops()
             if any(map(UNDECODED.search, self._columns)):
-                raise self._undecoded(self._header, "the header")
+                raise self._encoding_error(self._header, "the header")
             self._fit_header()
             if form.short_rows:
                 self._skip_copies()
@@ -73,7 +81,7 @@ class CsvFile(TextTable):
         if share < _EVEN or len(rows) < 3 or len(self.names) < 2:
             return False
         columns = [[cell.strip() for cell in column] for column in zip(*rows, strict=True)]
-        if sum(2 * len(filled(column)) > len(rows) for column in columns) < 2:
+        if sum(2 * len(filled_positions(column)) > len(rows) for column in columns) < 2:
             return False  # lines that are indented by a tab, or end in a comma
         if self._between == _SPACES:
             return share_of_numbers(self._first[1:]) >= 0.3
@@ -168,7 +176,7 @@ class CsvFile(TextTable):
             return
         if width < named and max(self._places) < width:
             self._columns = self._columns[:width]
-        elif width > named and not any(filled(cells[named:]) for _, cells in self._rows()):
+        elif width > named and not any(filled_positions(cells[named:]) for _, cells in self._rows()):
             self._columns = [*self._columns, *[""] * (width - named)]
             self._warn_of_index()
 
@@ -191,7 +199,7 @@ class CsvFile(TextTable):
         rows = [cells for _, cells in self._first[1:]]
         named = len(self._columns)
         extra = len(rows[0]) - named if rows and named > 1 and not self.numbered else 0
-        if extra < 1 or not any(filled(cells[named:]) for _, cells in self._rows()):
+        if extra < 1 or not any(filled_positions(cells[named:]) for _, cells in self._rows()):
             return False
         widths = [len(cells) for cells in rows]
         if widths.count(named + extra) <= widths.count(named):
@@ -238,7 +246,7 @@ class CsvFile(TextTable):
                     return self._table(self._as_it_is(), columns, as_text)
                 except (pa.ArrowException, UnicodeError):
                     pass  # the pass below names the mistake, or fills short rows
-            return self._table(self._content(self._checked(columns)), columns, as_text)
+            return self._table(self._content(self._valid_rows(columns)), columns, as_text)
         except (pa.ArrowException, *_UNREADABLE) as error:
             raise self._unreadable(str(error)) from None
 
@@ -247,7 +255,7 @@ class CsvFile(TextTable):
         line, _ = next(self._rows(), (None, None))
         if line is None:
             return pa.py_buffer(b"")
-        with opened(self.file, self._progress) as stream:
+        with open_bytes(self.file, self._progress) as stream:
             content = b"".join(iter(lambda: stream.read(BLOCK), b""))
         if not is_utf8(self.form.encoding):
             content = content.decode(self.form.encoding).encode()
@@ -267,7 +275,7 @@ class CsvFile(TextTable):
         # Before Python 3.11, the module csv refuses NUL.
         text = (line.replace("\0", " ") for line in lines(self.file, self.form.encoding, self._progress))
         if separator == _SPACES:
-            reader = csv.reader(_aligned(text), delimiter=" ", skipinitialspace=True)
+            reader = csv.reader(_clean_lines(text), delimiter=" ", skipinitialspace=True)
         else:
             reader = csv.reader(text, delimiter=separator, skipinitialspace=self._spaced)
         line = 1
@@ -279,16 +287,16 @@ class CsvFile(TextTable):
                 yield line, cells
             line = reader.line_num + 1
 
-    def _checked(self, columns: Sequence[str]) -> Iterator[Record]:
+    def _valid_rows(self, columns: Sequence[str]) -> Iterator[Record]:
         """Yield the rows up to the first mistake, which is raised."""
         width, needed = len(self._columns), [self._at(name) for name in columns]
         for line, cells in self._rows():
             may_end = self.form.short_rows and not cells[0].startswith(("```", "#", "---"))
             if len(cells) > width or (len(cells) < width and not may_end):
-                raise self._ragged(line, cells)
+                raise self._ragged_error(line, cells)
             bad = next((i for i in needed if i < len(cells) and UNDECODED.search(cells[i])), None)
             if bad is not None:
-                raise self._undecoded(line, f"column {self._columns[bad]!r}")
+                raise self._encoding_error(line, f"column {self._columns[bad]!r}")
             yield line, cells
 
     def _unreadable(self, reason: str) -> DataError:
@@ -297,7 +305,7 @@ class CsvFile(TextTable):
             "Or set Table.encoding."
         )
 
-    def _ragged(self, line: int, cells: Sequence[str]) -> DataError:
+    def _ragged_error(self, line: int, cells: Sequence[str]) -> DataError:
         header, values = self._columns, len(cells)
         if values == 1:
             return DataError(
@@ -312,7 +320,7 @@ class CsvFile(TextTable):
             "contain the separator need double quotes."
         )
 
-    def _undecoded(self, line: int, where: str) -> DataError:
+    def _encoding_error(self, line: int, where: str) -> DataError:
         likely = encoding_of(self.file, "utf-8", True, self._progress)
         perhaps = "" if likely == self.form.encoding else f", perhaps {likely!r}"
         return DataError(
@@ -321,7 +329,7 @@ class CsvFile(TextTable):
         )
 
 
-def _aligned(text: Iterator[str]) -> Iterator[str]:
+def _clean_lines(text: Iterator[str]) -> Iterator[str]:
     """Yield lines without tabs and outer spaces. Comments at the top become empty, but for NumPy's "# a b c"."""
     plain = (line.replace("\t", " ").strip() + "\n" for line in text)
     above: list[str] = []

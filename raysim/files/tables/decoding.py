@@ -57,13 +57,13 @@ _WESTERN = 0.8  # share of runs of non-ASCII bytes that must look like accents o
 
 
 @contextmanager
-def opened(file: Path, progress: Progress) -> Iterator[Any]:
+def open_bytes(file: Path, progress: Progress) -> Iterator[Any]:
     """Open a file for reading decompressed bytes."""
     with WatchedFile(file, progress) as raw:
-        yield decompressed(file, raw)
+        yield decompress_stream(file, raw)
 
 
-def decompressed(file: Path, raw: Any) -> Any:
+def decompress_stream(file: Path, raw: Any) -> Any:
     """Return a stream of the decompressed bytes of an open file, by its ending."""
     name = file.name.lower()
     decompress = next((way for endings, way in _DECOMPRESS.items() if name.endswith(endings)), None)
@@ -73,7 +73,7 @@ def decompressed(file: Path, raw: Any) -> Any:
 def lines(file: Path, encoding: str, progress: Progress) -> Iterator[str]:
     """Yield the lines of a file with their ends, without a byte order mark."""
     with (
-        opened(file, progress) as stream,
+        open_bytes(file, progress) as stream,
         io.TextIOWrapper(io.BufferedReader(stream), encoding, "surrogateescape", newline="") as text,
     ):
         yield next(text, "").lstrip("\ufeff")
@@ -97,14 +97,14 @@ def encoding_of(file: Path, given: str, strict: bool, progress: Progress) -> str
     Raises:
         DataError: the file is not text.
     """
-    with opened(file, progress) as stream:
+    with open_bytes(file, progress) as stream:
         first = stream.read(_FIRST)
         for start, kind in _BINARY.items():
             if first.startswith(start):
                 raise DataError(f"{file} is not text: it begins like {kind}.")
         if strict and not is_utf8(given):
             return given
-        if marked := _marked(first):
+        if marked := _sniff_encoding(first):
             return marked
         block = first + stream.read(BLOCK)
         while block and block.isascii():
@@ -120,7 +120,7 @@ def encoding_of(file: Path, given: str, strict: bool, progress: Progress) -> str
     return "cp1252" if _is_western(block) else "utf-8"
 
 
-def _marked(first: bytes) -> str | None:
+def _sniff_encoding(first: bytes) -> str | None:
     """Return the encoding that a byte order mark shows, or the zeros between Latin letters in UTF-16."""
     for mark, encoding in _MARKS.items():
         if first.startswith(mark):
@@ -144,7 +144,7 @@ def _is_western(block: bytes) -> bool:
     return not undefined and len(foreign) <= (1 - _WESTERN) * len(runs)
 
 
-def _unzipped(raw: WatchedFile) -> IO[bytes]:
+def _open_zip(raw: WatchedFile) -> IO[bytes]:
     """Open the only file in a .zip archive."""
     archive = zipfile.ZipFile(raw)
     files = [
@@ -159,7 +159,7 @@ def _unzipped(raw: WatchedFile) -> IO[bytes]:
     return archive.open(files[0])
 
 
-def _untarred(raw: WatchedFile) -> IO[bytes] | None:
+def _open_tar(raw: WatchedFile) -> IO[bytes] | None:
     """Open the only file in a tar archive, beside which macOS may have put a hidden twin."""
     archive = tarfile.open(fileobj=raw)  # noqa: SIM115  # it holds nothing but the caller's file
     files = [entry for entry in archive if entry.isfile() and not Path(entry.name).name.startswith("._")]
@@ -169,10 +169,10 @@ def _untarred(raw: WatchedFile) -> IO[bytes] | None:
 
 
 _DECOMPRESS: dict[str | tuple[str, ...], Any] = {
-    (".tar", ".tar.gz", ".tar.bz2", ".tar.xz", ".tgz"): _untarred,
+    (".tar", ".tar.gz", ".tar.bz2", ".tar.xz", ".tgz"): _open_tar,
     ".gz": gzip.open,
     ".bz2": bz2.open,
     ".xz": lzma.open,
-    ".zip": _unzipped,
+    ".zip": _open_zip,
     ".zst": lambda raw: pa.CompressedInputStream(raw, "zstd"),
 }

@@ -51,7 +51,7 @@ class CsvFormat:
     predicted: str = ""
 
 
-def filled(cells: Sequence[str]) -> set[int]:
+def filled_positions(cells: Sequence[str]) -> set[int]:
     """Return the positions of the cells that are not blank."""
     return {i for i, cell in enumerate(cells) if cell.strip()}
 
@@ -67,11 +67,11 @@ def header_at(records: Sequence[Record], y: str) -> int:
     A title, a line about the export or a row of group names has few cells, and leaves columns without a name.
     """
     rows = [cells for _, cells in records]
-    uses = Counter(i for cells in rows[len(rows) // 2 :] for i in filled(cells))
+    uses = Counter(i for cells in rows[len(rows) // 2 :] for i in filled_positions(cells))
     used = {i for i, number in uses.items() if 2 * number >= max(uses.values())}
 
     def is_title(cells: Sequence[str]) -> bool:
-        own = filled(cells)
+        own = filled_positions(cells)
         unnamed = used - own - ({0} if len(own) > 1 else set())  # pandas gives its index no name
         return bool(unnamed) and len(own) <= max(2, len(used) // 2)
 
@@ -85,7 +85,7 @@ def header_at(records: Sequence[Record], y: str) -> int:
 
 
 def _has_values(cells: Sequence[str]) -> bool:
-    return 2 * sum(map(is_number, cells)) >= len(filled(cells))
+    return 2 * sum(map(is_number, cells)) >= len(filled_positions(cells))
 
 
 def share_of_numbers(records: Sequence[Record]) -> float:

@@ -15,13 +15,13 @@ _COLUMNS = 100  # that are looked at, from each end
 _ROWS = 10  # from which it means something that a word does not recur
 
 
-def numbered(position: int) -> str:
+def numbered_name(position: int) -> str:
     """Return the name of a column that has none, by its position from 0."""
     return f"column {position + 1}"
 
 
 def is_numbered(name: str) -> bool:
-    """Return whether a name is one that ``numbered`` gives."""
+    """Return whether a name is one that ``numbered_name`` gives."""
     return bool(re.fullmatch(r"column \d+", folded(name)))
 
 

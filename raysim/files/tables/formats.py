@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Literal
 
-from raysim.files.tables.decoding import UNREADABLE, encoding_of, opened
+from raysim.files.tables.decoding import UNREADABLE, encoding_of, open_bytes
 from raysim.files.tables.sources import Progress
 
 Format = Literal["JSON", "JSON Lines", "ARFF", "libsvm", "XML"]
@@ -17,14 +17,14 @@ _JSON = re.compile(r'(\[\s*)?\{\s*"[^"\n]*"\s*:|\[\s*\[\s*("|[-\d.eE+]+\s*,)')
 _LIBSVM = re.compile(r"[-+]?[.,\d]+([eE][-+]?\d+)?(\s+qid:\d+)?(\s+(0|[1-9]\d*):([-+.\deE]+|nan))*\s*(#.*)?")
 
 
-def beginning(file: Path, progress: Progress) -> str:
+def read_beginning(file: Path, progress: Progress) -> str:
     """Return the first text of a file; "" if it is damaged, which its reader will explain.
 
     Raises:
         DataError: the file has a known format that is not text.
     """
     try:
-        with opened(file, progress) as stream:
+        with open_bytes(file, progress) as stream:
             first = stream.read(_BEGINNING)
         plain = first.isascii() and b"\0" not in first
         encoding = "utf-8" if plain else encoding_of(file, "utf-8", False, progress)

@@ -30,7 +30,7 @@ class JsonDocument(JsonLines):
             raise DataError(f"{self.name} is not valid JSON ({error}). Copy or write it again.") from None
         rows = self._within(content) if isinstance(content, dict) else content
         if _all_are(rows, list):
-            rows = self._named(rows)
+            rows = self._rows_of_lists(rows)
         for number, row in enumerate(rows, 1):
             if not isinstance(row, dict):
                 raise DataError(
@@ -46,7 +46,7 @@ class JsonDocument(JsonLines):
                 f"{self.name} is a file of LEAF. Use Leaf, or `raysim new`, with the folder that holds train and test."
             )
         if _all_are(content.get("data"), list) and isinstance(content.get("columns"), list):
-            return self._zipped([*map(str, content["columns"])], content["data"])
+            return self._zip_records([*map(str, content["columns"])], content["data"])
         lists = [key for key, value in content.items() if _all_are(value, dict)]
         if len(lists) > 1:
             raise DataError(
@@ -54,17 +54,17 @@ class JsonDocument(JsonLines):
                 "of its own."
             )
         if _all_are(values, list) and len(values) > 1 and len(set(map(len, values))) == 1:
-            return self._zipped([*content], [*zip(*values, strict=True)])
+            return self._zip_records([*content], [*zip(*values, strict=True)])
         if lists:
             self.kind = f"JSON, the records under {lists[0]!r}"
             schema = content.get("schema")
             if isinstance(schema, dict) and schema.get("primaryKey") == ["index"]:
                 self.only_by_name = ("index",)
             return content[lists[0]]
-        return self._indexed(content) if _all_are(values, dict) else [content]
+        return self._rows_of_dicts(content) if _all_are(values, dict) else [content]
 
-    def _indexed(self, content: dict[str, dict[str, Any]]) -> list[dict[str, Any]]:
-        """Return the rows of an object of columns, or of an object of rows. Rows are numbered, or else the many."""
+    def _rows_of_dicts(self, content: dict[str, dict[str, Any]]) -> list[dict[str, Any]]:
+        """Return the rows of an object of columns or of rows. Numeric keys, or else the more numerous, are rows."""
         inner = dict.fromkeys(key for value in content.values() for key in value)
 
         def like_rows(keys: dict[str, Any]) -> tuple[bool, bool, int]:
@@ -74,15 +74,15 @@ class JsonDocument(JsonLines):
             return list(content.values())
         return [{name: column.get(key) for name, column in content.items()} for key in inner]
 
-    def _named(self, rows: list[list[Any]]) -> list[dict[str, Any]]:
+    def _rows_of_lists(self, rows: list[list[Any]]) -> list[dict[str, Any]]:
         """Return lists as records. The first list may hold the names."""
         first, *below = ([*map(str, row)] for row in rows[:100])
         if _all_are(rows[0], str) and not self._lacks_header(first, holds_values(first, below)):
-            return self._zipped(first, rows[1:])
+            return self._zip_records(first, rows[1:])
         self.numbered = True
-        return self._zipped(self._numbered_names(len(first)), rows)
+        return self._zip_records(self._numbered_names(len(first)), rows)
 
-    def _zipped(self, names: list[str], rows: list[Any]) -> list[dict[str, Any]]:
+    def _zip_records(self, names: list[str], rows: list[Any]) -> list[dict[str, Any]]:
         if len(set(names)) < len(names):
             raise DataError(
                 f"{self.name} has two columns called {max(names, key=names.count)!r}. Rename one."

@@ -18,7 +18,7 @@ from raysim.files.tables.arff_files import ArffFile
 from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.endings import EXCEL, JSON_LINES, PARQUET, TABLES
-from raysim.files.tables.formats import beginning, format_in
+from raysim.files.tables.formats import format_in, read_beginning
 from raysim.files.tables.json_documents import JsonDocument
 from raysim.files.tables.json_lines import JsonLines
 from raysim.files.tables.libsvm_files import LibsvmFile
@@ -37,7 +37,7 @@ def open_path(path: Path, form: CsvFormat, progress: Progress) -> list[Source]:
     if path.is_dir():
         return [ParquetFile(file, progress, path) for file in _parquet_files(path)]
     if not path.name.lower().endswith(TABLES):
-        text = beginning(path, progress)
+        text = read_beginning(path, progress)
         if format_in(text) == "XML" or re.search("[\0-\x08]", text[:1000]):
             raise DataError(
                 f"{path} has an unknown format. A table is separated values, JSON, ARFF or libsvm, or ends in .xlsx or "
@@ -53,7 +53,7 @@ def open_file(file: Path, form: CsvFormat, progress: Progress) -> Source:
         return ParquetFile(file, progress)
     if name.endswith(EXCEL):
         return Workbook(file, form)
-    text = beginning(file, progress)
+    text = read_beginning(file, progress)
     found = format_in(text)
     if found == "libsvm":
         return LibsvmFile(file, progress)
@@ -119,13 +119,13 @@ class Rows:
             table = source.read(
                 [*dict.fromkeys(written.values())], [written[c] for c in as_text if c in written]
             )
-            tables.append(_decoded(table.select([*written.values()]).rename_columns([*written])))
+            tables.append(_decode_categories(table.select([*written.values()]).rename_columns([*written])))
         sizes = [len(table) for table in tables]
         self.start = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int64)
         self.types = defaultdict[str, set[pa.DataType]](set)  # of each column, before the sources were joined
         for field in itertools.chain(*(table.schema for table in tables)):
             self.types[field.name].add(field.type)
-        self.table = _joined(tables)
+        self.table = _concat_tables(tables)
         if not len(self.table):
             raise DataError(f"{sources[0].name} has columns, but no rows. Write it again.")
 
@@ -196,11 +196,11 @@ def names_in(source: Source, wanted: Sequence[str], optional: Collection[str] = 
         elif source.implies(name):
             written[name] = name
         elif name not in optional:
-            raise _lacking(source, name)
+            raise _no_column_error(source, name)
     return written
 
 
-def _lacking(source: Source, name: str) -> DataError:
+def _no_column_error(source: Source, name: str) -> DataError:
     names = source.names
     by_fold = {folded(other): other for other in names}
     close = [by_fold[key] for key in difflib.get_close_matches(folded(name), by_fold, n=1)]
@@ -215,7 +215,7 @@ def _lacking(source: Source, name: str) -> DataError:
     return DataError(f"{source.name} has no column {name!r}. {hint}It has {shown}.")
 
 
-def _decoded(table: pa.Table) -> pa.Table:
+def _decode_categories(table: pa.Table) -> pa.Table:
     """Replace dictionary-encoded columns (pandas' and Parquet's categories) by their values."""
     for field in table.schema:
         if pa.types.is_dictionary(field.type):
@@ -223,7 +223,7 @@ def _decoded(table: pa.Table) -> pa.Table:
     return table
 
 
-def _joined(tables: Sequence[pa.Table]) -> pa.Table:
+def _concat_tables(tables: Sequence[pa.Table]) -> pa.Table:
     """Concatenate tables. Integers and reals mix; columns that one table lacks are missing there.
 
     A column with numbers in one table and text in another becomes text, so that later checks can name the odd row.

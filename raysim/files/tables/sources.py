@@ -53,8 +53,8 @@ class Source:
     numbered = False
 
     @property
-    def recognised(self) -> str:
-        """How the source was understood, for people to read."""
+    def format_text(self) -> str:
+        """The detected format, as text for the user."""
         return self.kind
 
     def implies(self, name: str) -> bool:
@@ -120,7 +120,7 @@ class ParquetFile(Source):
 
     def __init__(self, file: Path, progress: Progress, folder: Path | None = None) -> None:
         self.file, self.name, self._progress = file, str(file), progress
-        with self._opened() as reader:
+        with self._open_reader() as reader:
             self.names: list[str] = list(reader.schema_arrow.names)
         parents = reversed((file.relative_to(folder) if folder else file).parts[:-1])
         parts = [
@@ -132,7 +132,7 @@ class ParquetFile(Source):
         self.only_by_name = () if folder else tuple(self._constants)
 
     @contextmanager
-    def _opened(self) -> Iterator[Reader]:
+    def _open_reader(self) -> Iterator[Reader]:
         from pyarrow import parquet
 
         with open(self.file, "rb") as file:
@@ -153,7 +153,7 @@ class ParquetFile(Source):
     def read(self, columns: Sequence[str], as_text: Collection[str]) -> pa.Table:
         """Read some columns, with the types that the file declares."""
         groups, stored = [], [name for name in columns if name not in self._constants]
-        with self._opened() as reader:
+        with self._open_reader() as reader:
             for i in range(reader.num_row_groups):
                 self._progress(f"Reading {self.file.name}: {i / reader.num_row_groups:.0%}")
                 groups.append(reader.read_row_group(i, columns=stored))
@@ -221,7 +221,9 @@ class FrameSource(Source):
         """Name the first value that has another type than those before it, or else pyarrow's reason."""
         name = self.names[i]
         values = column.tolist()
-        present = [(row, values[row], _kind(values[row])) for row in np.flatnonzero(column.notna()).tolist()]
+        present = [
+            (row, values[row], _type_name(values[row])) for row in np.flatnonzero(column.notna()).tolist()
+        ]
         _, first, usual = present[0]
         row, odd = next(((row, value) for row, value, kind in present if kind != usual), (None, None))
         if row is None:
@@ -235,5 +237,5 @@ class FrameSource(Source):
         )
 
 
-def _kind(value: Any) -> str:
+def _type_name(value: Any) -> str:
     return "number" if isinstance(value, Real) and not isinstance(value, bool) else type(value).__name__

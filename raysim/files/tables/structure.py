@@ -8,7 +8,7 @@ from pathlib import Path
 from raysim.core.plugin import DataError
 from raysim.files.tables.csv_files import CsvFile
 from raysim.files.tables.dialect import CsvFormat, share_of_numbers
-from raysim.files.tables.formats import beginning, format_in
+from raysim.files.tables.formats import format_in, read_beginning
 from raysim.files.tables.sources import Progress
 
 NO_TABLES = ("XML", "a list of numbers")
@@ -23,7 +23,7 @@ def structure_of(file: Path) -> str | None:
     """
     progress = Progress()
     try:
-        text = beginning(file, progress)
+        text = read_beginning(file, progress)
         if found := format_in(text):
             return found
         with warnings.catch_warnings():

@@ -24,12 +24,12 @@ from raysim.files.tables.dialect import (
     COMMENTS,
     CsvFormat,
     Record,
-    filled,
+    filled_positions,
     header_at,
     names,
     regularity,
 )
-from raysim.files.tables.first_row import holds_values, is_numbered, numbered
+from raysim.files.tables.first_row import holds_values, is_numbered, numbered_name
 from raysim.files.tables.names import folded
 from raysim.files.tables.numerals import decimal_mark, fits, is_number, number
 from raysim.files.tables.sources import Source, with_column
@@ -106,7 +106,7 @@ class TextTable(Source):
         self._first = records[start:]
         used = width
         if self.form.width not in (width, width + 1) and not any(
-            filled(cells[width - 1 :]) for _, cells in self._rows()
+            filled_positions(cells[width - 1 :]) for _, cells in self._rows()
         ):
             used -= 1  # a separator ends each line
         self._columns = self._numbered_names(used) + [""] * (width - used)
@@ -120,7 +120,7 @@ class TextTable(Source):
     def _numbered_names(self, width: int) -> list[str]:
         """Return the names of columns without a header: those of the training rows, if these are known."""
         form = self.form
-        known = [*map(numbered, range(form.width or width))]
+        known = [*map(numbered_name, range(form.width or width))]
         if width == len(known) - 1:
             known = [name for name in known if name != folded(form.predicted)]
         if width != len(known):
@@ -131,7 +131,7 @@ class TextTable(Source):
         return known
 
     @property
-    def recognised(self) -> str:
+    def format_text(self) -> str:
         """The format, and where the table begins."""
         start = self._first[0][0]
         header = ", without a header (columns count from 1)" if self.numbered else ""
@@ -139,7 +139,7 @@ class TextTable(Source):
 
     def _name_columns(self) -> None:
         """Leave out columns without name and values, which a separator at the end of each line creates."""
-        blank = set(range(len(self._columns))) - filled(self._columns)
+        blank = set(range(len(self._columns))) - filled_positions(self._columns)
         for _, cells in self._rows() if blank else ():
             blank -= {i for i in blank if i < len(cells) and cells[i].strip()}
             if not blank:
@@ -324,7 +324,7 @@ class TextTable(Source):
 def _is_remark(cells: Sequence[str], width: int) -> bool:
     """Return whether a row above a table of this width is a title or a comment."""
     if len(cells) == width:  # spreadsheets fill a title's row with separators
-        return width > 2 and filled(cells) == {0} and " " in cells[0].strip()
+        return width > 2 and filled_positions(cells) == {0} and " " in cells[0].strip()
     return len(cells) == 1 or cells[0].startswith(COMMENTS)
 
 

@@ -20,11 +20,11 @@ NUMBER = re.compile(r"^\s*[+-]([$€£]?[.,]?[0-9]([.,'’\s]?[0-9])*[.,]?([eE][
 
 def write_csv(table: DataFrame, file: Any = None, **options: Any) -> str:
     """Write a table without its index, or return the text if there is no file; options are those of pandas."""
-    safe = table.rename(columns=_marked)
+    safe = table.rename(columns=_escape_formula)
     for at in marked_columns(table):
         cells = table.iloc[:, at].to_numpy(object, copy=True)  # map() would turn long integers into floats
         for row, cell in enumerate(cells):
-            cells[row] = _marked(cell)
+            cells[row] = _escape_formula(cell)
         safe.isetitem(at, cells)
     if any(map(_splits_row, table.columns)) or _columns_with(_splits_row, table):
         options["lineterminator"] = "\r\n"  # older Pythons quote only the characters of this
@@ -49,5 +49,5 @@ def _needs_mark(cell: Any) -> bool:
     return isinstance(cell, str) and bool(FORMULA.match(cell)) and not NUMBER.match(cell)
 
 
-def _marked(cell: Any) -> Any:
+def _escape_formula(cell: Any) -> Any:
     return f"'{cell}" if _needs_mark(cell) else cell

@@ -16,7 +16,7 @@ from torch import Tensor
 from raysim.core.interfaces import Dataset
 from raysim.core.losses import HIDDEN
 from raysim.core.plugin import ConfigError
-from raysim.network.checks.outputs import described
+from raysim.network.checks.outputs import describe_output
 from raysim.network.checks.plain_steps import PlainSteps
 from raysim.network.function import NetworkFunction, parts, selected, trial_parameters
 from raysim.network.packed_inputs import columns, unpack
@@ -38,7 +38,7 @@ def find_loss(out: Any) -> str | int:
         return LOSS if LOSS in numbers else numbers[0]
     raise ConfigError(
         f"ModelLoss needs a network that returns its loss, one number, when it is called with the targets, got "
-        f"{described(out)}. Choose it with Custom(factory, output=...), or remove ModelLoss."
+        f"{describe_output(out)}. Choose it with Custom(factory, output=...), or remove ModelLoss."
     )
 
 
@@ -106,7 +106,7 @@ def check_single_examples(plain: PlainSteps, dataset: Dataset, x_n: Tensor) -> N
     """
     x_n, x_P = _equally_hidden(dataset, x_n), trial_parameters(plain.network)
     try:
-        whole, single = (plain.own_gradient(x_P, batches) for batches in ([x_n], x_n.split(1)))
+        whole, single = (plain.model_loss_gradient(x_P, batches) for batches in ([x_n], x_n.split(1)))
     except Exception:  # a network may be written for single examples
         return
     if not whole.isfinite().all() or (whole - single).norm() <= SAME * whole.norm():
@@ -161,10 +161,10 @@ def counted_labels(network: NetworkFunction, dataset: Dataset) -> tuple[int, ...
     second_1[:, at] = HIDDEN
     second_1[:, at.start + 1] = 1
     network.train(False)
-    with network.parameters.at(network.named(trial_parameters(network))) as state:
+    with network.parameters.at(network.split_row(trial_parameters(network))) as state:
 
         def loss(*examples: Tensor) -> float:
-            return float(selected(network.returned(state, torch.cat(examples), None), network.facts.output))
+            return float(selected(network.raw_output(state, torch.cat(examples), None), network.facts.output))
 
         try:
             whole, second, both = loss(whole_1), loss(second_1), loss(whole_1, second_1)

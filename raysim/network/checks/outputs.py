@@ -55,14 +55,14 @@ def find_output(out: Any, y_n: Tensor, dataset: Dataset) -> str | int:
             advice = "End forward with 'return' and the outputs."
         raise ConfigError(
             f"The model must return its scores or predictions, a tensor with an output for each of the {len(y_n)} "
-            f"examples, got {described(out)}. {advice}"
+            f"examples, got {describe_output(out)}. {advice}"
         )
     candidates = [name for name, t in able.items() if _fits_exactly(t, y_n, dataset)] or list(able)
     if len(candidates) > 1:
         shapes = " and ".join(f"{name!r} {list(able[name].shape)}" for name in candidates)
         raise ConfigError(
-            f"The model returns {described(out)}, of which {shapes} could be its scores or predictions. Choose one: "
-            f"Custom(factory, output={candidates[0]!r})."
+            f"The model returns {describe_output(out)}, of which {shapes} could be its scores or predictions. "
+            f"Choose one: Custom(factory, output={candidates[0]!r})."
         )
     return candidates[0]
 
@@ -74,10 +74,12 @@ def require_output(out: Any, output: str | int) -> None:
         ConfigError: it did not; the message lists its outputs.
     """
     if not isinstance(out, Tensor) and output not in parts(out):
-        raise ConfigError(f"The model's output {output!r} was requested, but it returns {described(out)}.")
+        raise ConfigError(
+            f"The model's output {output!r} was requested, but it returns {describe_output(out)}."
+        )
 
 
-def described(out: Any) -> str:
+def describe_output(out: Any) -> str:
     """Describe what a network returned, for messages."""
     if isinstance(out, (tuple, list)) and not hasattr(out, "_fields"):
         return f"a {type(out).__name__} of {len(out)}"
@@ -109,7 +111,7 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
         ConfigError: it does not fit; the message gives the actual and required shapes, and advice.
     """
     if not isinstance(out, Tensor):
-        raise ConfigError(f"The model's scores or predictions must be a tensor, got {described(out)}.")
+        raise ConfigError(f"The model's scores or predictions must be a tensor, got {describe_output(out)}.")
     if not out.is_floating_point():
         raise ConfigError(
             f"The model must return differentiable real numbers, got {shown(out)}. Return the scores themselves, "
@@ -219,7 +221,7 @@ def _classes_first(call: Call, named: dict[str, Tensor], x_n: Tensor, length: in
     for position in (length - 1, 0, length // 2):
         other = x_n.clone()
         other[:, position] = torch.where(x_n[:, position] == x_n.min(), x_n.max(), x_n.min())
-        changed = _changed(out, call(named, other))
+        changed = _changed_entries(out, call(named, other))
         first, second = changed.any(1).sum(), changed.any(0).sum()
         if first != second:  # fewer positions than classes change
             return bool(first > second)
@@ -238,12 +240,12 @@ def _classes_first_by_parameters(call: Call, named: dict[str, Tensor], x_n: Tens
         for k in range(min(TRIED, len(value))):
             moved = value.clone()
             moved[k] += 0.1 * (1 + value.abs().max())
-            changed = _changed(out, call(named | {name: moved}, x_n))
+            changed = _changed_entries(out, call(named | {name: moved}, x_n))
             if int(changed.sum()) == len(value) and (changed[k].all() or changed[:, k].all()):
                 verdicts.add(bool(changed[k].all()))
     return verdicts == {True}
 
 
-def _changed(out: Tensor, other: Tensor) -> Tensor:
+def _changed_entries(out: Tensor, other: Tensor) -> Tensor:
     """Return which entries of the last two axes differ in any example."""
     return (other - out).abs().amax(0) > CHANGE * out.abs().max()

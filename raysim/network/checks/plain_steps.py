@@ -28,7 +28,7 @@ DEPTH = 4
 """Levels of containers and objects in a layer that are restored."""
 
 
-class Step(NamedTuple):
+class StepBatch(NamedTuple):
     """One client's batch, without padding.
 
     Args:
@@ -53,20 +53,22 @@ class PlainSteps:
     def __init__(self, module: nn.Module, network: NetworkFunction) -> None:
         self.module, self.network = module, network
 
-    def loss(self, step: Step) -> Tensor:
+    def loss(self, step: StepBatch) -> Tensor:
         """Return the mean loss of a batch, with the module's present values and mode."""
         (x_B, y_B, key), loss = step, self.network.loss
         if loss.of_network and (loss.of_batch or self.network.facts.plain):
-            return self._drawing(x_B, key)
+            return self._keyed_outputs(x_B, key)
         if loss.of_network:  # which is defined on single examples
             keys = [None if key is None else streams.key(key, "example", b) for b in range(len(x_B))]
-            return self.network.mean(torch.stack(list(map(self._drawing, x_B.split(1), keys))), x_B, y_B)
+            return self.network.mean(
+                torch.stack(list(map(self._keyed_outputs, x_B.split(1), keys))), x_B, y_B
+            )
         if loss.of_batch:
-            return loss.whole_batch(self._drawing(x_B, key), y_B.clone()).mean()
-        return self.network.mean(loss.per_example(self._drawing(x_B, key), y_B.clone()), x_B, y_B)
+            return loss.whole_batch(self._keyed_outputs(x_B, key), y_B.clone()).mean()
+        return self.network.mean(loss.per_example(self._keyed_outputs(x_B, key), y_B.clone()), x_B, y_B)
 
-    def predicted(self, x_n: Tensor) -> Tensor:
-        """Return what ``NetworkFunction.predicted`` does, with the module's present values and mode."""
+    def eval_outputs(self, x_n: Tensor) -> Tensor:
+        """Return what ``NetworkFunction.eval_outputs`` does, with the module's present values and mode."""
         axes = self.network.facts.evaluation_draws
 
         def outputs(x_B: Tensor) -> Tensor:
@@ -76,12 +78,12 @@ class PlainSteps:
 
         return torch.stack(list(map(outputs, x_n.split(1)))) if self.network.loss.of_network else outputs(x_n)
 
-    def gradient(self, x_P: Tensor, step: Step) -> Tensor:
+    def gradient(self, x_P: Tensor, step: StepBatch) -> Tensor:
         """Return the gradient of a batch's loss by the trained parameters, as one vector."""
         return self._gradient(x_P, lambda: self.loss(step))
 
-    def own_gradient(self, x_P: Tensor, batches: Sequence[Tensor]) -> Tensor:
-        """Return the gradient of the mean of the network's own losses on some batches, without randomness."""
+    def model_loss_gradient(self, x_P: Tensor, batches: Sequence[Tensor]) -> Tensor:
+        """Return the gradient of the mean loss that the network itself returns on batches, without randomness."""
 
         def loss() -> Tensor:
             with _Constant(streams.key(0)):
@@ -89,12 +91,14 @@ class PlainSteps:
 
         return self._gradient(x_P, loss)
 
-    def differing_layer(self, other: PlainSteps, x_P: Tensor, step: Step) -> str:
+    def differing_layer(self, other: PlainSteps, x_P: Tensor, step: StepBatch) -> str:
         """Return the first layer whose outputs differ in another copy; "" if none does."""
         calls = []
         for each in (self, other):
             with each._at(x_P):
-                calls.append(record_layers(each.module, functools.partial(each._drawing, step.x_B, step.key)))
+                calls.append(
+                    record_layers(each.module, functools.partial(each._keyed_outputs, step.x_B, step.key))
+                )
         pairs = zip(*calls, strict=False)
         return next((a[0] for a, b in pairs if a[0] != b[0] or not equal(a[2], b[2], 1e-4)), "")
 
@@ -105,13 +109,13 @@ class PlainSteps:
             gradients = [torch.zeros_like(p) if p.grad is None else p.grad.to_dense() for p in trained]
             return torch.cat([gradient.reshape(-1) for gradient in gradients])
 
-    def _drawing(self, x_B: Tensor, key: Tensor | None) -> Tensor:
-        """Return outputs with the random numbers that raysim draws from a key; None if it draws none."""
+    def _keyed_outputs(self, x_B: Tensor, key: Tensor | None) -> Tensor:
+        """Return outputs with the random numbers that raysim draws from a key. The key is None if it draws none."""
         if key is None:
             return self._outputs(x_B)
         for name, ours in self.network.dropouts.items():
             layer = self.module.get_submodule(name)
-            layer.forward = functools.partial(_dropped, layer, ours.drawing_from(key))
+            layer.forward = functools.partial(_apply_dropout, layer, ours.drawing_from(key))
         draws = self.network.facts.draws
         with KeyedRandomness(key, draws) if draws else contextlib.nullcontext():
             return self._outputs(x_B)
@@ -126,11 +130,11 @@ class PlainSteps:
         network = self.network
         with (
             torch_generator.seeded(streams.key(0, "plain steps")),
-            _restored(self.module, frozen=bool(network.facts.plain) or computes_in_switch(self.module)),
+            _restore_module(self.module, frozen=bool(network.facts.plain) or computes_in_switch(self.module)),
             torch.enable_grad(),
         ):
             start_training(self.module)
-            for name, value in network.named(x_P).items():
+            for name, value in network.split_row(x_P).items():
                 if name not in network.averaged:
                     tensor_named(self.module, name).data.copy_(value)
             self.module.zero_grad()
@@ -150,7 +154,7 @@ def is_in_half(loss: Tensor) -> bool:
     return False
 
 
-def _dropped(layer: nn.Module, ours: StreamDropout, x: Tensor) -> Tensor:
+def _apply_dropout(layer: nn.Module, ours: StreamDropout, x: Tensor) -> Tensor:
     """Compute a dropout layer with raysim's mask."""
     if not layer.training:
         return x
@@ -174,7 +178,7 @@ class _Constant(KeyedRandomness):
 
 
 @contextlib.contextmanager
-def _restored(module: nn.Module, frozen: bool) -> Iterator[None]:
+def _restore_module(module: nn.Module, frozen: bool) -> Iterator[None]:
     """Restore a network's numbers, gradients, modes and attributes afterwards; with ``frozen`` those parameters too."""
     layers = {id(vars(layer)) for layer in module.modules()}
     containers: dict[int, Any] = {}

@@ -32,7 +32,7 @@ from raysim.network.checks.outputs import (
     require_output,
     shown,
 )
-from raysim.network.checks.purity import Trial
+from raysim.network.checks.purity import NetworkTrial
 from raysim.network.copying import deep_copy
 from raysim.network.function import FEW, NetworkFacts, NetworkFunction, Output, selected
 from raysim.network.modes import warn_of_evaluation_mode
@@ -58,7 +58,7 @@ class KnownFacts(NamedTuple):
     lacks_labels: bool = False
 
 
-@torch_generator.held()
+@torch_generator.hold_lock()
 def prove_network(
     module: nn.Module,
     dataset: Dataset,
@@ -93,7 +93,7 @@ def prove_network(
         return network
 
     if getattr(module, "takes_any_length", False) and type(dataset.loss) is CrossEntropy:
-        dataset = _shortened(dataset)
+        dataset = _short_sample(dataset)
     x_n = as_tensor(dataset.x_train[:TRIED])
     if known is not None:
         network = build(known.facts)
@@ -103,12 +103,12 @@ def prove_network(
             _find_labels(network, dataset)
         return network
     with torch.random.fork_rng(devices=[]):
-        network = _fitting(build, dataset, output, trains)
+        network = _build_for_data(build, dataset, output, trains)
         if state is not None or not trains:  # nothing is known of it, so it is called in the safest way
             network = build(dataclasses.replace(network.facts, writes_inputs=True, channels_last=False))
         elif network.chain is None:
             check_draws(network, x_n)
-            trial = Trial(network, x_n)
+            trial = NetworkTrial(network, x_n)
             network = build(trial.find_facts())
             trial.check(network)
         _find_labels(network, dataset)
@@ -124,7 +124,7 @@ def _warn_of_layers(module: nn.Module, network: NetworkFunction) -> None:
         switched = deep_copy(module, share_frozen=True) if network.facts.plain else network.module
         switched.train(True)
         warn_of_evaluation_mode(module, set(network.columns) - set(network.facts.unused), switched)
-    if network.running.synchronised:
+    if network.running.has_sync_norm:
         warnings.warn(
             "The model's SyncBatchNorm trains as BatchNorm: every client normalises by its own examples.",
             stacklevel=4,
@@ -135,7 +135,7 @@ def _find_labels(network: NetworkFunction, dataset: Dataset) -> None:
     network.set_facts(dataclasses.replace(network.facts, labels=counted_labels(network, dataset)))
 
 
-def _shortened(dataset: Dataset) -> Dataset:
+def _short_sample(dataset: Dataset) -> Dataset:
     """Return a few examples with a few of their tokens: the scores of whole windows may take gigabytes."""
     if (
         dataset.x_train.shape != dataset.y_train.shape
@@ -149,10 +149,10 @@ def _shortened(dataset: Dataset) -> Dataset:
     return dataclasses.replace(dataset, x_train=x, y_train=y, x_test=x, y_test=y)
 
 
-def _fitting(
+def _build_for_data(
     build: Callable[[NetworkFacts], NetworkFunction], dataset: Dataset, output: Output, trains: bool
 ) -> NetworkFunction:
-    """Return a network that fits the data.
+    """Build the network with the input layout that fits the data.
 
     Arrays of three axes are stored as images of one channel, [n, 1, length, features]. If a network fails on those, it
     may take series, [n, length, features].
@@ -214,7 +214,7 @@ def _examples(
 @torch.no_grad()
 def _check_fit(network: NetworkFunction, dataset: Dataset, x_n: Tensor, y_n: Tensor, trains: bool) -> None:
     """Refuse a network or a loss that does not fit the data, and find the scores among several outputs."""
-    named, loss = network.named(network.initial()), network.loss
+    named, loss = network.split_row(network.initial()), network.loss
     call = lambda key, named, x_n: network.outputs(named, x_n.clone(), key)
     if loss.of_network and not loss.of_batch:
         require_no_batch(network.running.names)
@@ -222,10 +222,10 @@ def _check_fit(network: NetworkFunction, dataset: Dataset, x_n: Tensor, y_n: Ten
     # In training, where some networks return more, and outside:
     for key in (streams.key(0, "fit"), None) if trains else (None,):
         network.train(key is not None)
-        returned = functools.partial(network.returned, named, x_n.clone(), key)
+        returned = functools.partial(network.raw_output, named, x_n.clone(), key)
         out = first_call(network.module, returned, network.inputs(x_n))
         _find_output(network, out, y_n, dataset)
-        out = _own_losses(call, key, named, x_n) if loss.of_network else selected(out, network.facts.output)
+        out = _model_losses(call, key, named, x_n) if loss.of_network else selected(out, network.facts.output)
         require_fit(out, y_n, dataset)
     assert isinstance(out, Tensor)
     outside = functools.partial(call, None)
@@ -269,8 +269,8 @@ def _find_output(network: NetworkFunction, out: Any, y_n: Tensor, dataset: Datas
         require_output(out, output)
 
 
-def _own_losses(call: Callable[..., Tensor], *arguments: Any) -> Tensor:
-    """Return the network's own loss of each example."""
+def _model_losses(call: Callable[..., Tensor], *arguments: Any) -> Tensor:
+    """Return the loss that the network itself computes for each example."""
     try:
         return call(*arguments)
     except (RuntimeError, ValueError, TypeError) as error:

@@ -3,7 +3,7 @@
 Clients train in stacks, on any actor and in any order, and some batches are padded. So a network must keep nothing from
 call to call, draw random numbers only from a client's key, and compute each example independently of the others.
 
-``Trial`` runs a network on a few examples (about fifteen forward passes). ``find_facts`` determines how to call it,
+``NetworkTrial`` runs a network on a few examples (about fifteen passes). ``find_facts`` determines how to call it,
 ``check`` raises an error for a network that depends on anything else, and names the layer. Such a network trains in
 plain copies (``runtime/preparation/network_choice.py``). What a few examples do not show is left to ``runtime/audit``.
 """
@@ -43,7 +43,7 @@ LAYOUT = 1e-3
 """Relative difference allowed between memory formats, which sum in a different order."""
 
 
-class Trial:
+class NetworkTrial:
     """Tries a network on a few examples.
 
     Args:
@@ -59,7 +59,7 @@ class Trial:
         self.last_changed = torch.cat([self.first, _different_from(x_n[FEW], others)])
         self.first_changed = torch.cat([_different_from(x_n[0], others), self.first[1:]])
         self.x_P = trial_parameters(network)
-        self.state = network.named(self.x_P)
+        self.state = network.split_row(self.x_P)
         self.key, self.calls = streams.key(0, "purity"), 0
 
     def call(self, network: NetworkFunction, x_n: Tensor, training: bool, skip: int = 0) -> list[Tensor]:
@@ -71,7 +71,7 @@ class Trial:
             training: the mode.
             skip: first examples that do not count in statistics of the batch, like those after the first ``FEW``.
         """
-        with self._own_generator(network, training):
+        with self._forbid_global_rng(network, training):
             return self._outputs(network, x_n, training, skip)
 
     def _outputs(self, network: NetworkFunction, x_n: Tensor, training: bool, skip: int = 0) -> list[Tensor]:
@@ -81,7 +81,7 @@ class Trial:
         return [t.clone() for t in tensors_in(out)]
 
     @contextmanager
-    def _own_generator(self, network: NetworkFunction, training: bool) -> Iterator[None]:
+    def _forbid_global_rng(self, network: NetworkFunction, training: bool) -> Iterator[None]:
         """Give torch's generator another state in every call, and refuse a network that draws from it."""
         self.calls += 1
         with torch_generator.seeded(streams.key(self.calls)):
@@ -231,7 +231,7 @@ class Trial:
 
     def _require_unwritten(self, new: NetworkFunction, before: ModuleState) -> None:
         written = before.changed_tensors(_state_of(new))
-        original = new.named(trial_parameters(new))
+        original = new.split_row(trial_parameters(new))
         written += [name for name, part in self.state.items() if not torch.equal(part, original[name])]
         if written:
             raise ConfigError(f"The model changes '{written[0]}' in its forward pass.")
@@ -242,7 +242,7 @@ class Trial:
         self._learn(draws=())
         gradients = []
         for _ in range(2):
-            with self._own_generator(self.network, True), KeyedRandomness(self.key, draws) as drawn:
+            with self._forbid_global_rng(self.network, True), KeyedRandomness(self.key, draws) as drawn:
                 gradients.append(self._gradient(drawn))
         if None in gradients or not equal(*gradients):
             raise ConfigError(
@@ -277,7 +277,7 @@ class Trial:
         if not network.loss.of_network:
             return lambda: self._outputs(network, x_n, training, skip)
         network.train(training)
-        return lambda: network.returned(dict(self.state), x_n.clone(), self.key if training else None)
+        return lambda: network.raw_output(dict(self.state), x_n.clone(), self.key if training else None)
 
     def _differing_layer(
         self, new: NetworkFunction, training: bool, second: Tensor, tolerance: float = 0.0, skip: int = 0

@@ -19,7 +19,7 @@ Moments = tuple[Tensor, Tensor]
 """Mean and variance of each channel, [F] each."""
 
 
-def normalised(
+def masked_batch_norm(
     x: Tensor, real_B: Tensor, affine: tuple[Tensor | None, Tensor | None], eps: float
 ) -> tuple[Tensor, Moments, Tensor]:
     """Normalise a batch.
@@ -38,7 +38,7 @@ def normalised(
     weight_F, bias_F = affine
     weight_F = x_BFL.new_ones(x_BFL.shape[1]) if weight_F is None else weight_F
     bias_F = x_BFL.new_zeros(x_BFL.shape[1]) if bias_F is None else bias_F
-    compute = _traced if torch.compiler.is_compiling() else _Normalisation.apply
+    compute = _plain_forward if torch.compiler.is_compiling() else _Normalisation.apply
     out, mean_F, var_F = compute(x_BFL, real_B / number, weight_F, bias_F, eps)
     return out.view(x.shape).to(x.dtype), (mean_F.detach(), var_F.detach()), number
 
@@ -54,10 +54,10 @@ def _forward(
     return out_BFL.mul_(_beside(scale_F)).add_(_beside(bias_F)), mean_F, var_F
 
 
-def _traced(
+def _plain_forward(
     x_BFL: Tensor, share_B: Tensor, weight_F: Tensor, bias_F: Tensor, eps: float
 ) -> tuple[Tensor, Tensor, Tensor]:
-    """Do the same for a compiler, which derives the backward pass and manages memory itself."""
+    """Compute ``_forward`` for a compiler, which derives the backward pass and manages memory itself."""
     mean_F = over_examples(share_B, x_BFL.sum(-1))
     centred_BFL = x_BFL - _beside(mean_F)
     var_F = over_examples(share_B, centred_BFL.square().sum(-1))

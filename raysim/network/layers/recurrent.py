@@ -280,7 +280,7 @@ class _ScanGradient(torch.autograd.Function):
     @staticmethod
     def vmap(info: Any, in_dims: tuple[int | None, ...], *inputs: Any) -> Any:
         """Compute all clients at once."""
-        join = functools.partial(_joined, number=info.batch_size, at=0)
+        join = functools.partial(_merge_axis, number=info.batch_size, at=0)
         gradients = _ScanGradient.apply(*(join(t, axis) for t, axis in zip(inputs, in_dims, strict=True)))
         return tuple(t.unflatten(0, (info.batch_size, -1)) for t in gradients), (0,) * len(gradients)
 
@@ -315,14 +315,14 @@ class _Scan(torch.autograd.Function):
         shared = in_dims[2] is None and in_dims[3] is None
         places = (0, 2, None, None, 1, 1) if shared else (0,) * 6
         joined = (
-            t if at is None else _joined(t, axis, info.batch_size, at)
+            t if at is None else _merge_axis(t, axis, info.batch_size, at)
             for t, axis, at in zip(inputs, in_dims, places, strict=True)
         )
         axis = 2 if shared else 0
         return tuple(t.unflatten(axis, (info.batch_size, -1)) for t in _Scan.apply(*joined)), (axis,) * 3
 
 
-def _joined(value: Any, axis: int | None, number: int, at: int) -> Any:
+def _merge_axis(value: Any, axis: int | None, number: int, at: int) -> Any:
     """Join the axis of ``vmap`` with axis ``at`` of a tensor, which is repeated if it has none."""
     if not isinstance(value, Tensor):
         return value

@@ -22,7 +22,7 @@ from raysim.network.function import NetworkFunction, selected
 from raysim.network.random_functions import StreamDropout
 from raysim.network.tracing.recorded_weights import Weights
 from raysim.network.tracing.stage_table import JOINING, OF_TOKENS, OF_TWO, RESHAPING, STAGES, Call
-from raysim.network.tracing.stages import Dropout, Graph, Node, Normalisation, Shift, Stage
+from raysim.network.tracing.stages import Dropout, Graph, Node, Normalisation, Stage, TokenShift
 
 READING = {"size", "dim", "numel", "__len__", "__get__", "_set_grad_enabled"}
 """Functions that only read a tensor's shape or another property, or take no tensor."""
@@ -52,19 +52,19 @@ def find_stages(network: NetworkFunction, training: bool = True) -> Graph:
         torch_generator.seeded(streams.key(0, "recording")),  # F.dropout draws from it
         network.parameters.at(initial, train=True),
     ):
-        graph = _recorded(network, x_n)
-        alone = _recorded(network, x_n[:1])
-    if list(map(_described, graph.nodes)) != list(map(_described, alone.nodes)):
+        graph = _record_graph(network, x_n)
+        alone = _record_graph(network, x_n[:1])
+    if list(map(_node_signature, graph.nodes)) != list(map(_node_signature, alone.nodes)):
         raise NoStages("the network computes something else for a single example")
     return graph
 
 
-def _described(node: Node) -> list[Any]:
+def _node_signature(node: Node) -> list[Any]:
     fields = (v.tobytes() if isinstance(v, np.ndarray) else v for v in vars(node.stage).values())
     return [type(node.stage), node.inputs, *fields]
 
 
-def _recorded(network: NetworkFunction, x_n: Tensor) -> Graph:
+def _record_graph(network: NetworkFunction, x_n: Tensor) -> Graph:
     try:
         return _Recorder(network).record(x_n)
     except NoStages:
@@ -119,7 +119,7 @@ class _Recorder(TorchFunctionMode):
         """Call the network, and return its stages."""
         x_n = x_n.clone()
         self._add([], (0,), x_n)
-        with self._own_layers(), self:
+        with self._patch_layers(), self:
             out = self._network.module(x_n)
         out = selected(out, self._network.facts.output)
         if not self._is_result(out) or self._number(out) != len(self._nodes):
@@ -130,8 +130,8 @@ class _Recorder(TorchFunctionMode):
         if len(graph.uses()) < len(graph.nodes):
             raise NoStages("the network does not use the result of one of its layers")
         # The form shifts the training set once, so all stages must see the shifted tokens.
-        before = itertools.takewhile(lambda node: isinstance(node.stage, Shift), graph.chains()[0])
-        if sum(isinstance(stage, Shift) for stage in graph.stages) > len(list(before)) * (
+        before = itertools.takewhile(lambda node: isinstance(node.stage, TokenShift), graph.chains()[0])
+        if sum(isinstance(stage, TokenShift) for stage in graph.stages) > len(list(before)) * (
             graph.uses()[0] == 1
         ):
             raise NoStages("the network adds numbers to only some of its tokens")
@@ -206,7 +206,7 @@ class _Recorder(TorchFunctionMode):
     # Dropout layers and batch normalisation are raysim's own, and are recorded as a whole.
 
     @contextlib.contextmanager
-    def _own_layers(self) -> Iterator[None]:
+    def _patch_layers(self) -> Iterator[None]:
         network = self._network
         norms = {name: network.module.get_submodule(name) for name in network.running.names}
         own: dict[nn.Module, Callable[..., Stage | None]] = dict.fromkeys(
@@ -215,14 +215,14 @@ class _Recorder(TorchFunctionMode):
         own |= {layer: functools.partial(self._batch_norm, name) for name, layer in norms.items()}
         before = [(layer, vars(layer).get("forward")) for layer in own]
         for layer, stage in own.items():
-            layer.forward = functools.partial(self._own_layer, stage, layer)
+            layer.forward = functools.partial(self._record_layer, stage, layer)
         try:
             yield
         finally:
             for layer, forward in before:
                 vars(layer).update(forward=forward) if forward else vars(layer).pop("forward")
 
-    def _own_layer(self, stage_of: Callable[..., Stage | None], layer: nn.Module, x: Tensor) -> Tensor:
+    def _record_layer(self, stage_of: Callable[..., Stage | None], layer: nn.Module, x: Tensor) -> Tensor:
         with DisableTorchFunction():
             number = self._number(x)
             _require_gradients([x, *layer.parameters()])

@@ -25,13 +25,13 @@ from raysim.network.tracing.stages import (
     Convolution,
     Dropout,
     Embedding,
-    Linear,
+    Gather,
+    LinearStage,
     Normalisation,
     Pooling,
-    Selection,
-    Shift,
     Softmax,
     Stage,
+    TokenShift,
     pixels_of,
 )
 
@@ -87,7 +87,7 @@ def _size(call: Call, axes: int) -> tuple[int, ...]:
 def _linear(call: Call, weight: Any, bias: Any = None) -> Stage:
     _require(len(call.shape) == len(call.after) == 1, "on examples that are not vectors")
     (I,), (O,) = call.shape, call.after
-    return Linear(I, O, call.column(weight, (O, I)), call.column(bias, (O,)))
+    return LinearStage(I, O, call.column(weight, (O, I)), call.column(bias, (O,)))
 
 
 def _convolution(
@@ -111,7 +111,7 @@ def _convolution(
     return Convolution(C, O, math.prod(padded), inside_N, window_Q, kernel_RK, call.after[-1], *columns)
 
 
-def _pooling(call: Call, axes: list[np.ndarray], mean: bool) -> Stage:
+def _pooling_stage(call: Call, axes: list[np.ndarray], mean: bool) -> Stage:
     size = call.shape[1:]
     window_QK = pixels_of(axes, size)
     number_Q = (window_QK != NONE).sum(1)
@@ -135,13 +135,13 @@ def _windows(
 def _max_pool(
     n: int, call: Call, kernel_size: Any, stride: Any = None, padding: Any = 0, dilation: Any = 1, *_: Any, **__: Any
 ) -> Stage:  # fmt: skip
-    return _pooling(call, _windows(call, n, kernel_size, stride, padding, dilation), mean=False)
+    return _pooling_stage(call, _windows(call, n, kernel_size, stride, padding, dilation), mean=False)
 
 
 def _avg_pool(
     n: int, call: Call, kernel_size: Any, stride: Any = None, padding: Any = 0, *_: Any, **__: Any
 ) -> Stage:
-    return _pooling(call, _windows(call, n, kernel_size, stride, padding), mean=True)
+    return _pooling_stage(call, _windows(call, n, kernel_size, stride, padding), mean=True)
 
 
 def _adaptive_pool(n: int, mean: bool, call: Call, *_: Any, **__: Any) -> Stage:
@@ -151,11 +151,11 @@ def _adaptive_pool(n: int, mean: bool, call: Call, *_: Any, **__: Any) -> Stage:
         begin_q1, end_q1 = place_q1 * length // places, -(-(place_q1 + 1) * length // places)
         at_qk = begin_q1 + np.arange((end_q1 - begin_q1).max())
         axes.append(np.where(at_qk < end_q1, at_qk, NONE))
-    return _pooling(call, axes, mean)
+    return _pooling_stage(call, axes, mean)
 
 
-def _reduced(mean: bool, call: Call, dim: Any = (), keepdim: bool = False) -> list[Stage]:
-    """A mean or a sum along some axes is a pooling, once these come last."""
+def _reduction_stages(mean: bool, call: Call, dim: Any = (), keepdim: bool = False) -> list[Stage]:
+    """Return the stages of a mean or sum along some axes: a pooling, after these axes are moved last."""
     axes = sorted(np.ravel(dim) % (len(call.shape) + 1) - 1)
     _require(axes and axes[0] >= 0, "across examples")
     index = np.moveaxis(_positions(call.shape), axes, range(-len(axes), 0)).reshape(-1)
@@ -163,7 +163,7 @@ def _reduced(mean: bool, call: Call, dim: Any = (), keepdim: bool = False) -> li
     pixels = len(index) // channels
     share_Q = np.array([1 / pixels if mean else 1.0])
     pooling = Pooling(channels, pixels, np.arange(pixels)[None], share_Q)
-    return [pooling] if (np.diff(index) == 1).all() else [Selection(index, channels), pooling]
+    return [pooling] if (np.diff(index) == 1).all() else [Gather(index, channels), pooling]
 
 
 def _group_norm(
@@ -213,8 +213,8 @@ def _positions(shape: Sequence[int]) -> np.ndarray:
     return np.arange(math.prod(shape)).reshape(shape)
 
 
-def _combined(name: str, call: Call, other: Any, a: float = 1.0, b: float = 1.0) -> Stage:
-    """Return a function of the input and of a result, a parameter or a constant, which is broadcast."""
+def _binary_stage(name: str, call: Call, other: Any, a: float = 1.0, b: float = 1.0) -> Stage:
+    """Return the stage that combines the input with a broadcast result, parameter or constant."""
     _require(call.after == call.shape, "on two tensors that are both broadcast")
     shape = (1,) * (len(call.shape) + 1 - other.dim()) + tuple(other.shape)
     index = np.broadcast_to(_positions(shape[1:]), call.shape).reshape(-1)
@@ -234,7 +234,7 @@ def _by_channel(name: str, call: Call, other: Tensor) -> Stage:
 def _sum(a: float, b: float, call: Call, other: Any) -> Stage:
     if call.swapped:
         a, b = b, a
-    return _combined("total", call, other, a, b) if isinstance(other, Tensor) else _affine(a, b * other)
+    return _binary_stage("total", call, other, a, b) if isinstance(other, Tensor) else _affine(a, b * other)
 
 
 def _add(call: Call, other: Any) -> Stage:
@@ -243,16 +243,16 @@ def _add(call: Call, other: Any) -> Stage:
     offset = np.asarray(other)
     _require(offset.ndim <= len(call.shape) or len(offset) == 1, "on two tensors")
     _require(call.after == call.shape and not call.is_result(other), "on two tensors")
-    return Shift(np.broadcast_to(offset, (1, *call.shape)).reshape(-1))
+    return TokenShift(np.broadcast_to(offset, (1, *call.shape)).reshape(-1))
 
 
 def _mul(call: Call, other: Any) -> Stage:
-    return _combined("product", call, other) if isinstance(other, Tensor) else _affine(other)
+    return _binary_stage("product", call, other) if isinstance(other, Tensor) else _affine(other)
 
 
 def _div(call: Call, other: Any) -> Stage:
     _require(not call.swapped, "on a dividend that is broadcast")
-    return _combined("quotient", call, other) if isinstance(other, Tensor) else _affine(1 / other)
+    return _binary_stage("quotient", call, other) if isinstance(other, Tensor) else _affine(1 / other)
 
 
 def _fixed_norm(
@@ -288,7 +288,7 @@ def _selection(call: Call, *_: Any, **__: Any) -> Stage:
     index = found_BN[0]
     alike = (found_BN == index + (index != NONE) * size * np.arange(call.examples)[:, None]).all()
     _require(alike and index.max() < size, "across examples")
-    return Selection(index, math.prod(call.after[:1]))
+    return Gather(index, math.prod(call.after[:1]))
 
 
 def _getitem(call: Call, key: Any) -> Stage:
@@ -344,8 +344,8 @@ STAGES: dict[str, Callable[..., Stage | list[Stage] | None]] = {
     "adaptive_max_pool2d": partial(_adaptive_pool, 2, False),
     "adaptive_avg_pool1d": partial(_adaptive_pool, 1, True),
     "adaptive_avg_pool2d": partial(_adaptive_pool, 2, True),
-    "mean": partial(_reduced, True),
-    "sum": partial(_reduced, False),
+    "mean": partial(_reduction_stages, True),
+    "sum": partial(_reduction_stages, False),
     "batch_norm": _fixed_norm,
     "group_norm": _group_norm,
     "layer_norm": _layer_norm,

@@ -22,7 +22,7 @@ FROZEN = -2
 
 
 @dataclass(frozen=True)
-class Linear:
+class LinearStage:
     """y = W x + b."""
 
     inputs: int
@@ -155,7 +155,7 @@ class Softmax:
 
 
 @dataclass(frozen=True, eq=False)
-class Shift:
+class TokenShift:
     """Adds the same integers to every example's tokens, [tokens]."""
 
     offset: np.ndarray
@@ -179,7 +179,7 @@ class Embedding:
 
 
 @dataclass(frozen=True, eq=False)
-class Selection:
+class Gather:
     """Numbers of the input in another order, some perhaps twice or not at all.
 
     Args:
@@ -224,8 +224,8 @@ class Concatenation:
 
 
 Stage = (
-    Linear | Convolution | Pooling | Normalisation | Activation | Dropout | Softmax | Shift | Embedding
-    | Selection | Combination | Concatenation
+    LinearStage | Convolution | Pooling | Normalisation | Activation | Dropout | Softmax | TokenShift | Embedding
+    | Gather | Combination | Concatenation
 )  # fmt: skip
 
 

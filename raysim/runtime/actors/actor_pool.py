@@ -104,7 +104,9 @@ class ActorPool:
         nothing = np.empty(0)
         light = replace(data, x_train=nothing, y_train=nothing, x_test=nothing, y_test=nothing, groups=None)
         parameters = list(setup.module.parameters())
-        self._light = ray.put(transport.carried(replace(setup, dataset=light), parameters, read_only=True))
+        self._light = ray.put(
+            transport.wrap_for_ray(replace(setup, dataset=light), parameters, read_only=True)
+        )
         self.heavy = sum(p.nbytes for p in parameters if p.requires_grad) > HEAVY
         self.evaluated: Any = None
         """The model that was evaluated last, as it was sent: the next round usually begins with it."""
@@ -294,13 +296,13 @@ class ActorPool:
             One of ``LOST``: actors have died.
         """
         memories = {i: line.memory if (line := self.lines[i]) else None for i, _ in parts}
-        shared, self.evaluated = transport.packed(exchange.values, memories, self.evaluated), None
+        shared, self.evaluated = transport.pack_shared(exchange.values, memories, self.evaluated), None
         heavy, blocks = self.heavy and exchange.reduce in ("mean", "sum"), exchange.plan.blocks
         far = Counter(self.nodes[i] for i, _ in parts if heavy and not self.near[i])
         calls, sums = [], {}
         for i, part in parts:
             values, beside = shared[i]
-            call = transport.pickled(exchange.with_values(values, plan=part))
+            call = transport.pickle_value(exchange.with_values(values, plan=part))
             if far[self.nodes[i]] > 1:
                 rest, apart = self.actors[i].exchange_apart.options(num_returns=2).remote(call, *beside)
                 sums.setdefault(self.nodes[i], (self.actors[i], []))[1].append(apart)
@@ -311,7 +313,9 @@ class ActorPool:
         answers = self._answers(calls)
         found = [(partial, memories[i]) for (i, _), (partial, _) in zip(parts, answers, strict=True)]
         found += [(Partial(nodes), None) for nodes in (self.get(of_nodes) if of_nodes else ())]
-        return list(zip(transport.received(found, blocks), (texts for _, texts in answers), strict=False))
+        return list(
+            zip(transport.unpack_answers(found, blocks), (texts for _, texts in answers), strict=False)
+        )
 
     def _call(self, i: int, call: bytes, beside: list[Any]) -> Any:
         """Call ``exchange`` of an actor, over its line unless arrays must travel through the object store."""

@@ -59,13 +59,13 @@ def with_warnings(method: Callable[..., Any]) -> Callable[..., Any]:
     """Return a method's result with the actor's warnings since the last such call: its own output is never seen."""
 
     @functools.wraps(method)
-    def telling(actor: ClientActor, *given: Any) -> tuple[Any, list[str]]:
+    def wrapper(actor: ClientActor, *given: Any) -> tuple[Any, list[str]]:
         with actor.busy:
             result = method(actor, *given)
             texts, actor.warned = actor.warned, []
         return result, texts
 
-    return telling
+    return wrapper
 
 
 class ClientActor:
@@ -158,9 +158,9 @@ class ClientActor:
         """
         exchange = ray.cloudpickle.loads(call)
         memory = self.line.memory if self.line else None
-        values = [transport.unpacked(value, memory, beside) for value in exchange.values]
+        values = [transport.unpack_shared(value, memory, beside) for value in exchange.values]
         host = self.host.of_kind(exchange.kind)
-        return transport.answered(answer(host, exchange.with_values(values)), memory)
+        return transport.pack_answer(answer(host, exchange.with_values(values)), memory)
 
     def exchange_apart(self, call: bytes, *beside: np.ndarray) -> tuple[Any, Any]:
         """As ``exchange``, with the sums as a second result, which stays on this node for ``add``."""
@@ -169,7 +169,7 @@ class ClientActor:
 
     def add(self, blocks: int, *sums: dict[Node, tuple[np.ndarray, ...]]) -> dict[Node, tuple[Any, ...]]:
         """Add the sums of this node's actors, for a cohort of so many blocks, before they cross the network."""
-        nodes = transport.added(sums, blocks).nodes
+        nodes = transport.add_sums(sums, blocks).nodes
         return {node: tuple(t.numpy() for t in values) for node, values in nodes.items()}
 
     @one_at_a_time

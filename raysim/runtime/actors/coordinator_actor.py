@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from torch import Tensor
 
 from raysim.report.events import Event
-from raysim.runtime.actors.transport import carried
+from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.conduct import conduct
 from raysim.runtime.listeners.events import EventLog
 from raysim.runtime.listeners.telemetry import Telemetry, name_of
@@ -45,7 +45,7 @@ class CoordinatorActor:
         outcome = conduct(self.simulation, self.place, self.resume, self.log, self.telemetry, self.reserved)
         parameters = outcome.module.parameters() if outcome.module is not None else ()
         tensors = [value for value in outcome.server.parts() if isinstance(value, Tensor)]
-        return carried(outcome, [*tensors, *parameters])
+        return wrap_for_ray(outcome, [*tensors, *parameters])
 
     def events_since(self, number: int) -> list[Event]:
         """Return the events after the first ``number``."""

@@ -14,7 +14,7 @@ from raysim.channel.answer import answer
 from raysim.channel.at_server.by_kind import by_kind
 from raysim.channel.at_server.server_side import work_on
 from raysim.channel.exchange import Exchange, Fleet, Partial
-from raysim.engine.examples.measured_sets import TEST, Scores, chunks
+from raysim.engine.examples.measured_sets import TEST, EvalResults, chunks
 from raysim.engine.host import Host, Setup
 from raysim.engine.machine import gpu_memory
 from raysim.engine.machine.kernels import kernels
@@ -109,13 +109,13 @@ class LocalFleet:
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
         """See ``Fleet``."""
-        return pooled(
+        return pool_scores(
             self.host.evaluate(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, kind)
         )
 
-    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:
+    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
         """See ``Fleet``."""
-        return Scores.joined(
+        return EvalResults.from_parts(
             self.host.scores(x_P, chunks(self.setup.dataset, self.setup.shards, part), part, outputs, kind)
         )
 
@@ -155,7 +155,7 @@ class LocalFleet:
             gpu_memory.empty_cache(collect=False)
 
 
-def pooled(parts: list[tuple[float, float | None, int]]) -> tuple[float, float | None]:
+def pool_scores(parts: list[tuple[float, float | None, int]]) -> tuple[float, float | None]:
     """Return mean loss and accuracy from (sum of losses, correct predictions, examples) of each chunk, in order."""
     number = sum(n for _, _, n in parts)
     loss = float(np.sum([total for total, _, _ in parts])) / number

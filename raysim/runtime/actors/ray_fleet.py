@@ -20,13 +20,13 @@ from torch import Tensor
 from raysim.channel.at_server.by_kind import by_kind
 from raysim.channel.exchange import Exchange, Partial
 from raysim.core.placement import Placement
-from raysim.engine.examples.measured_sets import TEST, Scores, chunks
+from raysim.engine.examples.measured_sets import TEST, EvalResults, chunks
 from raysim.engine.host import Setup
 from raysim.engine.round_plan import RoundPlan, blocks_by_actor
 from raysim.engine.rows.mixing import Mixing
 from raysim.runtime.actors.actor_pool import LOST, ActorPool, warn_of
-from raysim.runtime.actors.local_fleet import HostLost, pooled
-from raysim.runtime.actors.transport import sent
+from raysim.runtime.actors.local_fleet import HostLost, pool_scores
+from raysim.runtime.actors.transport import as_ray_argument
 from raysim.runtime.audit.on_host import Audit
 from raysim.runtime.cluster import placement_groups
 from raysim.stored.manifest import CheckpointError
@@ -74,7 +74,7 @@ class RayFleet:
         """See ``RunFleet``."""
         self.pool.close()
 
-    def _lost(self, error: BaseException) -> HostLost:
+    def _replace_dead(self, error: BaseException) -> HostLost:
         """Replace dead actors. Return the error to raise: rows that clients kept are lost."""
         text = self.pool.replace_dead(error)
         self.owner_N[:] = -1
@@ -82,7 +82,7 @@ class RayFleet:
 
     # ---- exchanges ---
 
-    def assigned(self, plan: RoundPlan) -> list[tuple[int, RoundPlan]]:
+    def assign_blocks(self, plan: RoundPlan) -> list[tuple[int, RoundPlan]]:
         """Assign the blocks of a round to the actors: each gets consecutive blocks, with about equal work.
 
         Results do not depend on the assignment, because sums run over the blocks in a fixed order. The actors of a node
@@ -101,12 +101,12 @@ class RayFleet:
                 holders = self._holders[exchange.collect]
                 return [partial for partial, _ in self.pool.exchange(exchange, holders)]
             self.pool.admit()
-            parts = self.assigned(exchange.plan)
+            parts = self.assign_blocks(exchange.plan)
             if self.keeps_rows:
                 self._move_rows(parts)
             answers = self.pool.exchange(exchange, parts)
         except LOST as error:
-            raise self._lost(error) from None
+            raise self._replace_dead(error) from None
         if hold := exchange.hold:
             self._holders = {ticket: held for ticket, held in self._holders.items() if ticket in hold.wanted}
             self._holders[hold.ticket] = parts
@@ -151,7 +151,7 @@ class RayFleet:
             ]
             return self.pool.get(calls)[0]
         except LOST as error:
-            raise self._lost(error) from None
+            raise self._replace_dead(error) from None
 
     def fetch(self, name: str, ids: np.ndarray) -> Tensor:
         """See ``Fleet``."""
@@ -162,7 +162,7 @@ class RayFleet:
                 [self.actors[i].call.remote("pick", name, ids[owner_K == i]) for i in owners]
             )
         except LOST as error:
-            raise self._lost(error) from None
+            raise self._replace_dead(error) from None
         rows_KP = torch.empty(len(ids), parts[0].shape[1])
         for i, part in zip(owners, parts, strict=True):
             rows_KP[torch.from_numpy(np.flatnonzero(owner_K == i))] = torch.from_numpy(np.array(part))
@@ -184,22 +184,22 @@ class RayFleet:
         try:
             return max(self.pool.get(calls), key=sum, default=[])
         except LOST as error:
-            raise self._lost(error) from None
+            raise self._replace_dead(error) from None
 
     # ---- evaluation and timing ---
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> tuple[float, float | None]:
         """See ``Fleet``."""
-        return pooled(self._by_chunks("evaluate", x_P, part, kind))
+        return pool_scores(self._by_chunks("evaluate", x_P, part, kind))
 
-    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> Scores:
+    def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
         """See ``Fleet``."""
-        return Scores.joined(self._by_chunks("scores", x_P, part, outputs, kind))
+        return EvalResults.from_parts(self._by_chunks("scores", x_P, part, outputs, kind))
 
     def _by_chunks(self, method: str, x_P: Tensor, part: str, *more: Any) -> list[Any]:
         """Call a method of the actors on the chunks of a set. Return the results in the order of the chunks."""
         every = np.array(chunks(self.setup.dataset, self.setup.shards, part))
-        x = self.pool.evaluated = sent(x_P, self.pool.evaluated)
+        x = self.pool.evaluated = as_ray_argument(x_P, self.pool.evaluated)
 
         def call() -> list[Any]:
             present = self.pool.present
@@ -213,7 +213,7 @@ class RayFleet:
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
         """See ``RunFleet``."""
-        x = self.pool.evaluated = sent(x_P, self.pool.evaluated)
+        x = self.pool.evaluated = as_ray_argument(x_P, self.pool.evaluated)
         call = lambda: self.pool.get(self.actors[self.pool.present[0]].find_fault.remote(audit, x))
         return self._despite_losses(call)
 
@@ -236,7 +236,7 @@ class RayFleet:
             try:
                 return call()
             except LOST as error:
-                lost = self._lost(error)
+                lost = self._replace_dead(error)
                 if attempt == 2 or self.keeps_rows:
                     raise lost from None
                 warnings.warn(str(lost), stacklevel=2)
@@ -250,7 +250,7 @@ class RayFleet:
             seconds = {form: timed(form) for form in forms}
             self.pool.set_form(min(seconds, key=seconds.__getitem__))
         except LOST as error:
-            raise self._lost(error) from None
+            raise self._replace_dead(error) from None
         return seconds
 
     # ---- checkpoints ---
@@ -272,7 +272,7 @@ class RayFleet:
                 if not self.pool.near[i] and len(answer):
                     file.write_bytes(answer)
         except LOST as error:
-            raise self._lost(error) from None
+            raise self._replace_dead(error) from None
         written = [file for file in files.values() if file.exists()]
         for number, file in enumerate(written):
             file.rename(file.with_name(f"rows-{number}.safetensors"))
@@ -288,7 +288,7 @@ class RayFleet:
                 )
                 break
             except LOST as error:
-                lost = self._lost(error)
+                lost = self._replace_dead(error)
                 if attempt == 2:
                     raise lost from None
         else:

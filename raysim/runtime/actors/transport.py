@@ -36,7 +36,7 @@ from raysim.channel.exchange import Node, Partial, Tree
 from raysim.core.machine import vectors
 from raysim.core.plugin import ConfigError
 from raysim.data import Loaders, TorchDataset
-from raysim.engine.machine.alignment import aligned
+from raysim.engine.machine.alignment import align_tensor
 from raysim.engine.table import LazyTable, Table
 from raysim.network import gradient_hooks, parametrized
 from raysim.network.tensors import as_tensor
@@ -119,7 +119,7 @@ class SharedMemory:
         return self._bytes[ref.offset : end].view(dtype).reshape(ref.shape)
 
 
-def sent(x: Tensor, stored: Any = None) -> Any:
+def as_ray_argument(x: Tensor, stored: Any = None) -> Any:
     """Prepare a tensor as an argument for Ray: small ones become arrays, others go into the object store.
 
     Readers map numpy arrays in the store without copying; a torch tensor would be copied for each of them.
@@ -141,7 +141,7 @@ def _same(one: Any, other: np.ndarray) -> bool:
     return all(np.array_equal(a[i : i + PIECE], b[i : i + PIECE]) for i in range(0, len(a), PIECE))
 
 
-def packed(
+def pack_shared(
     shared: tuple[Any, ...], memories: dict[int, SharedMemory | None], stored: Any = None
 ) -> dict[int, tuple[tuple[Any, ...], list[Any]]]:
     """Return the shared values of an exchange for each actor, and the arguments that are sent separately.
@@ -152,7 +152,7 @@ def packed(
     Args:
         shared: the values.
         memories: shared memory by actor.
-        stored: see ``sent``.
+        stored: see ``as_ray_argument``.
     """
     packed: dict[int, tuple[list[Any], list[Any]]] = {i: ([], []) for i in memories}
     for memory in memories.values():
@@ -169,17 +169,19 @@ def packed(
         for i, (values, beside) in packed.items():
             ref: Any = memory.put(0, arrays) if (memory := memories[i]) else None
             if ref is None:
-                by_ray = sent(table.rows_GP if table else value, stored) if by_ray is None else by_ray
+                by_ray = (
+                    as_ray_argument(table.rows_GP if table else value, stored) if by_ray is None else by_ray
+                )
                 ref = StoreRef(len(beside))
                 beside.append(by_ray)
             values.append(TableRef(ref, table.group_N) if table else ref)
     return {i: (tuple(values), beside) for i, (values, beside) in packed.items()}
 
 
-def unpacked(value: Any, memory: SharedMemory | None, beside: tuple[np.ndarray, ...]) -> Any:
-    """Return a shared value in the actor; tensors are not copied."""
+def unpack_shared(value: Any, memory: SharedMemory | None, beside: tuple[np.ndarray, ...]) -> Any:
+    """In the actor, resolve a value that ``pack_shared`` made. Tensors are not copied."""
     if isinstance(value, TableRef):
-        return Table(unpacked(value.rows, memory, beside), value.group_N)
+        return Table(unpack_shared(value.rows, memory, beside), value.group_N)
     if isinstance(value, ArrayRef):
         assert memory is not None, "references are made for this memory"
         return as_tensor(memory.get(value))
@@ -195,7 +197,7 @@ def _array(x: Tensor) -> np.ndarray:
     return x.detach().cpu().contiguous().numpy()
 
 
-def answered(partial: Partial, memory: SharedMemory | None) -> Partial:
+def pack_answer(partial: Partial, memory: SharedMemory | None) -> Partial:
     """Replace the tensors of an actor's answer by references to shared memory, or by arrays."""
 
     def pack(values: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -209,8 +211,8 @@ def answered(partial: Partial, memory: SharedMemory | None) -> Partial:
     return replace(partial, nodes=nodes, rows=[pack(values) for values in partial.rows])
 
 
-def received(answers: Sequence[tuple[Partial, SharedMemory | None]], blocks: int) -> list[Partial]:
-    """Return answers with tensors of their own: shared memory is reused, and the object store is read-only.
+def unpack_answers(answers: Sequence[tuple[Partial, SharedMemory | None]], blocks: int) -> list[Partial]:
+    """Return answers whose tensors are copies: shared memory is reused, and the object store is read-only.
 
     Sums are added where they lie instead of being copied first, and the first answer gets the result.
 
@@ -225,12 +227,12 @@ def received(answers: Sequence[tuple[Partial, SharedMemory | None]], blocks: int
         rows = [tuple(torch.from_numpy(np.array(read(v))) for v in values) for values in partial.rows]
         partials.append(replace(partial, nodes={}, rows=rows))
     if partials:
-        partials[0].nodes = added(sums, blocks).owned()
+        partials[0].nodes = add_sums(sums, blocks).unshared_nodes()
     return partials
 
 
-def added(sums: Iterable[dict[Node, tuple[np.ndarray, ...]]], blocks: int) -> Tree:
-    """Add the sums of some actors as far as the tree over so many blocks allows. Their arrays are only read."""
+def add_sums(sums: Iterable[dict[Node, tuple[np.ndarray, ...]]], blocks: int) -> Tree:
+    """Add actors' partial sums as far as the summation tree over ``blocks`` allows. Their arrays are only read."""
     tree = Tree(blocks)
     for nodes in sums:
         for node, values in nodes.items():
@@ -349,7 +351,7 @@ class LineListener:
 
     def _reply(self, call: bytes) -> bytes:
         try:
-            return pickled((self._answer(call), None))
+            return pickle_value((self._answer(call), None))
         except Exception as error:  # sent to the caller
             try:
                 return ray.cloudpickle.dumps((None, error))
@@ -357,7 +359,7 @@ class LineListener:
                 return ray.cloudpickle.dumps((None, RuntimeError("".join(traceback.format_exception(error)))))
 
 
-def pickled(value: Any) -> bytes:
+def pickle_value(value: Any) -> bytes:
     """Pickle by value what the other process cannot import, as cloudpickle does, but faster in other cases."""
     if ray.cloudpickle.list_registry_pickle_by_value():
         return ray.cloudpickle.dumps(value)
@@ -371,11 +373,13 @@ def pickled(value: Any) -> bytes:
 # ---- experiments that use the user's modules ---
 
 # torch would drop the hooks on parameters' gradients. Parameters without any are pickled as before.
-ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduced  # type: ignore[index]
+ray.cloudpickle.CloudPickler.dispatch_table[torch.nn.Parameter] = gradient_hooks.reduce_parameter  # type: ignore[index]
 loader_workers.serve_ray_worker()  # every process that receives an experiment imports this module
 
 
-def carried(value: Any, tensors: Iterable[Tensor] = (), read_only: bool = False, always: bool = False) -> Any:
+def wrap_for_ray(
+    value: Any, tensors: Iterable[Tensor] = (), read_only: bool = False, always: bool = False
+) -> Any:
     """Wrap an experiment for Ray so that another process finds the same user modules as this one.
 
     Args:
@@ -426,7 +430,7 @@ class _Carried:
         pickler.apart, pickler.storages = self.apart, {}
         pickler.dump(self.value)
         arrays = {place: t.view(-1).view(torch.uint8).numpy() for place, t in self.apart.items()}
-        return _unwrapped, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
+        return _load_carried, (tuple(import_paths.added), file.getvalue(), arrays, self.read_only)
 
 
 class _Pickler(ray.cloudpickle.CloudPickler):
@@ -444,7 +448,7 @@ class _Pickler(ray.cloudpickle.CloudPickler):
                     self.storages[key] = obj.as_strided((storage.nbytes() // obj.itemsize,), (1,), 0)
                 return _slice, (self.storages[key], tuple(obj.shape), obj.stride(), obj.storage_offset())
         if parametrized.is_layer(obj):
-            return parametrized.reduced(obj)
+            return parametrized.reduce_layer(obj)
         return super().reducer_override(obj)
 
     def persistent_id(self, obj: Any) -> Any:
@@ -465,10 +469,10 @@ class _Unpickler(pickle.Unpickler):
         return self.apart[pid]
 
 
-def _unwrapped(
+def _load_carried(
     folders: tuple[str, ...], pickled: bytes, arrays: dict[tuple[Any, ...], np.ndarray], read_only: bool
 ) -> Any:
-    unpickler, own = _Unpickler(io.BytesIO(pickled)), aligned if read_only else Tensor.clone
+    unpickler, own = _Unpickler(io.BytesIO(pickled)), align_tensor if read_only else Tensor.clone
     unpickler.apart = {p: own(as_tensor(a)).view(p[1]).as_strided(*p[2:]) for p, a in arrays.items()}
     import_paths.add(folders)
     try:

@@ -22,7 +22,7 @@ from raysim.engine.rows.personal_layers import PersonalLayers
 from raysim.network.checks.errors import equal, first_line
 from raysim.network.checks.plain_steps import PlainSteps
 from raysim.network.function import HALF, trial_parameters
-from raysim.network.modes import has_own_switch
+from raysim.network.modes import has_custom_switch
 from raysim.network.shared_state import StateChanged
 from raysim.network.tensors import as_tensor
 from raysim.runtime.audit.training import NUDGE, SAME, SAME_IN_HALF, TrainingAudit, nudge_row
@@ -127,13 +127,13 @@ def _in_evaluation(host: Host, x_P: Tensor) -> str:
 
 def _outputs_by_raysim(host: Host, x_P: Tensor, x_n: Tensor) -> Tensor:
     with global_generators.seeded("audit"):
-        return host.network.predicted(x_P, x_n.clone())
+        return host.network.eval_outputs(x_P, x_n.clone())
 
 
 def _depends_on_last_model(host: Host, x_P: Tensor, x_n: Tensor, found: Tensor) -> bool:
     """Return whether outputs differ if another model was measured just before, as among clients' own models."""
     if not any(
-        map(has_own_switch, host.network.module.modules())
+        map(has_custom_switch, host.network.module.modules())
     ):  # then a store is never emptied, which shows anyway
         return False
     host.network.train(True)
@@ -149,7 +149,7 @@ def _by_torch(host: Host, x_P: Tensor, x_n: Tensor) -> Tensor | None:
     host.network.running.follow(module)
     try:
         with global_generators.seeded("audit"):
-            out = PlainSteps(module.eval(), host.network).predicted(x_n)
+            out = PlainSteps(module.eval(), host.network).eval_outputs(x_n)
     except Exception as error:  # a user's network may raise anything
         if out_of_memory(error):
             raise

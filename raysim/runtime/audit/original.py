@@ -18,7 +18,7 @@ from raysim.engine.machine import global_generators
 from raysim.engine.own import generators
 from raysim.network.checks.errors import equal
 from raysim.network.checks.model_loss import check_single_examples
-from raysim.network.checks.plain_steps import PlainSteps, Step
+from raysim.network.checks.plain_steps import PlainSteps, StepBatch
 from raysim.network.copying import copy_network
 from raysim.network.function import NetworkFunction, trial_parameters
 from raysim.network.layers.without_gpu import WithoutGpu
@@ -43,7 +43,9 @@ def require_faithful_copy(given: nn.Module, network: NetworkFunction, dataset: D
     # One example from each of some equal parts of the data, which are stored client after client:
     share_n = streams.uniform(streams.key(0, "torch check"), EXAMPLES).double().numpy()
     at = ((np.argsort(share_n) + share_n) / EXAMPLES * len(dataset.x_train)).astype(int).tolist()
-    step = Step(as_tensor(dataset.x_train[at]), as_tensor(dataset.y_train[at]), streams.key(0, "torch check"))
+    step = StepBatch(
+        as_tensor(dataset.x_train[at]), as_tensor(dataset.y_train[at]), streams.key(0, "torch check")
+    )
     copy = PlainSteps(copy_network(given, share_frozen=not network.facts.plain), network)
     if network.loss.of_network and not network.loss.of_batch and not network.facts.plain:
         with WithoutGpu():
@@ -66,14 +68,14 @@ def require_faithful_copy(given: nn.Module, network: NetworkFunction, dataset: D
     )
 
 
-def _gradient(plain: PlainSteps, x_P: Tensor, step: Step) -> list[Tensor]:
+def _gradient(plain: PlainSteps, x_P: Tensor, step: StepBatch) -> list[Tensor]:
     """Return a list with the gradient; an empty one if PyTorch cannot compute it."""
     held = generators.found_in(plain.module) if plain.network.facts.plain else {}
     try:
         with (
             warnings.catch_warnings(),
             global_generators.seeded("audit"),
-            generators.seeded(held, streams.key(0)),
+            generators.seed_all(held, streams.key(0)),
         ):
             warnings.simplefilter("ignore")
             return [plain.gradient(x_P, step)]

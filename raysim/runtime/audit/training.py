@@ -25,7 +25,7 @@ from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import ALIKE
 from raysim.engine.training.local_training import LocalStep, LocalTraining
 from raysim.network.checks.errors import first_line
-from raysim.network.checks.plain_steps import PlainSteps, Step, is_in_half
+from raysim.network.checks.plain_steps import PlainSteps, StepBatch, is_in_half
 from raysim.network.function import DRAWN
 from raysim.network.running_statistics import PARTS
 from raysim.runtime.audit.torch_optimizer import TorchOptimizer
@@ -65,12 +65,12 @@ class TrainingAudit:
     def __init__(self, host: Host, ids_C: np.ndarray, round: int, like: Velocity | None) -> None:
         self._host = host
         network = self._network = host.network
-        form = host.form.uncompiled()
+        form = host.form.eager_form()
         self._form: Form = type(form)(network) if form.objective else form
         ids_C = ids_C if form.stacks else ids_C[-1:]
         self._batches = _real_batches(host, ids_C, round)
         own = self._batches.part(len(ids_C) - 1, len(ids_C))
-        self._steps = [Step(x_B.clone(), y_B.clone(), key) for x_B, y_B, key in client_by_client(own)]
+        self._steps = [StepBatch(x_B.clone(), y_B.clone(), key) for x_B, y_B, key in client_by_client(own)]
         self._optimizer = TorchOptimizer(like)
         self._in_half = False
 
@@ -121,7 +121,7 @@ class TrainingAudit:
         size_L = self._lengths(expected) + 0.1 * share_L * moved
         # A small loss is a difference of large logits.
         start_L = self._lengths(_End(x_P.new_tensor(10.0), x_P))
-        after = network.named(x_P + expected.change_P) if network.statistics else {}
+        after = network.split_row(x_P + expected.change_P) if network.statistics else {}
         for layer in network.running.names:  # a mean of zero has the rounding of the values that cancel in it
             mean, variance = (f"{layer}.{part}".lstrip(".") for part in PARTS)
             start_L[1 + network.names.index(mean)] += 10 * after[variance].abs().sum().sqrt()
@@ -163,7 +163,7 @@ class TrainingAudit:
         end = _End(torch.stack(losses).mean(), change_P.sub_(x_P))
         return end if bool((end.loss + end.change_P.sum()).isfinite()) else None
 
-    def _gradient(self, plain: PlainSteps, step: Step) -> Tensor | None:
+    def _gradient(self, plain: PlainSteps, step: StepBatch) -> Tensor | None:
         """Give the module's parameters the gradient of a step, and return its loss; None if that fails."""
         plain.module.zero_grad()
         losses = []
@@ -171,7 +171,7 @@ class TrainingAudit:
             for x_B, y_B, key, share in batches_of(
                 self._network, *step, self._batches.at_once or len(step.y_B)
             ):
-                loss = share * plain.loss(Step(x_B, y_B, key))
+                loss = share * plain.loss(StepBatch(x_B, y_B, key))
                 self._in_half = self._in_half or is_in_half(loss)
                 loss.backward()
                 losses.append(loss.detach())

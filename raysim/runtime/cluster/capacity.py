@@ -172,7 +172,7 @@ def shown(bundles: list[Bundle]) -> str:
     )
 
 
-def unused() -> str:
+def describe_free() -> str:
     """Return the free CPUs and GPUs as text."""
     free = ray.available_resources()
     return f"free: {free.get('CPU', 0):g} CPUs, {free.get('GPU', 0):g} GPUs"

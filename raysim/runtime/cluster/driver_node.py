@@ -40,19 +40,19 @@ class DriverFiles:
         """Return a function's result."""
         return function(*arguments)
 
-    def remembered(self, key: bytes, pickled: bytes | None = None) -> list[Any] | None:
+    def cached_result(self, key: bytes, pickled: bytes | None = None) -> list[Any] | None:
         """Return a reference to the pickled result of a pickled function, followed by its warnings.
 
         Without the function, which may be large, return None unless the result is known by its key.
         """
         with self._reading:
-            result = self._results.pop(key, None) or (_called(pickled) if pickled else None)
+            result = self._results.pop(key, None) or (_call_pickled(pickled) if pickled else None)
             if result:
                 self._results = dict([*self._results.items(), (key, result)][-REMEMBERED:])
             return result
 
 
-def _called(pickled: bytes) -> list[Any]:
+def _call_pickled(pickled: bytes) -> list[Any]:
     from raysim.engine.machine import global_generators
     from raysim.engine.machine.threads import threads
 
@@ -62,13 +62,13 @@ def _called(pickled: bytes) -> list[Any]:
         warnings.simplefilter("default")
         result = function()
     texts = [str(w.message) for w in caught if issubclass(w.category, UserWarning)]
-    return [ray.put(np.frombuffer(_pickled(result), np.uint8)), *texts]
+    return [ray.put(np.frombuffer(_to_pickle(result), np.uint8)), *texts]
 
 
-def _pickled(value: Any) -> bytes:
-    from raysim.runtime.actors.transport import carried
+def _to_pickle(value: Any) -> bytes:
+    from raysim.runtime.actors.transport import wrap_for_ray
 
-    return ray.cloudpickle.dumps(carried(value, always=True))
+    return ray.cloudpickle.dumps(wrap_for_ray(value, always=True))
 
 
 @dataclass(frozen=True)
@@ -97,16 +97,16 @@ class DriverNode:
         except RayTaskError as error:
             raise error.cause from None
 
-    def reading(self) -> contextlib.AbstractContextManager[None]:
-        """Return a context in which an experiment's data are read on that node, once for all who ask."""
+    def read_data_there(self) -> contextlib.AbstractContextManager[None]:
+        """Return a context in which data are read on the driver's node, once for all processes that ask."""
         return called_by(None if self.is_here else self._read)
 
     def _read(self, function: Callable[[], Any]) -> Any:
-        pickled = _pickled(function)
+        pickled = _to_pickle(function)
         key = hashlib.sha256(pickled).digest()
         try:
-            known = ray.get(self.actor.remembered.remote(key))
-            result, *texts = known or ray.get(self.actor.remembered.remote(key, pickled))
+            known = ray.get(self.actor.cached_result.remote(key))
+            result, *texts = known or ray.get(self.actor.cached_result.remote(key, pickled))
         except RayTaskError as error:  # only the workers have the files, or the data cannot be pickled
             with contextlib.suppress(Exception):
                 return function()
@@ -129,7 +129,7 @@ class DriverNode:
 
 
 @contextlib.contextmanager
-def serving() -> Iterator[DriverNode]:
+def serve_files() -> Iterator[DriverNode]:
     """Offer this node's files to the cluster that this process has joined."""
     if local_ray.started_here():
         yield DriverNode()

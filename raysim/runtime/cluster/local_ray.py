@@ -51,7 +51,7 @@ def start(cpus: int = 1) -> None:
     gpus = torch.cuda.device_count() if torch.cuda.is_available() else 0
     quiet = {"log_to_driver": False, "logging_level": logging.ERROR}
     resources = {"num_cpus": max(cpus, cores()), "num_gpus": gpus, "object_store_memory": object_store()}
-    with _on_this_machine_only(), without_api_server(), shielded():
+    with _on_this_machine_only(), without_api_server(), block_batch_signals():
         ray.init(address="local", include_dashboard=False, **resources, **_folders(), **quiet)
     end_by_sigkill(ray_internals.global_node)
     _started.append(ray.get_runtime_context().gcs_address)
@@ -64,7 +64,7 @@ def started_here() -> bool:
 
 def object_store() -> int | None:
     """Return the bytes of Ray's object store in a job with a memory limit, which Ray does not see; else None."""
-    if memory.physical() >= memory.installed():
+    if memory.physical() >= memory.physical_bytes():
         return None
     share = int(ray_internals.STORE_SHARE * memory.physical())
     # Ray refuses a large store that does not fit into shared memory.
@@ -82,10 +82,13 @@ def _folders() -> dict[str, Any]:
     if len(os.fsencode(usual)) <= LONGEST_TMPDIR and "SLURM_JOB_ID" not in os.environ:
         return {}
     # Spilled objects may be large, and belong on the job's scratch disk.
-    return {"_temp_dir": own_folder(), "object_spilling_directory": own_folder(tempfile.gettempdir())}
+    return {
+        "_temp_dir": make_private_folder(),
+        "object_spilling_directory": make_private_folder(tempfile.gettempdir()),
+    }
 
 
-def own_folder(parent: str = "/tmp") -> str:
+def make_private_folder(parent: str = "/tmp") -> str:
     """Create a folder that only this user can read, and that is deleted when this process ends."""
     folder = tempfile.mkdtemp(prefix="raysim-", dir=parent)
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
@@ -93,7 +96,7 @@ def own_folder(parent: str = "/tmp") -> str:
 
 
 @contextmanager
-def shielded() -> Iterator[None]:
+def block_batch_signals() -> Iterator[None]:
     """Block the signals of batch systems for the processes that start within this context, and for their children.
 
     A run needs its actors for its last checkpoint. Ray shields its processes from Ctrl-C in the same way.
@@ -134,7 +137,7 @@ def _start_reaper(raylet: Any) -> None:
     command = [sys.executable, "-S", str(Path(__file__).with_name("reaper.py")), str(raylet.pid), *agents]
     variables = os.environ | {"PYTHONPATH": str(Path(psutil.__file__).parents[1])}
     silent: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
-    with shielded():  # and its own session keeps Ctrl-C from it
+    with block_batch_signals():  # and its own session keeps Ctrl-C from it
         reaper = subprocess.Popen(command, env=variables, start_new_session=True, **silent)
     threading.Thread(target=reaper.wait, daemon=True).start()
 

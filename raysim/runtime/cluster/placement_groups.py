@@ -221,7 +221,7 @@ def reserve(placement: Placement, tell: reserving.Tell) -> Reserved:
     """
     if _lent:
         return _lent[-1]
-    group = seats.own_group()
+    group = seats.inherited_group()
     if group and (inside := seats.in_group(group, placement)):
         return Reserved(group, own=False, seats=inside)
     if local_ray.started_here() and not placement.gpus_per_actor and len(capacity.nodes()) == 1:

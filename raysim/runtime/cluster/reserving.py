@@ -25,7 +25,7 @@ from ray.util.placement_group import PlacementGroup, PlacementGroupID, placement
 from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster import capacity, ray_internals
-from raysim.runtime.cluster.capacity import Bundle, shown, unused
+from raysim.runtime.cluster.capacity import Bundle, describe_free, shown
 
 GROW = 1800.0  # seconds for an autoscaler to add machines: clouds take minutes, and sometimes refuse at first
 QUIET, EACH = 2.0, 60.0  # seconds before the first message about waiting, and between messages
@@ -71,7 +71,7 @@ def reserve(
     group, name = _reserved_by_job(), os.environ.get(GROUP, "")
     queues = group is None and not grows and name
     kind = "GPU" if bundles[0].get("GPU") else "CPU"
-    with in_turn(name, kind, tell, own_number()) if queues else nullcontext() as leave:
+    with in_turn(name, kind, tell, this_job_number()) if queues else nullcontext() as leave:
         group = group or ray.util.placement_group(bundles, strategy="PACK", name=name, **where)
 
         def tell_or_leave(text: str) -> None:
@@ -159,7 +159,7 @@ class Wait:
         if now >= self._due:
             self._due = now + EACH
             self._told = True
-            text = f"waiting for {reason} (needs {shown(self.bundles)}, {unused()})"
+            text = f"waiting for {reason} (needs {shown(self.bundles)}, {describe_free()})"
             text += f"; {self._failure}" if self._failure and reason == _MACHINES else ""
             self.tell(text + (f"; at most {left:.0f} s" if left < math.inf else ""))
 
@@ -182,19 +182,19 @@ class Wait:
             why = self._failure or (
                 "See `ray status` for the cloud's answer, such as a quota or a machine type that is not available"
             )
-            return f"The cluster can grow to {needs}, but did not within {seconds:.0f} s ({unused()}). {why}."
+            return f"The cluster can grow to {needs}, but did not within {seconds:.0f} s ({describe_free()}). {why}."
         if self._reason == _LOST_NODE:
             return f"{self.who} needs {needs}, but the cluster has lost nodes, and got none within {seconds:.0f} s."
         return (
             f"{self.who} needs {needs}. The cluster has that much, but it was in use for {seconds:.0f} s "
-            f"({unused()}). Wait for other work to end, or increase placement.wait."
+            f"({describe_free()}). Wait for other work to end, or increase placement.wait."
         )
 
 
 # ---- the queue ---
 
 
-def own_number() -> int:
+def this_job_number() -> int:
     """Return the number of this process's Ray job; later jobs have greater numbers."""
     return ray_internals.JobID.from_hex(ray.get_runtime_context().get_job_id()).int()
 

@@ -26,7 +26,7 @@ class Seat(NamedTuple):
     gpu: str = ""
 
 
-def own_group() -> PlacementGroup | None:
+def inherited_group() -> PlacementGroup | None:
     """Return the placement group that is meant for this process's actors, such as that of a trial of Ray Tune."""
     inside = ray.is_initialized() and ray.get_runtime_context().should_capture_child_tasks_in_placement_group
     return ray.util.get_current_placement_group() if inside else None

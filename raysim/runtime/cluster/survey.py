@@ -71,9 +71,9 @@ def survey(address: str, storage: str | None = None) -> dict[str, Any]:
             node | answers[id].get("machine", {}) | {"error": answers[id]["errors"].get("machine")}
             for id, node in nodes.items()
         ],
-        "here": found(here.communicate(timeout=PATIENCE)[0]).get("machine", {}),
+        "here": parse_answers(here.communicate(timeout=PATIENCE)[0]).get("machine", {}),
         "autoscaler": next((a["autoscaler"] for a in answers.values() if a.get("autoscaler")), None),
-        "storage": shared(storage, names, answers, nodes) if storage else None,
+        "storage": survey_storage(storage, names, answers, nodes) if storage else None,
     }
 
 
@@ -136,7 +136,7 @@ def remote_task() -> Any:
 
 def _answer(call: Any) -> dict[str, Any]:
     try:
-        return found(ray.get(call, timeout=0.1))
+        return parse_answers(ray.get(call, timeout=0.1))
     except RayError as error:
         last = str(error).strip().splitlines()[-1:] or [type(error).__name__]
         return no_answer(f"no answer ({last[0].strip()})")
@@ -147,14 +147,14 @@ def no_answer(why: str) -> dict[str, Any]:
     return {"errors": {"machine": why, "storage": why}}
 
 
-def found(output: str) -> dict[str, Any]:
-    """Return the answers in the program's output."""
+def parse_answers(output: str) -> dict[str, Any]:
+    """Return the answers that ``node_facts.py`` printed, or ``no_answer`` with the last line of its output."""
     lines = output.strip().splitlines()
     answers = next((line for line in lines if line.startswith("FOUND")), None)
     return json.loads(answers[5:]) if answers else no_answer(lines[-1] if lines else "no output")
 
 
-def shared(
+def survey_storage(
     storage: str, names: dict[str, str], left: dict[str, dict[str, Any]], nodes: dict[str, dict[str, Any]]
 ) -> dict[str, Any]:
     """Return which nodes can write to storage and which files each of them sees, and delete the files.

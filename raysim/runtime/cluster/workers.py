@@ -22,7 +22,7 @@ from raysim.core.placement import Placement
 from raysim.engine.machine import gpu_memory
 from raysim.files.file_systems import reason
 from raysim.runtime.actors.local_fleet import HostLost
-from raysim.runtime.actors.transport import carried
+from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import capacity, placement_groups, reserving
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.coordinator import RETRIES
@@ -80,7 +80,7 @@ class Workers:
         running = self._running
         losses: Counter[int] = Counter()
         while waiting or running:
-            placed = self._placed()
+            placed = self._wait_for_groups()
             busy = [group for _, group in running.values()]
             for group in [group for group in placed if group not in busy][: len(waiting)]:
                 i = waiting.popleft()
@@ -96,11 +96,11 @@ class Workers:
                 except RayError as error:
                     ray.kill(self._actors.pop(group))
                     losses[i] += 1
-                    self._lost(error, losses[i])
+                    self._handle_loss(error, losses[i])
                     waiting.appendleft(i)
 
-    def _placed(self) -> list[PlacementGroup]:
-        """Return the groups that have a node, once there is one."""
+    def _wait_for_groups(self) -> list[PlacementGroup]:
+        """Wait until at least one placement group has a node, and return those that have one."""
         self._wait.reset()
         while not (placed := list(filter(reserving.is_placed, self._groups))):
             self._groups[0].wait(1)
@@ -121,9 +121,9 @@ class Workers:
             options |= {"scheduling_strategy": strategy, "runtime_env": {"env_vars": portable.variables()}}
             remote: Any = ray.remote(**options)(_Worker)
             self._actors[group] = remote.remote(gpus, os.getcwd())
-        return self._actors[group].call.remote(carried(call, always=True), self._driver)
+        return self._actors[group].call.remote(wrap_for_ray(call, always=True), self._driver)
 
-    def _lost(self, error: RayError, times: int) -> None:
+    def _handle_loss(self, error: RayError, times: int) -> None:
         if times > RETRIES:
             raise HostLost(f"A process on the cluster died {times} times: {reason(error)}.") from None
         self._tell(f"A process died, possibly with its node ({type(error).__name__}). Its runs are repeated.")
@@ -152,7 +152,7 @@ class _Worker:
 
     def call(self, call: Callable[[], Any], driver: DriverNode) -> tuple[Any, list[str]]:
         """Return a call's result, and its warnings."""
-        with driver.reading(), warnings.catch_warnings(record=True) as caught:
+        with driver.read_data_there(), warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("default")
             result = call()
         return result, [str(w.message) for w in caught if issubclass(w.category, UserWarning)]

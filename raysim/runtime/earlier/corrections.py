@@ -68,7 +68,7 @@ _BY_COORDINATE = ("Mean", "Median", "TrimmedMean")
 """Aggregators that compare no whole rows."""
 
 
-def corrected(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoint:
+def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> Checkpoint:
     """Return a checkpoint as this release uses it.
 
     Warn if the release that began the run computed something wrong, since the run then has another end than it

@@ -11,7 +11,7 @@ from raysim.privacy import AdaptiveClip, GaussianMechanism
 from raysim.privacy.clip import Clipping
 from raysim.privacy.planned import secret_size
 from raysim.rules import GossipAGA
-from raysim.runtime.privacy.unprotected_settings import claimed, mechanism_of, unprotected
+from raysim.runtime.privacy.unprotected_settings import epsilon_columns, mechanism_of, privacy_leaks
 from raysim.selection import Oort, PowerOfChoice
 
 if TYPE_CHECKING:
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 def wrong_privacy_in_format_4(ready: Prepared) -> Iterator[str]:
     """Yield a clause for each fault of clipping or privacy that may have affected an experiment."""
     simulation = ready.simulation
-    for column in claimed(simulation):
+    for column in epsilon_columns(simulation):
         for fault in wrong_epsilon(ready, column):
             yield f"{column} {fault} (do not rely on its stored values; it is NaN from here on)"
-    if simulation.keep and EPSILON in claimed(simulation):
+    if simulation.keep and EPSILON in epsilon_columns(simulation):
         yield "the server's model held the mean of the clients' kept layers, which epsilon did not cover"
     clippings = [part.clip if isinstance(part, GaussianMechanism) else part for part in simulation.uplink]
     clippings = [part for part in clippings if isinstance(part, Clipping)]
@@ -38,7 +38,7 @@ def wrong_epsilon(ready: Prepared, column: str) -> Iterator[str]:
     reads_losses = isinstance(simulation.rule, GossipAGA) or isinstance(
         simulation.selection, (Oort, PowerOfChoice)
     )
-    if reads_losses or any(unprotected(simulation, column)):
+    if reads_losses or any(privacy_leaks(simulation, column)):
         yield "was reported although data were used without noise"
     selection = simulation.selection if column == EPSILON else None  # DP-SGD refused to give it losses
     if has_own_code((simulation.rule, simulation.uplink, selection)):

@@ -11,9 +11,9 @@ from raysim.data.pytorch.own_items import drops_last
 from raysim.engine.formulas import passes_vary
 from raysim.engine.machine.gpu_choice import has_frozen
 from raysim.optimizers.muon import Muon, is_matrix
-from raysim.report.headline import meant
+from raysim.report.headline import intended_column
 from raysim.rules import AsyncDiLoCo, Averaging, Scaffnew
-from raysim.runtime.measuring.guessed_loss import doubt
+from raysim.runtime.measuring.guessed_loss import check_guessed_loss
 from raysim.runtime.prepare import Prepared
 
 if TYPE_CHECKING:
@@ -88,10 +88,10 @@ def wrong_metrics_in_format_4(ready: Prepared) -> Iterator[str]:
 def wrong_patience(simulation: Simulation) -> Iterator[str]:
     """Yield the fault of the early stop, which is known without the data."""
     by_default = any(rule.patience and rule.metric is None for rule in simulation.stop)
-    if by_default and meant("loss", [simulation]) != "loss":
+    if by_default and intended_column("loss", [simulation]) != "loss":
         yield "patience watched the server's model instead of the clients' own"
 
 
 def _wrong_loss(ready: Prepared) -> Iterator[str]:
-    if doubt(ready).left_out:
+    if check_guessed_loss(ready).left_out:
         yield "the column loss was a guess that may not fit the training function"

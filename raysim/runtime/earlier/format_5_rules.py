@@ -80,7 +80,7 @@ def _took_outputs_for_logits(ready: Prepared) -> bool:
 
 def _initial_net(ready: Prepared) -> Net:
     network = ready.network
-    return Net(network, network.named(network.initial()), find_head(network), streams.key("corrections"))
+    return Net(network, network.split_row(network.initial()), find_head(network), streams.key("corrections"))
 
 
 @torch.no_grad()

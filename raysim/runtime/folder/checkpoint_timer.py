@@ -27,8 +27,8 @@ class CheckpointTimer:
         return self._seconds > 0 and time.monotonic() >= self._next
 
     @contextmanager
-    def writing(self) -> Iterator[None]:
-        """Time a checkpoint of any kind. After a slow one, the next is due later."""
+    def time_checkpoint(self) -> Iterator[None]:
+        """Time the checkpoint written inside, whatever prompted it. After a slow one, the next is due later."""
         begin = time.monotonic()
         yield
         end = time.monotonic()

@@ -104,7 +104,7 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
     Raises:
         ConfigError: which data changed.
     """
-    began = same_experiment.beginning(place) if file_paths.paths(simulation) else None
+    began = same_experiment.read_beginning(place) if file_paths.paths(simulation) else None
     if began is None:
         return
     parts = fields_without(simulation, ~(Effect.DATA | Effect.DRAWS))

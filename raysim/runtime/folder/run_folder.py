@@ -145,7 +145,7 @@ def _not_created(path: Path, error: OSError) -> ConfigError:
 # ---- a run in progress -----------------------------------------------------------------------------------------------
 
 
-class Run(Protocol):
+class RunState(Protocol):
     """The state of a run that its record reads. The ``Coordinator`` has it, and describes it."""
 
     simulation: Simulation
@@ -160,7 +160,7 @@ class Run(Protocol):
     cohorts: list[DataFrame]
 
 
-def checkpoint_facts(run: Run) -> dict[str, Any]:
+def checkpoint_facts(run: RunState) -> dict[str, Any]:
     """Return what every checkpoint says of its run, for ``read_choices`` and ``Coordinator.restore``."""
     return {
         "form": run.ready.form,
@@ -178,14 +178,14 @@ class RunRecord(Listener):
     def __init__(self) -> None:
         self.last: Checkpoint | None = None
 
-    def begin(self, run: Run) -> tuple[list[Row], list[DataFrame]]:
+    def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
         """Drop everything after the server's round; return the metrics and the results by client up to it."""
         kept = lambda tables: [t for t in tables if self.last and t["round"].iloc[0] <= run.server.round]
         run.cohorts = kept(run.cohorts)
         # A checkpoint without a folder holds the metrics itself.
         return list(self.last.manifest.get("rows", [])) if self.last else [], kept(run.tables)
 
-    def update_experiment(self, run: Run) -> None:
+    def update_experiment(self, run: RunState) -> None:
         """Record the rounds and stop rules of a run that has rounds left."""
 
     def needs_checkpoint(self, server: Server) -> bool:
@@ -284,9 +284,9 @@ class RunFolder(RunRecord):
             return
         self._origin = resuming.resumed_origin(self.place, self.path, self.last, ready)
         if self.last:
-            self.last = corrections.corrected(self.last, ready, self.place)
+            self.last = corrections.upgrade_checkpoint(self.last, ready, self.place)
 
-    def begin(self, run: Run) -> tuple[list[Row], list[DataFrame]]:
+    def begin(self, run: RunState) -> tuple[list[Row], list[DataFrame]]:
         """Cut the folder back to the last checkpoint; return the metrics and the results by client up to it."""
         gpus = kernels.on_gpus(run.fleet.kernels, run.simulation.execution)
         if self.resume:
@@ -297,7 +297,7 @@ class RunFolder(RunRecord):
         rows = manifest.rows_at(manifest.intact_metrics(self.path)[0], saved) if saved else []
         checkpoint.set_aside(self._unusable, self.upload.storage if self.upload else None)
         self._unusable, self._metrics = [], manifest.MetricsDigest()
-        with self._writing(METRICS) as file:
+        with self._guard_write(METRICS) as file:
             storage.write(file, "".join(map(self._metrics.add, rows)))
         tables = reading.read_clients(self.path, saved["round"], saved.get("client_rows", 0)) if saved else []
         if not saved:
@@ -352,7 +352,7 @@ class RunFolder(RunRecord):
         if kept < rows:
             self._rewrite_cohorts([], last)
 
-    def update_experiment(self, run: Run) -> None:
+    def update_experiment(self, run: RunState) -> None:
         """Write a resumed run's rounds and stop rules into experiment.yaml, so that the file reproduces the run."""
         stored = storage.text(self.path, EXPERIMENT) if self.resume else None
         if stored is not None and (text := origin.with_end_of(stored, run.simulation)) != stored:
@@ -363,7 +363,7 @@ class RunFolder(RunRecord):
     def on_event(self, event: Event, run: Any = None) -> None:
         """Write a row of metrics, a checkpoint, or how the run ended."""
         if isinstance(event, Evaluated):
-            with self._writing(METRICS) as file, open(file, "a") as lines:
+            with self._guard_write(METRICS) as file, open(file, "a") as lines:
                 lines.write(self._metrics.add(dict(event.numbers)))
             if self.upload:
                 self.upload.growing_file(METRICS)
@@ -391,10 +391,10 @@ class RunFolder(RunRecord):
         """Return whether a checkpoint of this server is still to be written."""
         return not (self.last and self.last.manifest["round"] == server.round)
 
-    def _write_checkpoint(self, run: Run, timed: bool) -> None:
+    def _write_checkpoint(self, run: RunState, timed: bool) -> None:
         self._write_clients(run)  # first, since the checkpoint refers to them
         self._write_cohorts(run)
-        with self._writing(METRICS) as file, contextlib.suppress(FileNotFoundError):
+        with self._guard_write(METRICS) as file, contextlib.suppress(FileNotFoundError):
             storage.flush(file)
         facts = checkpoint_facts(run) | {
             "client_rows": sum(map(len, run.tables)),
@@ -419,7 +419,7 @@ class RunFolder(RunRecord):
             )
         self.last = last
 
-    def _write_clients(self, run: Run) -> None:
+    def _write_clients(self, run: RunState) -> None:
         if len(run.tables) > self._client_tables:
             import pandas as pd  # here, because it takes half a second
 
@@ -428,7 +428,7 @@ class RunFolder(RunRecord):
             self._write_listed(CLIENTS, buffer.getvalue())
             self._client_tables = len(run.tables)
 
-    def _write_cohorts(self, run: Run) -> None:
+    def _write_cohorts(self, run: RunState) -> None:
         if run.cohorts:
             self._rewrite_cohorts(run.cohorts, None)
             self._cohort_rows, run.cohorts = self._cohort_rows + sum(map(len, run.cohorts)), []
@@ -436,7 +436,7 @@ class RunFolder(RunRecord):
     def _rewrite_cohorts(self, tables: list[DataFrame], last: int | None) -> None:
         partial = storage.temporary(self.path / COHORTS)
         try:
-            with self._writing(COHORTS) as file:
+            with self._guard_write(COHORTS) as file:
                 _extend_cohorts(file, partial, tables, last)
             self._write_listed(COHORTS, partial)
         finally:
@@ -457,7 +457,7 @@ class RunFolder(RunRecord):
         if self.upload:
             self.upload.file("metrics.parquet", age=storage.OWNER_TTL)
 
-    def _set_status(self, status: str, run: Run, **details: Any) -> None:
+    def _set_status(self, status: str, run: RunState, **details: Any) -> None:
         self.running = True
         self._status = {
             "status": status,
@@ -485,7 +485,7 @@ class RunFolder(RunRecord):
     # ---- files -------------------------------------------------------------------------------------------------------
 
     def _write_status(self) -> None:
-        with self._writing(STATUS) as file:
+        with self._guard_write(STATUS) as file:
             storage.write(file, manifest.status_text(self._status | {"files": self._files}))
         if self.upload:
             self.upload.file(STATUS)
@@ -500,14 +500,14 @@ class RunFolder(RunRecord):
         self._write(name, content)
 
     def _write(self, name: str, content: str | bytes | Path) -> None:
-        with self._writing(name) as file:
+        with self._guard_write(name) as file:
             storage.write(file, content)
         if self.upload:
             self.upload.file(name, age=storage.OWNER_TTL)
 
     @contextlib.contextmanager
-    def _writing(self, name: str) -> Iterator[Path]:
-        """Check the owner, yield a file's path, and explain what the disk refuses."""
+    def _guard_write(self, name: str) -> Iterator[Path]:
+        """Check that this process owns the folder; yield a file's path. Disk errors become ``CheckpointError``."""
         try:
             if not self.upload:  # an upload checks the owner itself
                 self.owner.require()

@@ -250,12 +250,12 @@ class _RunInLogger:
     def _send(self) -> None:
         rows = [self._rows.popleft() for _ in range(len(self._rows))]
         if rows:
-            self._add(self._opened(rows[0]["round"]), rows)
+            self._add(self._open_run(rows[0]["round"]), rows)
 
     def _catch_up(self, place: Path | str, round: int) -> None:
         """Log the missing rows up to this round. A logger that cannot report its rows is assumed to have them all."""
         new = self._run is None and not self._ids.get(self._name)
-        run = self._opened(0 if new else round + 1)
+        run = self._open_run(0 if new else round + 1)
         if new or run.last_round >= 0:
             rows, _ = manifest.intact_metrics(place)
             self._add(run, [row for row in rows if row["round"] <= round])
@@ -269,13 +269,13 @@ class _RunInLogger:
             run.log(new)
 
     def _close(self, status: str, figures: Mapping[str, bytes]) -> None:
-        run = self._opened() if self._group else self._run  # runs of a group are shown even without rows
+        run = self._open_run() if self._group else self._run  # runs of a group are shown even without rows
         if run:
             run.close(status, self._round, figures)
 
-    def _opened(self, round: int = 0) -> LoggerRun:
+    def _open_run(self, round: int = 0) -> LoggerRun:
         if self._run is None:
-            parent = self._group._opened().id if self._group else ""
+            parent = self._group._open_run().id if self._group else ""
             info = replace(self._info, parent=parent, id=self._ids.get(self._name), round=round)
             self._run = self._thread.logger.open(info)
             self._ids.keep(self._name, self._run.id)
@@ -367,7 +367,7 @@ class _Ids:
 
 
 @contextmanager
-def grouped(
+def open_loggers(
     name: str,
     facts: Mapping[str, Any],
     place: Path | str | None,

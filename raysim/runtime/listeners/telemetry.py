@@ -41,7 +41,7 @@ COUNTERS = {
 }
 
 
-def exported() -> set[str]:
+def exported_names() -> set[str]:
     """Return the metrics' names in Prometheus."""
     return {f"ray_{name}" for name in GAUGES} | {f"ray_{name}_total" for name in COUNTERS}
 

@@ -27,7 +27,7 @@ def losses(
     if not len(ids_C) or ready.network.facts.uncalled:
         return np.full(len(ids_C), np.nan)
     ids, place_C = np.unique(ids_C, return_inverse=True)
-    plan = ready.planned(ids, server.round)
+    plan = ready.plan_for(ids, server.round)
     if ended:
         plan = plan.after(server.round)
     shared = server.x_P, dict(server.state.kinds)
@@ -74,10 +74,10 @@ def cohort_table(
             {"client": ids_C, "bits_up": bits_C, "sim_seconds": taken_C / SECOND, "late": late_C}
         )
         table = pd.concat([table, late]) if len(table) else late.reindex(columns=table.columns)
-    return _finished(table, ready, after.round)
+    return _finish_table(table, ready, after.round)
 
 
-def _finished(table: pd.DataFrame, ready: Prepared, round: int) -> pd.DataFrame:
+def _finish_table(table: pd.DataFrame, ready: Prepared, round: int) -> pd.DataFrame:
     """Sort the table, add the columns that do not depend on the round, and fix the column types."""
     table = table.sort_values("client", kind="stable", ignore_index=True)
     simulation, ids_C = ready.simulation, table["client"].to_numpy(np.int64)

@@ -14,14 +14,21 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from raysim.channel.clients import Clients, own_layers
+from raysim.channel.clients import Clients, personal_parameters
 from raysim.channel.exchange import Exchange, Partial, ask
 from raysim.core import streams
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.server import PersonalState, Server
 from raysim.core.traits import trait
 from raysim.engine.examples.file_array import LazyArray
-from raysim.engine.examples.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VALIDATION, named_sets, tested
+from raysim.engine.examples.measured_sets import (
+    CLIENTS_TEST,
+    TEST,
+    UNSEEN,
+    VALIDATION,
+    named_sets,
+    targets_by_set,
+)
 from raysim.engine.kinds import SERVER
 from raysim.engine.own.plain_network import function_of
 from raysim.engine.round_plan import Shards
@@ -29,7 +36,13 @@ from raysim.engine.rows.personal_layers import PersonalLayers, whole_model
 from raysim.evaluation import personal_models as own_models
 from raysim.evaluation.batch_statistics import layers_in_order, moments, set_statistics
 from raysim.evaluation.client_names import client_names
-from raysim.evaluation.client_numbers import ClientNumbers, by_client, diverged, of_model, tell_undefined
+from raysim.evaluation.client_numbers import (
+    ClientNumbers,
+    by_client,
+    count_diverged,
+    of_model,
+    tell_undefined,
+)
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.kind_models import (
     OF_CLIENTS,
@@ -48,7 +61,7 @@ from raysim.report.headline import has_personal_models, tests_clients
 from raysim.report.units import direction
 from raysim.rule import Rule
 from raysim.runtime.actors.local_fleet import HostLost, RunFleet
-from raysim.runtime.measuring.guessed_loss import doubt
+from raysim.runtime.measuring.guessed_loss import check_guessed_loss
 from raysim.runtime.prepare import Prepared
 from raysim.stopping import stop_cautions
 
@@ -94,7 +107,7 @@ class Evaluator:
                 )
         self.ids = _sample(ready)
         self._warned: set[str] = set()
-        guess = doubt(ready)
+        guess = check_guessed_loss(ready)
         self._left_out = guess.left_out
         self._pending_warnings = [text for text in (guess.warning, *stop_cautions(ready.simulation)) if text]
         overlap = ready.kinds and sum(each.statistics for each in ready.kinds.checked) > ready.statistics
@@ -108,7 +121,7 @@ class Evaluator:
         layers = self.ready.layout
         if not isinstance(layers, PersonalLayers):
             return server
-        personal = PersonalState(self._mean(own_layers, uniform=True), layers.own_K.cpu())
+        personal = PersonalState(self._mean(personal_parameters, uniform=True), layers.own_K.cpu())
         return dataclasses.replace(server, state=dataclasses.replace(server.state, personal=personal))
 
     @functools.cached_property
@@ -131,11 +144,11 @@ class Evaluator:
         server = before_evaluation(server)
         replaced = {AVERAGED: server.x_P[-ready.statistics :].clone()}
         server = dataclasses.replace(server, state=dataclasses.replace(server.state, replaced=replaced))
-        x_P = self._reestimated(ready.network, whole_model(server).clone(), server.round, SERVER)
+        x_P = self._reestimate(ready.network, whole_model(server).clone(), server.round, SERVER)
         for kind, network in self._normalising_kinds.items():
             assert ready.kinds is not None
             x_K = model_of_kind(ready.kinds.cut(x_P, kind), server, kind)
-            x_K = self._reestimated(network, x_K, server.round, kind)
+            x_K = self._reestimate(network, x_K, server.round, kind)
             server = _with_kinds(server, {statistics_name(kind): x_K[-network.statistics :].clone()})
         return server.at(ready.layout.shared(x_P))
 
@@ -151,8 +164,8 @@ class Evaluator:
             if kinds.checked[g].statistics and len(kind.columns_K) < kinds.P
         }
 
-    def _reestimated(self, network: NetworkFunction, x_P: Tensor, done: int, kind: int) -> Tensor:
-        """Write the statistics of all training examples into the row of the server or a kind, and return it."""
+    def _reestimate(self, network: NetworkFunction, x_P: Tensor, done: int, kind: int) -> Tensor:
+        """Write running statistics of all training examples into the server's or a kind's model, and return it."""
         few = as_tensor(self.ready.setup.dataset.x_train[:FEW])
         for layer in layers_in_order(network, x_P, few):
             if kind != SERVER or f"{layer}.{VARIANCE}".lstrip(".") in self.ready.layout.names:
@@ -171,10 +184,10 @@ class Evaluator:
         kind: int = SERVER,
     ) -> Tensor:
         """Mean of a client function over all clients, uniform or weighted by examples; not counted as traffic."""
-        plan = self.ready.planned(np.arange(self.ready.shards.number), 0).after(done)
+        plan = self.ready.plan_for(np.arange(self.ready.shards.number), 0).after(done)
         weight_C = np.ones(len(plan.ids_C)) if uniform else plan.weight_C
         plan = dataclasses.replace(plan, weight_C=weight_C / weight_C.sum())
-        return self._exchanged(Exchange(function, shared, plan, "mean", measure=True, kind=kind)).parts[0]
+        return self._ask_clients(Exchange(function, shared, plan, "mean", measure=True, kind=kind)).parts[0]
 
     def measure(
         self, server: Server, ends: Callable[[Mapping[str, float]], bool]
@@ -214,23 +227,23 @@ class Evaluator:
         """Warn once about undefined metrics, and once about each kind of model that diverges."""
         if not self._warned:
             tell_undefined(numbers)
-        for model, count in diverged(numbers).items():
+        for model, count in count_diverged(numbers).items():
             if model not in self._warned:
                 warnings.warn(
                     f"The {model} models of {count} clients are no longer finite, which counts as an accuracy of 0. "
                     "Try a smaller step size.",
                     stacklevel=2,
                 )
-        self._warned |= {"undefined", *diverged(numbers)}
+        self._warned |= {"undefined", *count_diverged(numbers)}
 
     # ---- the server's model ----------------------------------------------------------------------------------
 
     def of_server(self, server: Server) -> dict[str, float]:
         """The columns of the server's model on the test sets and on all validation examples."""
         x_P = whole_model(server)
-        row = self._pooled(x_P, TEST)
+        row = self._pooled_metrics(x_P, TEST)
         if VALIDATION in self.held:
-            row |= {f"val_{name}": value for name, value in self._pooled(x_P, VALIDATION).items()}
+            row |= {f"val_{name}": value for name, value in self._pooled_metrics(x_P, VALIDATION).items()}
         return row | self._on_named_sets(x_P)
 
     def of_kinds(self, server: Server) -> dict[str, float]:
@@ -256,7 +269,9 @@ class Evaluator:
         for name, (part, named) in zip(data.test_sets, named_sets(data).items(), strict=True):
             try:
                 found = (
-                    means(*self.fleet.evaluate(x_P, part)) if named.accuracy_as else self._pooled(x_P, part)
+                    means(*self.fleet.evaluate(x_P, part))
+                    if named.accuracy_as
+                    else self._pooled_metrics(x_P, part)
                 )
             except IndexError as error:
                 raise ConfigError(
@@ -266,14 +281,16 @@ class Evaluator:
         # A metric of the user's keeps its column.
         return {column: value for column, value in row.items() if column not in self.directions}
 
-    def _pooled(self, x_P: Tensor, part: str) -> dict[str, float]:
-        """The metrics of a model on a whole set, without those that rest on an unfit guess of the loss."""
+    def _pooled_metrics(self, x_P: Tensor, part: str) -> dict[str, float]:
+        """A model's metrics on a whole set of examples, except those that rely on a wrongly guessed loss."""
         return {name: value for name, value in self._on_set(x_P, part).items() if name not in self._left_out}
 
     def _on_set(self, x_P: Tensor, part: str, kind: int | None = None) -> dict[str, float]:
         """Loss, accuracy and metrics of a model on a whole set."""
         data = self.ready.setup.dataset
-        examples = int(self.held[part].sizes_N.sum()) if part in self.held else len(tested(data)[part])
+        examples = (
+            int(self.held[part].sizes_N.sum()) if part in self.held else len(targets_by_set(data)[part])
+        )
         if not needs_outputs(self.settings.metrics, data, examples):
             row = means(*self.fleet.evaluate(x_P, part, kind))
             derived: dict[str, Any] = {
@@ -292,7 +309,7 @@ class Evaluator:
     def _targets(self, part: str) -> np.ndarray:
         data = self.ready.setup.dataset
         if part not in self.held:
-            return tested(data)[part]
+            return targets_by_set(data)[part]
         start_N = self.held[part].start_N
         return data.y_train[start_N[0] : start_N[-1]]
 
@@ -329,9 +346,11 @@ class Evaluator:
         """Metrics of models that clients keep or fine-tune."""
         ready = self.ready
         parts = tuple(p for p in (CLIENTS_TEST, VALIDATION) if p in self.held)
-        plan = ready.planned(self.ids, server.round).after(server.round)
+        plan = ready.plan_for(self.ids, server.round).after(server.round)
         shared = models, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
-        reports = self._exchanged(Exchange(own_models.measured, shared, plan, "none", measure=True)).reports
+        reports = self._ask_clients(
+            Exchange(own_models.report_metrics, shared, plan, "none", measure=True)
+        ).reports
         place = np.argsort(plan.ids_C)
         numbers = []
         for model, part in itertools.product(models, parts):
@@ -353,8 +372,8 @@ class Evaluator:
             row |= {f"kind{g}_{name}": value for name, value in found.items()}
         return row
 
-    def _exchanged(self, exchange: Exchange) -> Partial:
-        """The clients' answer. If an actor without kept rows dies, the exchange is repeated."""
+    def _ask_clients(self, exchange: Exchange) -> Partial:
+        """Run an exchange and return the clients' answer. Repeat it if an actor dies that keeps no client state."""
         for attempt in range(RETRIES):
             try:
                 return ask(self.fleet, exchange)

@@ -20,12 +20,12 @@ from raysim.engine.rows.personal_layers import whole_model
 from raysim.evaluation import by_function, personal_models as own_models
 from raysim.evaluation.client_numbers import ClientNumbers, of_model
 from raysim.evaluation.returned import WHERE
-from raysim.report.columns import OF_MODELS, RESULT_METRICS, explaining
+from raysim.report.columns import OF_MODELS, RESULT_METRICS, descriptions_of
 from raysim.report.headline import tests_only_clients
 from raysim.runtime.actors.local_fleet import RunFleet
 from raysim.runtime.measuring.evaluating import Evaluator
 from raysim.runtime.prepare import Prepared
-from raysim.runtime.privacy.unprotected_settings import claimed
+from raysim.runtime.privacy.unprotected_settings import epsilon_columns
 
 Reports = dict[str, np.ndarray]
 PERCENT = (
@@ -51,7 +51,9 @@ class FunctionEvaluator(Evaluator):
         data = ready.setup.dataset
         self._lacks_test_set = bool(why_unread(data)) and data.test_items is None
         # Under a guarantee, only an experiment that shows it may report its clients' data as the test set.
-        may_stand_in = self._lacks_test_set and CLIENTS_TEST in self.held and not claimed(ready.simulation)
+        may_stand_in = (
+            self._lacks_test_set and CLIENTS_TEST in self.held and not epsilon_columns(ready.simulation)
+        )
         self._tests_only_clients = tests_only_clients(ready.simulation) or may_stand_in
         self._needs_loader = False
 
@@ -97,7 +99,9 @@ class FunctionEvaluator(Evaluator):
         return self._on_test_set(server.at(self.ready.kinds.cut(server.x_P, kind)), TEST, kind)
 
     def _on_test_set(self, server: Server, part: str, kind: int = SERVER) -> dict[str, float]:
-        reports = self._asked(by_function.on_set, np.arange(1), server, part, whole_model(server), kind=kind)
+        reports = self._gather_reports(
+            by_function.on_set, np.arange(1), server, part, whole_model(server), kind=kind
+        )
         return {name: float(value_C[0]) for name, value_C in _metrics(reports, "server", part).items()}
 
     def _over_clients(self, server: Server, part: str) -> dict[str, float]:
@@ -128,7 +132,9 @@ class FunctionEvaluator(Evaluator):
         answers = []
         for first in range(0, unseen.number, most):
             ids = np.arange(min(most, unseen.number - first))
-            answers.append(self._asked(by_function.on_unseen, ids, server, first, whole_model(server)))
+            answers.append(
+                self._gather_reports(by_function.on_unseen, ids, server, first, whole_model(server))
+            )
         return _numbers(joined_reports(answers), "server", UNSEEN, unseen.sizes_N)
 
     def _of_clients(
@@ -136,7 +142,7 @@ class FunctionEvaluator(Evaluator):
     ) -> list[ClientNumbers]:
         rule = self.ready.simulation.rule
         kind = SERVER if model == "server" else None
-        reports = self._asked(
+        reports = self._gather_reports(
             by_function.on_clients, ids, server, model, parts, rule, *server.parts(), kind=kind
         )
         numbers = []
@@ -144,7 +150,7 @@ class FunctionEvaluator(Evaluator):
             numbers += _numbers(reports, model, part, self.held[part].sizes_N[ids])
         return numbers
 
-    def _asked(
+    def _gather_reports(
         self,
         caller: Callable[..., None],
         ids: np.ndarray,
@@ -153,10 +159,10 @@ class FunctionEvaluator(Evaluator):
         kind: int | None = SERVER,
     ) -> Reports:
         """The reports of a client function, in the order of the clients' numbers; ``kind`` as in ``Exchange``."""
-        plan = self.ready.planned(ids, server.round).after(server.round)
+        plan = self.ready.plan_for(ids, server.round).after(server.round)
         exchange = Exchange(caller, (self.settings.function, *shared), plan, "none", measure=True, kind=kind)
         place = np.argsort(plan.ids_C)
-        return {name: value_C[place] for name, value_C in self._exchanged(exchange).reports.items()}
+        return {name: value_C[place] for name, value_C in self._ask_clients(exchange).reports.items()}
 
 
 def _numbers(reports: Reports, model: str, part: str, examples_C: np.ndarray) -> list[ClientNumbers]:
@@ -174,5 +180,7 @@ def _metrics(reports: Reports, model: str, part: str) -> Reports:
 
 def _column(name: str) -> str:
     """Return a number's column. It begins with test_ if raysim has another meaning for the name, as for seconds."""
-    taken = any(group.table == RESULT_METRICS and group is not OF_MODELS for group, _ in explaining(name))
+    taken = any(
+        group.table == RESULT_METRICS and group is not OF_MODELS for group, _ in descriptions_of(name)
+    )
     return f"test_{name}" if taken or name.startswith("train_") else name

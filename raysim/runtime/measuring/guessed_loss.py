@@ -40,8 +40,8 @@ def is_guessed(simulation: Simulation) -> bool:
     return simulation.loss is None and getattr(simulation.data, "loss", None) is None
 
 
-def doubt(ready: Prepared) -> Doubt:
-    """Return what speaks against the guess.
+def check_guessed_loss(ready: Prepared) -> Doubt:
+    """Return a warning if the loss guessed from the targets may be wrong, and the metrics to leave out.
 
     Nothing does for labels and a network that returns logits or log-probabilities: their cross-entropy is the
     negative log-likelihood, whichever loss trains them.
@@ -96,7 +96,7 @@ def runs_across_examples(ready: Prepared) -> bool:
     outputs = []
     for rows in ([0, middle, last], [middle] * 3):
         with global_generators.seeded("across examples"), torch.no_grad():
-            out_n = network.predicted(x_P, as_tensor(data.x_test[rows]))
+            out_n = network.eval_outputs(x_P, as_tensor(data.x_test[rows]))
         outputs.append(out_n[1].float())
     is_coarse = any(p.dtype.itemsize < 4 for p in network.module.parameters())
     gap = (outputs[0] - outputs[1]).abs().max()
@@ -159,5 +159,5 @@ def _repeats(tokens: Tensor, y_n: Tensor) -> bool:
 
 
 def _returns_probabilities(ready: Prepared, x_n: Tensor) -> bool:
-    out_n = ready.network.predicted(ready.network.initial(), x_n).float()
+    out_n = ready.network.eval_outputs(ready.network.initial(), x_n).float()
     return bool((out_n >= 0).all()) and torch.allclose(out_n.sum(-1), out_n.new_ones(()), atol=1e-4)

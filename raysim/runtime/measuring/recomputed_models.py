@@ -23,7 +23,7 @@ from raysim.runtime.earlier.checkpoint_choices import read_choices
 from raysim.runtime.folder.resuming import resumed_origin
 from raysim.runtime.prepare import prepare
 from raysim.simulation import Simulation
-from raysim.stored.client_models import opened
+from raysim.stored.client_models import open_checkpoint
 
 
 def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int, model: str) -> Tensor:
@@ -32,7 +32,7 @@ def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int
     Raises:
         ConfigError: there is no such checkpoint or client, or the data or the network have changed.
     """
-    with opened(place, round) as (folder, found), threads(sim.placement.threads):
+    with open_checkpoint(place, round) as (folder, found), threads(sim.placement.threads):
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the run has given them
             here = replace(sim, placement=Placement(threads=sim.placement.threads))
@@ -45,7 +45,7 @@ def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int
         fleet = LocalFleet(ready.setup, ready.device)
         fleet.load_rows(found.rows())
         shared = model, sim.rule, *found.server(ready.P).parts()
-        plan = ready.planned(np.array([client]), round).after(round)
+        plan = ready.plan_for(np.array([client]), round).after(round)
         x_P = ask(fleet, Exchange(_models, shared, plan, "rows", measure=True)).parts[0][0]
         return ready.kinds.cut(x_P, int(ready.kinds.kind_N[client])) if ready.kinds else x_P
 

@@ -11,7 +11,7 @@ import numpy as np
 from torch import nn
 
 from raysim.core.interfaces import Dataset
-from raysim.core.kinds import Kind, ModelWithKinds, assigned
+from raysim.core.kinds import Kind, ModelWithKinds, assign_kinds
 from raysim.core.plugin import ConfigError
 from raysim.engine.host import share_initial
 from raysim.engine.kinds import CheckedNetwork, Kinds
@@ -78,7 +78,7 @@ def built_kinds(
         own = copy_network(kind.module)
         network = network_of(sim, own, dataset, known, server.facts.state)
         _require_columns(kind, network, server)
-        shared_state.load(own, network.named(initial_P[kind.columns_K]))
+        shared_state.load(own, network.split_row(initial_P[kind.columns_K]))
         network = network_of(sim, own, dataset, KnownFacts(network.facts), server.facts.state)
         share_initial(network, own)
         Layout(network).local(sim.local)  # refuses settings for layers that the network does not have
@@ -113,7 +113,7 @@ def kinds_of(sim: Simulation, built: list[BuiltKind], P: int, speed_N: np.ndarra
         shapes = tuple(network.shapes)
         names = tuple(network.names)
         checked.append(CheckedNetwork(network.facts, each.form, shapes, network.statistics, names))
-    kind_N = assigned(sim.model, cost_G, speed_N, sim.seed, roster.in_order)
+    kind_N = assign_kinds(sim.model, cost_G, speed_N, sim.seed, roster.in_order)
     kinds = Kinds(tuple(each.kind for each in built), tuple(checked), kind_N, cost_G / cost_G.max(), P)
     if not kinds.holders().all() and not kinds.clients_G.all():
         warnings.warn(

@@ -76,7 +76,7 @@ def choose_device(
     Returns:
         "cpu" or "cuda", and advice if a GPU would be worth using but is not used.
     """
-    if not own_gpu() or portable.ACTIVE:
+    if not has_usable_gpu() or portable.ACTIVE:
         return "cpu", ""
     if resumed:
         return ("cuda" if resumed.began_on_gpu else "cpu"), ""
@@ -102,7 +102,9 @@ def find_obstacle(
     is_meant: bool,
 ) -> str:
     """Return why an experiment should avoid this process's GPU, or ""; ``is_meant`` is from ``written_for_gpu``."""
-    return _own_code(sim, is_meant) or _occupied() or failure_on("cuda", module, network, dataset, shards)
+    return (
+        _own_code(sim, is_meant) or _gpu_busy_reason() or failure_on("cuda", module, network, dataset, shards)
+    )
 
 
 def written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> bool:
@@ -124,7 +126,7 @@ def written_for_gpu(simulation: Simulation, given: nn.Module | None = None) -> b
     return any(map(names_gpu, code))
 
 
-def own_gpu() -> bool:
+def has_usable_gpu() -> bool:
     """Return whether torch sees a GPU that this process may use.
 
     Ray does not hide GPUs from tasks and actors that request none, so all trials of a sweep would use the first one.
@@ -156,7 +158,7 @@ def _own_code(simulation: Simulation, is_meant: bool) -> str:
     return next((f"{where} has code of your own, which may need the CPU" for where in own), "")
 
 
-def _occupied() -> str:
+def _gpu_busy_reason() -> str:
     """Return a reason to avoid the GPU if other programs use its memory."""
     try:
         free, total = gpu_memory.available()

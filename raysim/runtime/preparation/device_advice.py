@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from raysim.engine.forms.blocks import without_work
 from raysim.engine.machine.gpu_choice import worth_gpu
 from raysim.rules.asynchronous import in_a_round
-from raysim.runtime.preparation.device import gpus_around, own_gpu, shared_gpus, written_for_gpu
+from raysim.runtime.preparation.device import gpus_around, has_usable_gpu, shared_gpus, written_for_gpu
 from raysim.runtime.prepare import Prepared
 
 
@@ -40,7 +40,7 @@ def advice(ready: Prepared, resumed: bool = False) -> Iterator[str]:
     setup, cohort = ready.setup, ready.cohort
     if ready.unused:
         yield ready.unused
-    elif ready.device == "cpu" and gpus and place.device == "auto" and (place.actors or not own_gpu()):
+    elif ready.device == "cpu" and gpus and place.device == "auto" and (place.actors or not has_usable_gpu()):
         work = ready.network, setup.dataset, setup.shards, sim.local, cohort, sim.execution
         if written_for_gpu(sim) or worth_gpu(*work):
             field = "placement.gpus_per_actor=1" if place.actors else "placement.device=cuda"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from torch import nn
 
 from raysim.core.interfaces import Dataset
-from raysim.engine.execution import choose_execution, forms_to_time, stacking
+from raysim.engine.execution import choose_execution, feasible_forms, forms_to_time
 from raysim.engine.round_plan import (
     Shards,
 )
@@ -79,7 +79,7 @@ def _choose_form(
     )
     forms = [form]
     if form == "fastest":
-        forms = stacking(
+        forms = feasible_forms(
             forms_to_time(network, device, sim.execution.precision), network, dataset, shards, device
         )
     if is_users(sim.model) and not sim.local.is_own and not is_resumed:

@@ -38,10 +38,10 @@ DRAWS = "The model draws from a generator of NumPy or Python, or from one of its
 def state_of_rows(sim: Simulation, module: nn.Module, found: SharedState) -> SharedState | None:
     """Return ``NetworkFacts.state`` for a new run, from what earlier attempts have found (``restarts.py``)."""
     if sim.execution.form == "own":
-        found = found.joined(SharedState(plain=ASKED))
+        found = found.merged_with(SharedState(plain=ASKED))
     if not (sim.local.is_own or found.plain):
         return None
-    return replace(found.keeping(module, sim.keep), drops_buffers=not sim.rule.averages)
+    return replace(found.with_kept(module, sim.keep), drops_buffers=not sim.rule.averages)
 
 
 @contextlib.contextmanager
@@ -68,7 +68,7 @@ def require_keyed_draws(network: NetworkFunction, x_n: Tensor) -> None:
         before = states()
         for key in (streams.key(0, "draws"), None):
             network.train(key is not None)
-            network.outputs(network.named(network.initial()), x_n[:FEW].clone(), key)
+            network.outputs(network.split_row(network.initial()), x_n[:FEW].clone(), key)
         if states() != before:
             raise ConfigError(DRAWS)
 
@@ -112,7 +112,7 @@ def network_of(
     drops_unset = any(stage.covers for stage in sim.uplink) or isinstance(sim.model, ModelWithKinds)
     state = state and replace(state, drops_unset=drops_unset)
 
-    def proved(facts: KnownFacts | None) -> NetworkFunction:
+    def prove(facts: KnownFacts | None) -> NetworkFunction:
         trains = not sim.local.is_own
         is_for_gpu = torch.cuda.is_available() and names_gpu((module, dataset.loss))  # checks are on the CPU
         on_cpu = WithoutGpu() if is_for_gpu else contextlib.nullcontext()
@@ -123,19 +123,19 @@ def network_of(
 
     reason = why_unread(dataset)
     if known is not None or not (reason or (sim.local.train and is_users(sim.model))):
-        return proved(known)
+        return prove(known)
     evaluates = getattr(sim.evaluation, "function", None) is not None
     if not reason and evaluates and sim.loss is None and not _may_take_series(sim, module, dataset):
         reason = _LEFT_TO_FUNCTIONS
     if not reason:
         try:
-            return proved(None)
+            return prove(None)
         except ConfigError as error:
             if sim.loss is not None and not evaluates:  # the user has asked for this measurement
                 raise
             reason = str(error)
     facts = NetworkFacts(inputs=dataset.inputs, channels_last=False, state=state, uncalled=reason)
-    network = proved(KnownFacts(facts))
+    network = prove(KnownFacts(facts))
     asked = {
         "Devices.flops": sim.devices and sim.devices.flops,
         "Evaluation.metrics": sim.evaluation.metrics,

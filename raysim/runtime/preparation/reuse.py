@@ -56,7 +56,7 @@ class Reuse:
         return kept[0][1]
 
 
-def shared(piece: Piece, sim: Simulation, make: Callable[[], T]) -> T:
+def get_or_make(piece: Piece, sim: Simulation, make: Callable[[], T]) -> T:
     """Return ``make()``, or within ``Reuse.active`` an earlier result."""
     reuse = _CURRENT.get()
     # The user's functions may change the data sets that they get, and own code decides what a row holds.

@@ -28,7 +28,7 @@ CUDA_CONTEXT = 0.6e9  # of a GPU's memory in each process
 
 
 @dataclass(frozen=True)
-class Sizes:
+class ByteSizes:
     """Bytes that the parts of an experiment take, wherever they are placed. Activations are left out.
 
     Args:
@@ -51,7 +51,7 @@ class Sizes:
     data: float = 0.0
     frozen: float = 0.0
 
-    def with_kinds(self, kinds: Kinds) -> Sizes:
+    def with_kinds(self, kinds: Kinds) -> ByteSizes:
         """Return the sizes for clients with parts of the model: the mean one keeps rows, and each kind has buffers."""
         share_G = [len(kind.columns_K) / kinds.P for kind in kinds]
         mean = float(kinds.clients_G @ share_G) / len(kinds.kind_N)
@@ -63,14 +63,14 @@ class Sizes:
         )
 
 
-def sizes_of(experiment: Experiment, network: NetworkFunction, dataset: Dataset) -> Sizes:
+def sizes_of(experiment: Experiment, network: NetworkFunction, dataset: Dataset) -> ByteSizes:
     """Count the sizes of an experiment with this network and data."""
     local = experiment.local
     model = 4.0 * network.P
     state = 4.0 * state_width(local.optimizer, network.initial())
     gradients = 2 if local.accumulate > 1 else 1  # that of a batch, and the sum over a step
     server_rows, step_rows = _server_rows(experiment.rule, layout_of(network, experiment.keep).P)
-    return Sizes(
+    return ByteSizes(
         model=model,
         training_client=model * (1 + gradients) + (0.0 if local.keep_state else state),
         kept_client=state if local.keep_state else 0.0,

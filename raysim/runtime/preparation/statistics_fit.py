@@ -80,6 +80,6 @@ def fit_statistics(
 def _without_variance(network: NetworkFunction, dataset: Dataset) -> list[str]:
     """Return the layers that get a single value per channel when a batch has one example."""
     network.train(True)
-    state, key = network.named(network.initial()), streams.key(0, "alone")
+    state, key = network.split_row(network.initial()), streams.key(0, "alone")
     network.outputs(state, as_tensor(dataset.x_train[:1].copy()), key)
     return list(network.running.alone)

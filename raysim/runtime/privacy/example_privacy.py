@@ -26,7 +26,7 @@ from raysim.engine.round_plan import Tasks
 from raysim.experiment import Experiment
 from raysim.privacy.accounting import accounting
 from raysim.privacy.examples import Accountant, PLDAccountant, epsilon, least_noise, pld_epsilon
-from raysim.privacy.planned import Releases
+from raysim.privacy.planned import ReleasePlan
 from raysim.rule import Rule
 from raysim.rules.asynchronous import Asynchronous
 
@@ -71,7 +71,7 @@ def _planned_steps(simulation: Experiment, sizes_N: np.ndarray) -> np.ndarray:
     if isinstance(rule, Asynchronous):
         rounds = _most_arrivals(sim.rounds * rule.arrivals, N, sim.cohort_size(N))
     else:
-        rounds = int(Releases.of(sim, N, "client").most)
+        rounds = int(ReleasePlan.of(sim, N, "client").most)
     if type(rule).drawn_steps is not Rule.drawn_steps:
         drawn = [
             rule.drawn_steps(sim.local, streams.key(sim.seed, r, "local steps")) for r in range(sim.rounds)
@@ -148,14 +148,14 @@ class ExampleSpending:
             )
         return able_N
 
-    def settled(
+    def update_server_state(
         self,
         clients: Clients | Arrivals,
         before: Server,
         after: Server,
         tasks: Callable[[np.ndarray, int], Tasks],
     ) -> Server:
-        """Return the server after a round with what the round has spent, and note the metrics.
+        """Return the server with the round's privacy cost added to its accounts, and note the metrics.
 
         Args:
             clients: the round's cohort.

@@ -24,8 +24,8 @@ from raysim.engine.rows.personal_layers import PersonalLayers
 from raysim.runtime.earlier.format_4_privacy import wrong_epsilon
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.privacy.example_privacy import HOLDS
-from raysim.runtime.privacy.unprotected_settings import claimed, unprotected
-from raysim.runtime.privacy.watched_rule import watching
+from raysim.runtime.privacy.unprotected_settings import epsilon_columns, privacy_leaks
+from raysim.runtime.privacy.watched_rule import watch_rule
 
 KEPT = (
     "The layers in Simulation.keep get no noise, so for epsilon to hold, the server's model has their initial values "
@@ -47,12 +47,12 @@ class Guarantee:
 
     def __init__(self, ready: Prepared) -> None:
         self._ready = ready
-        self._columns = claimed(ready.simulation)
+        self._columns = epsilon_columns(ready.simulation)
         self.hides_clients = EPSILON in self._columns
 
     @functools.cached_property
     def _in_settings(self) -> dict[str, str]:
-        return {column: next(unprotected(self._ready.simulation, column), "") for column in self._columns}
+        return {column: next(privacy_leaks(self._ready.simulation, column), "") for column in self._columns}
 
     def warn_of_measurements(self) -> None:
         """Warn of measurements that are kept out of the server's model."""
@@ -71,17 +71,19 @@ class Guarantee:
         personal = PersonalState(self._ready.network.initial().cpu()[columns_K], columns_K)
         return replace(server, state=replace(server.state, personal=personal))
 
-    def watching(self, clients: Clients | Arrivals) -> contextlib.AbstractContextManager[Clients | Arrivals]:
-        """Return a context with the clients as the rule is to receive them."""
+    def watch_clients(
+        self, clients: Clients | Arrivals
+    ) -> contextlib.AbstractContextManager[Clients | Arrivals]:
+        """Return a context that yields the clients for the rule, watched for reads that break a claimed ε."""
         if not self._columns:
             return contextlib.nullcontext(clients)
         simulation = self._ready.simulation
         if simulation.local.work == "equal time":  # a client's steps depend on who else takes part
             clients.cohort_shows = True
-        return watching(simulation.rule, clients)
+        return watch_rule(simulation.rule, clients)
 
-    def settled(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
-        """Return the server after a round with the verdict on each column, and warn of those that do not hold."""
+    def update_server_state(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
+        """Return the server with a record of whether each ε still holds after a round. Warn of those that fail."""
         if not self._columns:
             return after
         for name in [name for name in clients.reports if name.startswith(READ_AT_CLIENT)]:

@@ -15,7 +15,7 @@ from raysim.data.partitions.partitioner import OwnPartitioner, Partitioner
 from raysim.engine.formulas import passes_vary
 from raysim.engine.machine.global_generators import has_own_code
 from raysim.privacy import AdaptiveClip, GaussianMechanism
-from raysim.report.headline import meant, tests_only_clients
+from raysim.report.headline import intended_column, tests_only_clients
 from raysim.simulation import unsplit
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ def mechanism_of(simulation: Simulation) -> tuple[tuple[Transform, ...], Gaussia
     return (), None
 
 
-def claimed(simulation: Simulation) -> list[str]:
+def epsilon_columns(simulation: Simulation) -> list[str]:
     """Return the columns of ε that an experiment asks for."""
     columns = [EPSILON] if mechanism_of(simulation)[1] else []
     privacy = simulation.local.privacy
@@ -39,8 +39,8 @@ def claimed(simulation: Simulation) -> list[str]:
     return columns
 
 
-def unprotected(simulation: Simulation, column: str) -> Iterator[str]:
-    """Yield the reasons for which a column of ε would be false, each with its cure."""
+def privacy_leaks(simulation: Simulation, column: str) -> Iterator[str]:
+    """Yield each reason why the ε in a column would not hold, with advice on how to fix it."""
     yield from _in_stops(simulation, column)
     if _repeats_examples(simulation):
         yield "the partition deals out an example more than once. Give each to one client"
@@ -67,7 +67,7 @@ def _in_stops(simulation: Simulation, column: str) -> Iterator[str]:
     if column == EXAMPLE_EPSILON:  # which is about the examples that are trained on
         public |= {f"val_{name}" for name in evaluation.measured}
     for stop in simulation.stop:
-        metric = stop.on(evaluation, meant("loss", [simulation])).column
+        metric = stop.on(evaluation, intended_column("loss", [simulation])).column
         if metric not in public:
             yield f"Simulation.stop watches {metric}, which has no noise. Watch a metric of the test set"
 

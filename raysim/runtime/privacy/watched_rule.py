@@ -10,7 +10,7 @@ from typing import Any
 from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import name_of
-from raysim.channel.watched import BOTH, EPSILON, WatchedReports, broken_by, watched
+from raysim.channel.watched import BOTH, EPSILON, WatchedReports, broken_by, watch_reads
 from raysim.rule import Rule
 from raysim.rules.client_models import looked_at
 from raysim.rules.fedexp import LENGTH, FedExP
@@ -45,10 +45,10 @@ CURE = "Use a rule that needs only the rows that clients send"
 
 
 @contextlib.contextmanager
-def watching(rule: Rule, clients: Clients | Arrivals) -> Iterator[Clients | Arrivals]:
+def watch_rule(rule: Rule, clients: Clients | Arrivals) -> Iterator[Clients | Arrivals]:
     """Yield the clients for a rule's round, and withdraw on their ledger each ε that the rule breaks."""
     clients.looks.clear()  # those of probes
-    yield watched(clients, functools.partial(_read, rule, clients))
+    yield watch_reads(clients, functools.partial(_read, rule, clients))
     for function, measure in clients.looks:
         # Under DP-SGD, only measurements can use examples without paying. Models that clients keep are paid for.
         columns = BOTH if measure and function is not looked_at else (EPSILON,)

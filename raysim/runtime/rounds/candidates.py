@@ -60,7 +60,7 @@ class Candidates:
                 f"{type(ready.simulation.rule).__name__} each group has another. Use a selection that reads past "
                 "losses, such as Oort."
             )
-        plan = ready.planned(ids_C, server.round)
+        plan = ready.plan_for(ids_C, server.round)
         clock = ready.times and RoundClock(ready.times, plan, server.state, leave=True)
         channel = replace(ready.channel, uplink=())  # its transforms are for updates
         asked = self.asked = Clients(
@@ -91,7 +91,7 @@ class Candidates:
         bits = int(self.asked.received_by(others).sum())
         self._bits_down += bits
         if self.ready.times and bits:
-            plan = self.ready.planned(others, self.server.round)
+            plan = self.ready.plan_for(others, self.server.round)
             clock = RoundClock(self.ready.times, plan, self.server.state, leave=True)
             clock.exchange(self.asked.received_by(plan.ids_C), Work(), None)
             clock.end()
@@ -100,7 +100,7 @@ class Candidates:
     def idle(self, until: int) -> None:
         """Wait until a time, unless it has passed."""
         if self.ready.times and until > self.server.state.now:
-            empty = self.ready.planned(np.empty(0, np.int64), self.server.round)
+            empty = self.ready.plan_for(np.empty(0, np.int64), self.server.round)
             clock = RoundClock(self.ready.times, empty, self.server.state, until)
             clock.end()
             self._advance(clock)

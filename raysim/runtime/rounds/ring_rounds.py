@@ -45,7 +45,7 @@ class Joins(NamedTuple):
     bits: int
 
 
-class Schedule(NamedTuple):
+class WorkerTimes(NamedTuple):
     """When each worker begins, has its state, and ends its steps or leaves, in nanoseconds; and whether it is lost."""
 
     begin_N: np.ndarray
@@ -73,7 +73,7 @@ class RingRounds(TimedRounds):
         if not online_N.any():
             raise none_left("no client", server.state.now, server.round)
         if self.ready.simulation.rule.own_models and not server.round:  # also for those that miss this round
-            begin(self.clients(self.ready.planned(self._ids_N, 0), server), server)
+            begin(self.clients(self.ready.plan_for(self._ids_N, 0), server), server)
         joins = self._join(server, begin_N, online_N)
         ids = self._ids_N[online_N]
         online = self._plan(ids, server.round, uniform=False)
@@ -97,9 +97,9 @@ class RingRounds(TimedRounds):
         clients.note("ring_size", clients.number)
         return clients
 
-    def settled(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
+    def update_server_state(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
         """Return the server after a round, with the workers whose state is up to date."""
-        after = super().settled(clients, before, after)
+        after = super().update_server_state(clients, before, after)
         members_N = np.isin(self._ids_N, clients.ids) if clients.number else self._members(before)
         until_N = np.full(len(self._ids_N), -1)
         until_N[clients.ids] = NEVER
@@ -145,7 +145,7 @@ class RingRounds(TimedRounds):
 
     def _schedule(
         self, times: ClientTimes, clock: ClockState | None, online: RoundPlan, joins: Joins
-    ) -> Schedule:
+    ) -> WorkerTimes:
         """Return the workers' times on some links. Those that fetch from the same peer share its link."""
         ids_C = online.ids_C
         ids_J, peer_J, bits = joins
@@ -158,8 +158,8 @@ class RingRounds(TimedRounds):
         done_C = ready_N[ids_C] + times.compute(ids_C, work, self._steps(online), online.round)
         end_N = begin_N.copy()
         lost_N = np.zeros(len(begin_N), bool)
-        end_N[ids_C], lost_N[ids_C] = times.ended(ids_C, begin_N[ids_C], done_C, online.round)
-        return Schedule(begin_N, ready_N, end_N, lost_N)
+        end_N[ids_C], lost_N[ids_C] = times.task_outcomes(ids_C, begin_N[ids_C], done_C, online.round)
+        return WorkerTimes(begin_N, ready_N, end_N, lost_N)
 
     def _clock(self, server: Server, plan: RoundPlan, online: RoundPlan, joins: Joins) -> RoundClock:
         """Return the clock of the workers that are counted. A skipped round lasts until the last one is lost."""

@@ -28,7 +28,7 @@ from raysim.runtime.preparation.initial_models import initial_models
 from raysim.runtime.prepare import Prepared
 from raysim.runtime.privacy.example_privacy import ExampleSpending
 from raysim.runtime.privacy.secret_cohort import EmptyCohort, SecretCohort
-from raysim.runtime.privacy.unprotected_settings import claimed
+from raysim.runtime.privacy.unprotected_settings import epsilon_columns
 from raysim.runtime.rounds.attackers import Attackers
 from raysim.runtime.rounds.candidates import Candidates
 from raysim.selection import Uniform, history
@@ -63,7 +63,7 @@ class Rounds:
         sim = ready.simulation
         self.recording = sim.record is not None
         self._roll = Roll(ready.shards.number, lambda: client_names(ready.setup.dataset, ready.shards))
-        self._protected: Protected = _protected(ready)
+        self._protected: Protected = _privacy_unit(ready)
         self._spending = sim.local.privacy and ExampleSpending(sim, ready.setup.local, ready.shards.sizes_N)
         self._expected = secret_size(sim, ready.shards.number)
         self._pool: Pool | None = None  # of the round in progress
@@ -98,13 +98,13 @@ class Rounds:
         if type(selection) is Uniform:  # it needs no pool and no checks, whose time small rounds would feel
             ids, uniform = self._attackers.cohort(reach)
             plan = self._plan(ids, server.round, uniform)
-            return self.begun(plan, server)
+            return self.begin_cohort(plan, server)
         candidates = Candidates(self.ready, self.fleet, server)
         pool = Pool(
             reach, self._roll, server.state.selection, selection.remembers, candidates.losses, self._protected
         )
         ids, weight = cohort_of(selection.choose(pool), self._roll, reach, type(selection).__name__)
-        ids, weight = self._starting(ids, weight, reach, candidates)
+        ids, weight = self._drop_offline(ids, weight, reach, candidates)
         plan = self._plan(ids, server.round, uniform=False)
         plan = replace(plan, expected=self._expected if reach.everyone else 0)
         if weight is not None:
@@ -112,7 +112,7 @@ class Rounds:
         self._pool = pool
         self._candidates = candidates.asked
         try:
-            clients = self.begun(plan, candidates.server)
+            clients = self.begin_cohort(plan, candidates.server)
         finally:
             self._candidates = None
         candidates.charge(clients)
@@ -121,7 +121,7 @@ class Rounds:
         return clients
 
     def _plan(self, ids: np.ndarray, round: int, uniform: bool) -> RoundPlan:
-        plan = self.ready.planned(ids, round, self.tasks(ids, round))
+        plan = self.ready.plan_for(ids, round, self.tasks(ids, round))
         return plan if uniform else replace(plan, uniform=False)
 
     def reach(self, server: Server) -> Reach:
@@ -146,7 +146,7 @@ class Rounds:
             sim.seed, server.round, ready.shards, ready.cohort, ready.times, server.state.now, eligible_N
         )
 
-    def _starting(
+    def _drop_offline(
         self, ids: np.ndarray, weight: np.ndarray | None, reach: Reach, candidates: Candidates
     ) -> tuple[np.ndarray, np.ndarray | None]:
         """Return those of the chosen clients that begin to train, with their weights; none if they are too few."""
@@ -176,11 +176,13 @@ class Rounds:
         """Return the steps of a round's clients, if they are not those of ``Local``."""
         return self.ready.tasks(len(ids), round)
 
-    def begun(self, plan: RoundPlan, server: Server) -> Clients:
+    def begin_cohort(self, plan: RoundPlan, server: Server) -> Clients:
         """Return the handle on a cohort that begins to train."""
         return self.clients(plan, server)
 
-    def skipped(self, clients: Clients, server: Server, run: Callable[[Clients, Server], Server]) -> Server:
+    def skip_round(
+        self, clients: Clients, server: Server, run: Callable[[Clients, Server], Server]
+    ) -> Server:
         """Return the server after a round in which no client is counted.
 
         Args:
@@ -191,7 +193,7 @@ class Rounds:
         after = clients.skipped(server)
         if not clients.plan.expected:
             return after
-        plan = self.ready.planned(np.zeros(1, np.int64), server.round, self.ready.tasks(1, server.round))
+        plan = self.ready.plan_for(np.zeros(1, np.int64), server.round, self.ready.tasks(1, server.round))
         plan = replace(plan, uniform=False, expected=clients.plan.expected)
         empty = self.clients(plan, after, kind=EmptyCohort, recording=False)
         after = run(empty, after)
@@ -200,17 +202,17 @@ class Rounds:
         clients.add_bits(down=(empty.received - empty.received_alone) * clients.total)
         return after
 
-    def settled(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
+    def update_server_state(self, clients: Clients | Arrivals, before: Server, after: Server) -> Server:
         """Return the server after a round, with what it keeps for the selection and for ``Local.privacy``."""
         if self._spending:
-            after = self._spending.settled(clients, before, after, self.tasks)
+            after = self._spending.update_server_state(clients, before, after, self.tasks)
         pool = self._pool
         self._pool = None
         if pool is None or not isinstance(clients, Clients):
             return after
         kept = history.stored_state(pool.state)
         if self.ready.simulation.selection.remembers:
-            kept |= history.extended(before.state.selection, pool.total, before.round, _outcome(clients))
+            kept |= history.with_round(before.state.selection, pool.total, before.round, _outcome(clients))
         return replace(after, state=replace(after.state, selection=kept))
 
     def clients(
@@ -254,22 +256,22 @@ class Rounds:
         return clients
 
 
-def _protected(ready: Prepared) -> Protected:
-    """Return for what the run claims privacy, unless the claim is an ε that can be withdrawn."""
+def _privacy_unit(ready: Prepared) -> Protected:
+    """Return whose privacy the run claims: "examples" or "clients". None for no claim, or a withdrawable ε."""
     sim = ready.simulation
     if sim.local.privacy:
         return "examples"
     noised = any(getattr(transform, "delta", None) for transform in sim.uplink)
-    if noised and EPSILON not in claimed(sim):
+    if noised and EPSILON not in epsilon_columns(sim):
         return "clients"
     return None
 
 
-def _outcome(clients: Clients) -> history.Outcome:
+def _outcome(clients: Clients) -> history.CohortOutcome:
     """Return what became of a round's clients: first those that were counted, then the others."""
     late, taken = clients.late or (np.empty(0, np.int64), np.empty(0))
     unknown = np.full(clients.number, np.nan)
     seconds_C = np.r_[clients.clock.taken_C if clients.clock else unknown, taken] / SECOND
     loss_C = np.r_[clients.reports.get("train_loss", unknown), np.full(len(late), np.nan)]
     is_late_C = np.arange(len(loss_C)) >= clients.number
-    return history.Outcome(np.r_[clients.ids, late], is_late_C, loss_C, seconds_C)
+    return history.CohortOutcome(np.r_[clients.ids, late], is_late_C, loss_C, seconds_C)

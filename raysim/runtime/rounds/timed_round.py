@@ -52,22 +52,22 @@ class TimedRounds(Rounds):
         assert local.steps is not None
         return Tasks(steps_C=equal_time_steps(self.times.step(ids, round), local.steps))
 
-    def begun(self, plan: RoundPlan, server: Server) -> Clients:
-        """Return the handle on those of a cohort that are counted, with their clock."""
+    def begin_cohort(self, plan: RoundPlan, server: Server) -> Clients:
+        """Return the handle on the cohort's clients whose updates count in this round, with their clock."""
         sim, times = self.ready.simulation, self.times
         if sim.waiting:  # fast clients take part more often
             plan = replace(plan, uniform=False)
         if not sim.waiting and not times.devices.loses:
             return self.clients(plan, server, RoundClock(times, plan, server.state, stay=sim.rule.everyone))
         if len(plan.ids_C):
-            return self._counted(plan, server)
+            return self._counted_clients(plan, server)
         clients = self.clients(
             plan, server, RoundClock(times, plan, server.state), late=(plan.ids_C, np.empty(0))
         )
         clients.note("late", 0)
         return clients
 
-    def _counted(self, plan: RoundPlan, server: Server) -> Clients:
+    def _counted_clients(self, plan: RoundPlan, server: Server) -> Clients:
         """Return the clients that are counted in a round that may end before all finish; see ``first_message.py``.
 
         The other clients discard their work in this round. If it is skipped, so do those whose messages arrived in
@@ -76,15 +76,15 @@ class TimedRounds(Rounds):
         ready, times, sim = self.ready, self.times, self.ready.simulation
         ids_C, begin = plan.ids_C, server.state.now
 
-        def beginning(senders: RoundPlan) -> BeginningClients:
+        def begin_clients(senders: RoundPlan) -> BeginningClients:
             clock = RoundClock(times, plan, server.state, leave=True)
             return self.clients(plan, server, clock, BeginningClients, senders=senders, recording=False)
 
-        begun = up_to_first_message(lambda clients: sim.rule.round(clients, server), beginning, plan)
+        begun = up_to_first_message(lambda clients: sim.rule.round(clients, server), begin_clients, plan)
         assert begun.clock is not None
         begin_C = times.next(ids_C, begin)
         arrival_C = begin_C if begun.message is None else begun.clock.arrival_C
-        end_C, lost_C = times.ended(ids_C, begin_C, arrival_C, plan.round)
+        end_C, lost_C = times.task_outcomes(ids_C, begin_C, arrival_C, plan.round)
         counted_C, end = (sim.waiting or Barrier()).counted(end_C, lost_C, ids_C, begin)
         arrived_C = counted_C
         if not self.enough(int(counted_C.sum())):

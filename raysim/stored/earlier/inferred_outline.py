@@ -10,7 +10,7 @@ from typing import Any
 from raysim.core.interfaces import Data
 from raysim.data import CIFAR10, CIFAR100, MNIST, FashionMNIST, Text
 from raysim.stored.manifest import Origin
-from raysim.stored.outline import Array, Examples
+from raysim.stored.outline import Array, ExampleForm
 
 _KIND = re.compile(r"[<>|]?([a-z])\w*(\[[\d, ]*])")  # such as float32[60, 4] or <f4[60, 4] on disk
 _IMAGES: dict[type, tuple[list[int], int]] = {
@@ -21,7 +21,7 @@ _IMAGES: dict[type, tuple[list[int], int]] = {
 }
 
 
-def from_origin(origin: Origin, notes: Mapping[str, Any]) -> Examples | None:
+def from_origin(origin: Origin, notes: Mapping[str, Any]) -> ExampleForm | None:
     """Return the form by the shapes in the fingerprints of the data and of the network's outputs, if they have any."""
     x = _array(origin["data"]["x_test"]["kind"])
     y = _array(origin["data"]["y_test"]["kind"])
@@ -38,7 +38,7 @@ def from_origin(origin: Origin, notes: Mapping[str, Any]) -> Examples | None:
         length = max(1, x["shape"][0] // 2)
         inputs = [_integers([length], x["below"], name) for name in ("input_ids", "attention_mask")]
     standardized = isinstance(notes.get("y"), Mapping) and "std" in notes["y"]
-    return Examples(inputs=inputs, targets=y, outputs=outputs, categories=[], standardized=standardized)
+    return ExampleForm(inputs=inputs, targets=y, outputs=outputs, categories=[], standardized=standardized)
 
 
 def client_names(origin: Origin, notes: Mapping[str, Any]) -> list[str]:
@@ -50,13 +50,13 @@ def client_names(origin: Origin, notes: Mapping[str, Any]) -> list[str]:
     return [str(name) for name in names] if by_owner and all_train else []
 
 
-def of_text(text: Text, tokens: int) -> Examples:
+def of_text(text: Text, tokens: int) -> ExampleForm:
     """Return the form of a text with so many different tokens, for the first release, which recorded no shapes."""
     window = _integers([text.length], tokens)
     return _with_labels(window, window)
 
 
-def of_images(data: Data | None) -> Examples | None:
+def of_images(data: Data | None) -> ExampleForm | None:
     """Return the form of a known set of images, for that release too; None for other data."""
     if type(data) not in _IMAGES:
         return None
@@ -64,8 +64,8 @@ def of_images(data: Data | None) -> Examples | None:
     return _with_labels(Array(name="", shape=shape, dtype="float32", below=1), _integers([], classes))
 
 
-def _with_labels(x: Array, y: Array) -> Examples:
-    return Examples(inputs=[x], targets=y, outputs=y["below"], categories=[], standardized=False)
+def _with_labels(x: Array, y: Array) -> ExampleForm:
+    return ExampleForm(inputs=[x], targets=y, outputs=y["below"], categories=[], standardized=False)
 
 
 def _integers(shape: list[int], below: int, name: str = "") -> Array:

@@ -56,7 +56,7 @@ class Scan(Protocol):
     left_out: str
     """A message about what the last scan skipped and why, or ""."""
 
-    def found(self) -> dict[str, Found]:
+    def find_folders(self) -> dict[str, Found]:
         """Return all runs and sweeps by their relative path; "" is the served folder itself."""
         ...
 
@@ -73,14 +73,14 @@ def scan(root: Path | str) -> Scan:
     """
     if isinstance(root, Path) and not root.is_dir():
         raise ConfigError(f"There is no folder {root}. Give the folder that holds your runs.")
-    if isinstance(root, Path) and (kind := kind_of(os.listdir(root))):
+    if isinstance(root, Path) and (kind := folder_type(os.listdir(root))):
         raise ConfigError(
             f"{root} is the folder of a {kind}. Serve the folder that contains it: {root.parent}"
         )
     return StoredFolders(str(root)) if is_url(root) else DiskFolders(Path(root))
 
 
-def kind_of(names: Collection[str]) -> Kind | None:
+def folder_type(names: Collection[str]) -> Kind | None:
     """Return the type of a folder, judging by the names of its files."""
     if "run.json" in names or {"experiment.yaml", "owner.json"} <= set(names):  # the latter were killed early
         return "run"
@@ -97,7 +97,7 @@ class DiskFolders:
     def __init__(self, root: Path) -> None:
         self.root, self.left_out = root, ""
 
-    def found(self) -> dict[str, Found]:
+    def find_folders(self) -> dict[str, Found]:
         """See ``Scan``."""
         self._left, self._unnamed = FOLDERS, ""
         folders = dict(self._below("", 0))
@@ -110,8 +110,8 @@ class DiskFolders:
         try:
             with os.scandir(self.root / path) as entries:
                 inside = {entry.name: entry for entry in entries}
-            if kind := kind_of(inside):
-                yield path, _found(kind, inside)
+            if kind := folder_type(inside):
+                yield path, _stat_folder(kind, inside)
                 return
         except OSError:  # removed in the meantime, or not readable
             return
@@ -137,7 +137,7 @@ class DiskFolders:
             return opened.read(LARGEST)
 
 
-def _found(kind: Kind, inside: Mapping[str, os.DirEntry[str]]) -> Found:
+def _stat_folder(kind: Kind, inside: Mapping[str, os.DirEntry[str]]) -> Found:
     facts = {name: inside[name].stat(follow_symlinks=False) for name in FILES[kind] if name in inside}
     stamps = {name: (s.st_ino, s.st_size, s.st_mtime_ns) for name, s in facts.items()}
     return Found(kind, stamps, max(s.st_mtime for s in facts.values()))
@@ -151,23 +151,23 @@ class StoredFolders:
     def __init__(self, url: str) -> None:
         self.storage, self.left_out, self._scans = Storage(url), "", 0
 
-    def found(self) -> dict[str, Found]:
+    def find_folders(self) -> dict[str, Found]:
         """See ``Scan``."""
         self._scans += 1
         return dict(self._below("", 0))
 
     def _below(self, path: str, depth: int) -> Iterator[tuple[str, Found]]:
         inside = self.storage.entries(path)
-        if kind := kind_of(inside):
+        if kind := folder_type(inside):
             files = {name: entry for name in FILES[kind] if (entry := inside.get(name))}
-            stamps = {name: (0, size, self._written(name, tag)) for name, (size, tag) in files.items()}
+            stamps = {name: (0, size, self._file_version(name, tag)) for name, (size, tag) in files.items()}
             yield path, Found(kind, stamps)
             return
         for name, entry in inside.items():
             if entry is None and name not in _SKIPPED and not name.startswith(".") and depth < DEPTH:
                 yield from self._below(f"{path}/{name}" if path else name, depth + 1)
 
-    def _written(self, name: str, tag: str) -> int:
+    def _file_version(self, name: str, tag: str) -> int:
         """A number that changes with the file. If the storage reports no changes, run.json always counts as changed."""
         return zlib.crc32(tag.encode()) if tag or name != "run.json" else self._scans
 

@@ -55,7 +55,7 @@ class MetricsLog:
         if not lines or self.damage:
             return
         untouched, self._sum = manifest.count_intact(lines, self._sum)
-        new_columns, good = _parsed(lines[:untouched])
+        new_columns, good = _parse_lines(lines[:untouched])
         if good < len(lines):
             self.damage = f"line {self.rows + good + 1} of metrics.jsonl was changed after the run wrote it"
         self.bytes += sum(len(line) + 1 for line in lines[:good])
@@ -89,7 +89,7 @@ def _summary(value_R: np.ndarray, last: float, before: Summary | None) -> Summar
     return last, least, most
 
 
-def _parsed(lines: list[bytes]) -> tuple[dict[str, Values], int]:
+def _parse_lines(lines: list[bytes]) -> tuple[dict[str, Values], int]:
     """Numeric columns by name, and the number of lines before the first that is not JSON.
 
     Arrow reads JSON several times faster than Python, but not columns that mix numbers and text.

@@ -107,7 +107,7 @@ class RunIndex:
     def look(self) -> None:
         """Scan the folder once and read the changes: first the status of all runs, newest first, then their metrics."""
         began = time.monotonic()
-        folders = self.scan.found()
+        folders = self.scan.find_folders()
         self._took = time.monotonic() - began
         queued = {path: facts for path, facts in self.queued().items() if path not in folders}
         for path in [p for p, e in self.entries.items() if e.home not in folders and p not in queued]:

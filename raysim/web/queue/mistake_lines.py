@@ -31,12 +31,12 @@ def line_of(message: str, text: str) -> int | None:
         return None
     if place[1] == "experiment":
         return _of_part(place[2], top)
-    line, part = _followed(top, re.findall(r"[^.\[\]]+", place[1]))
+    line, part = _follow_path(top, re.findall(r"[^.\[\]]+", place[1]))
     fields = [field or missing for _, field, missing in _NAMED.findall(place[2])]
     return next((entry for field in fields if (entry := _keys(part).get(field))), (line, part))[0]
 
 
-def _followed(top: yaml.Node, path: list[str]) -> tuple[int | None, yaml.Node]:
+def _follow_path(top: yaml.Node, path: list[str]) -> tuple[int | None, yaml.Node]:
     """Return the line and value at a path, or at its longest existing prefix."""
     line, at = None, top
     for name in path:

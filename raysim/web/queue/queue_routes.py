@@ -19,21 +19,21 @@ SECONDS = 30.0  # time limit for reading an experiment
 __all__ = ["ROUTES", "RunQueue", "close"]
 
 
-class Text(BaseModel):
+class YamlBody(BaseModel):
     """An experiment as YAML."""
 
     model_config = ConfigDict(strict=True, extra="forbid")
     text: str
 
 
-class Start(Text):
+class Start(YamlBody):
     """An experiment, and where to run it."""
 
     where: Literal["here", "cluster"]
 
 
-class Stop(BaseModel):
-    """The path of a run's folder, relative to the served one."""
+class StopBody(BaseModel):
+    """The body of a request to stop a run: the path of its folder, relative to the served one."""
 
     model_config = ConfigDict(strict=True, extra="forbid")
     path: str
@@ -44,7 +44,7 @@ M = TypeVar("M", bound=BaseModel)
 
 async def check(request: web.Request) -> web.Response:
     """Return whether an experiment can run, or the line of its first mistake."""
-    body = await _body(request, Text)
+    body = await _body(request, YamlBody)
     return web.json_response(await _read(request.app[SITE], "check", body.text))
 
 
@@ -65,7 +65,7 @@ async def start(request: web.Request) -> web.Response:
 
 async def stop(request: web.Request) -> web.Response:
     """Stop a run after its round, or remove it from the queue."""
-    body = await _body(request, Stop)
+    body = await _body(request, StopBody)
     try:
         message = await asyncio.to_thread(_queue(request.app[SITE]).stop, body.path)
     except ConfigError as error:

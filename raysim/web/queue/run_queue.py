@@ -44,7 +44,7 @@ LINES, BYTES = 12, 4096  # length of the tail of a run's output to show
 COMMAND = (sys.executable, "-m", "raysim.web.queue.started_run")
 
 
-class Sender(BaseModel):
+class QueueOwner(BaseModel):
     """The server that queued a run. Only it starts the run, so that a copy of the folder does not start it again.
 
     Args:
@@ -59,7 +59,7 @@ class Sender(BaseModel):
     root: str
 
     @classmethod
-    def here(cls, root: Path) -> Sender:
+    def here(cls, root: Path) -> QueueOwner:
         """Return this server."""
         text = os.fsencode(root).decode("utf-8", "replace")
         return cls(host=os.uname().nodename, user=os.getuid(), root=text)
@@ -68,7 +68,7 @@ class Sender(BaseModel):
         return f"on {self.host} by user id {self.user}, with the page of {self.root}"
 
 
-class Request(BaseModel):
+class QueueEntry(BaseModel):
     """A run in the queue.
 
     Args:
@@ -86,7 +86,7 @@ class Request(BaseModel):
     cores: Annotated[float, Field(gt=0)]
     threads: Annotated[int, Field(gt=0)] | None
     since: float
-    sender: Sender
+    sender: QueueOwner
 
 
 class QueuedRun:
@@ -101,13 +101,13 @@ class QueuedRun:
         self.place, self.root = place, place.parents[1]
         written = (place / "request.json").read_bytes()
         self.text = (place / TEXT).read_text(encoding="utf-8")
-        self.request = Request.model_validate_json(written)
+        self.request = QueueEntry.model_validate_json(written)
         inside(self.root, self.request.path)
 
     @property
-    def own(self) -> bool:
+    def is_ours(self) -> bool:
         """True if this server may start and stop it."""
-        here, host = Sender.here(self.root), self._process()[1]
+        here, host = QueueOwner.here(self.root), self._process()[1]
         return self.request.sender == here and host in (None, here.host)
 
     @property
@@ -123,17 +123,17 @@ class QueuedRun:
         return None, None
 
     @property
-    def begun(self) -> bool:
+    def has_begun(self) -> bool:
         """True if its process has started once; it is not started again."""
         return (self.place / "begun").exists()
 
     @property
-    def stopped(self) -> bool:
+    def is_stopped(self) -> bool:
         """True if a user has stopped it."""
         return (self.place / "stopped").exists()
 
     @property
-    def printed(self) -> str:
+    def output_tail(self) -> str:
         """The last lines of its output."""
         try:
             with (self.place / "printed.txt").open("rb") as file:
@@ -207,11 +207,11 @@ class RunQueue:
             ConfigError: the queue is full, or the folder cannot be written.
         """
         needs = {name: found[name] for name in ("path", "name", "cores", "threads")}
-        request = Request(**needs, since=time.time(), sender=Sender.here(self.root))
+        request = QueueEntry(**needs, since=time.time(), sender=QueueOwner.here(self.root))
         try:
-            with self._locked():
+            with self._hold_lock():
                 runs = self.runs()
-                if sum(run.own for run in runs) >= MOST:
+                if sum(run.is_ours for run in runs) >= MOST:
                     raise ConfigError(f"The queue is full: it has {MOST} runs. Wait for some, or stop them.")
                 self._write(text, request, [run.place.name for run in runs])
         except ConfigError:
@@ -231,24 +231,24 @@ class RunQueue:
         Raises:
             ConfigError: the run was not started here, or has ended.
         """
-        with self._locked():
-            runs = sorted(self.runs(), key=lambda run: not run.own)
+        with self._hold_lock():
+            runs = sorted(self.runs(), key=lambda run: not run.is_ours)
             run = next((run for run in runs if run.request.path == path), None)
             if run is None:
                 raise ConfigError(
                     f"{path} was not started from this page, or has ended. Stop a run where it was started: Ctrl-C in "
                     f"its terminal, or {command('stop', 'ID')} on a cluster."
                 )
-            if run.stopped:
+            if run.is_stopped:
                 return f"{path} is stopping already, after the current round."
-            if run.begun and not run.own:
+            if run.has_begun and not run.is_ours:
                 raise ConfigError(f"{path} was started {run.request.sender}. Stop it on that page.")
             if not run.lives:
                 ended = self._has_written(run)
                 run.remove()
                 return f"{path} has ended." if ended else f"{path} was removed from the queue."
             (run.place / "stopped").touch()
-            if run.own and run.pid is not None:
+            if run.is_ours and run.pid is not None:
                 with contextlib.suppress(ProcessLookupError):  # it has just ended
                     os.kill(run.pid, signal.SIGINT)
         return f"{path} will stop after the current round, with a checkpoint."
@@ -256,7 +256,7 @@ class RunQueue:
     # ---- the folder ---
 
     @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
+    def _hold_lock(self) -> Iterator[None]:
         """Exclude other servers and threads from the queue.
 
         Raises:
@@ -284,7 +284,7 @@ class RunQueue:
                 continue
         return list(self._known.values())
 
-    def _write(self, text: str, request: Request, before: list[str]) -> None:
+    def _write(self, text: str, request: QueueEntry, before: list[str]) -> None:
         last = max((int(name) for name in before if name.isdecimal()), default=0)
         place = self.place / f"{max(time.time_ns(), last + 1):020d}"
         place.mkdir()
@@ -303,7 +303,7 @@ class RunQueue:
         while not self._closed:
             with contextlib.suppress(OSError, ConfigError):  # the disk may work again later
                 if self.place.exists():
-                    with self._locked():
+                    with self._hold_lock():
                         self._look()
             self._news.wait(PAUSE)
             self._news.clear()
@@ -312,13 +312,13 @@ class RunQueue:
         """Remove ended runs, start those that fit, and update ``entries``."""
         living, waiting, failed, others = [], [], [], []
         for run in self.runs():
-            if not run.own:
+            if not run.is_ours:
                 others.append(run)
             elif run.lives:
                 living.append(run)
-            elif not run.begun:
+            elif not run.has_begun:
                 waiting.append(run)
-            elif run.stopped or self._has_written(run):
+            elif run.is_stopped or self._has_written(run):
                 run.remove()
             else:
                 failed.append(run)
@@ -326,10 +326,10 @@ class RunQueue:
             run.remove()
         while waiting and self._start(waiting[0], living, len(waiting)):
             living.append(waiting.pop(0))
-        shown = [(run, "waiting", _elsewhere(run)) for run in others if not run.begun]
+        shown = [(run, "waiting", _elsewhere(run)) for run in others if not run.has_begun]
         shown += [(run, "starting", "") for run in living if not self._has_written(run)]
         shown += [(run, "waiting", "") for run in waiting]
-        shown += [(run, "failed", run.printed or _SILENT) for run in failed[-KEPT:]]
+        shown += [(run, "failed", run.output_tail or _SILENT) for run in failed[-KEPT:]]
         self._entries = {run.request.path: _entry(run, *how) for run, *how in shown}
 
     def _has_written(self, run: QueuedRun) -> bool:

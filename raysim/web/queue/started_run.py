@@ -14,7 +14,7 @@ from pathlib import Path
 
 from raysim.core.plugin import ConfigError
 from raysim.web.queue.run_queue import QueuedRun
-from raysim.web.queue.untrusted import confined, read
+from raysim.web.queue.untrusted import confine_to, read
 
 NICENESS = 5
 
@@ -42,7 +42,7 @@ def main(root: str, arguments: list[str]) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     _check(Path(root))
     sys.argv = ["raysim", *arguments]
-    with confined(Path(root)):
+    with confine_to(Path(root)):
         runpy.run_module("raysim.cli", run_name="__main__")
 
 

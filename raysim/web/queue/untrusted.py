@@ -43,7 +43,7 @@ _ELSEWHERE = {
 
 
 @contextlib.contextmanager
-def confined(root: Path | None) -> Iterator[None]:
+def confine_to(root: Path | None) -> Iterator[None]:
     """Within this context, experiments can import nothing, and their paths must stay below a folder.
 
     Args:
@@ -61,7 +61,7 @@ def read(text: str, root: Path | None) -> Simulation:
 
     Args:
         text: YAML.
-        root: see ``confined``.
+        root: see ``confine_to``.
 
     Raises:
         ConfigError: as for ``raysim run``; or the experiment needs code or files that it may not use.
@@ -80,7 +80,7 @@ def read(text: str, root: Path | None) -> Simulation:
             "loggers: they write outside the run's folder, which experiments from a browser may not do. Omit "
             f"them, or {_TERMINAL}"
         )
-    with confined(root):
+    with confine_to(root):
         simulation = Simulation.from_yaml(text, name=NAME)
         _require_here(simulation, root)
     if any(part.startswith(".") for part in simulation.name.split("/")):
@@ -95,7 +95,7 @@ def check(text: str, root: str | None = None) -> dict[str, Any]:
 
     Args:
         text: YAML.
-        root: see ``confined``.
+        root: see ``confine_to``.
 
     Returns:
         ``ok``. If it is true, also ``name``, ``summary``, and the ``cores`` and ``threads`` that the run needs (threads
@@ -149,7 +149,7 @@ def _below(root: Path | None, path: str) -> str:
     Raises:
         ValueError: the path leaves the folder; the message describes the allowed paths.
     """
-    from raysim.files.file_paths import matching
+    from raysim.files.file_paths import matching_paths
 
     plain = PurePosixPath(path)
     if plain.parts.count("**") > 1:  # the number of matches would explode
@@ -162,7 +162,7 @@ def _below(root: Path | None, path: str) -> str:
         return path
     try:
         place = _inside(root, plain)
-        for match in matching(place):
+        for match in matching_paths(place):
             _require_no_link_out(root, Path(_inside(root, PurePosixPath(match))))
     except (ConfigError, OSError):
         raise ValueError(_BELOW) from None

@@ -18,11 +18,11 @@ def test_rows_in_order(shape, monkeypatch):
     x = np.random.default_rng(0).standard_normal((60, *shape)).astype(np.float32)
     data = rs.data.Arrays(x, np.arange(60), x[:9], np.arange(9))
     order = np.random.default_rng(1).permutation(60)
-    found = loading.stored(data.load(), order, data)
+    found = loading.reorder_examples(data.load(), order, data)
     assert np.array_equal(found.x_train, x[order])
     assert np.array_equal(found.y_train, order)
     assert np.array_equal(found.x_test, x[:9])
-    some = loading.stored(data.load(), order[:7], data)
+    some = loading.reorder_examples(data.load(), order[:7], data)
     assert np.array_equal(some.x_train, x[order[:7]])
 
 
@@ -34,7 +34,7 @@ def test_arrays_of_users_classes_are_not_changed():
         __module__ = "mine"
 
     before = kept.x_train.copy()
-    loading.stored(checked(kept, "Mine"), np.arange(50)[::-1], object.__new__(Mine))
+    loading.reorder_examples(checked(kept, "Mine"), np.arange(50)[::-1], object.__new__(Mine))
     assert np.array_equal(kept.x_train, before)
 
 

@@ -21,7 +21,7 @@ import raysim as rs
 from raysim import describe, vision
 from raysim.core.plugin import field_types
 from raysim.data.tokenizers import Bytes
-from raysim.files.file_paths import located
+from raysim.files.file_paths import is_path_hint
 from tests.data.test_vision import pixels, write_cifar, write_idx
 
 
@@ -278,7 +278,7 @@ def all_batches(kind, folder, lost):
 
 def test_every_reader_of_files_has_a_case():
     sources = describe.catalogue()["data"]
-    readers = {name for name, cls in sources.items() if any(map(located, field_types(cls).values()))}
+    readers = {name for name, cls in sources.items() if any(map(is_path_hint, field_types(cls).values()))}
     assert readers == {reader for reader, _ in CASES.values()}
 
 

@@ -140,7 +140,7 @@ def test_a_run_with_the_earlier_weights_resumes_with_a_warning(tmp_path, monkeyp
     with monkeypatch.context() as earlier:
         earlier.setattr(manifest, "FORMAT", 5)
         earlier.setattr(
-            given_loaders, "size_of", lambda each: loader_sizes.Size(loader_sizes.stated_length(each))
+            given_loaders, "size_of", lambda each: loader_sizes.LoaderSize(loader_sizes.stated_length(each))
         )
         sim.replaced(rounds=1).run(tmp_path)
     with pytest.warns(UserWarning, match="numbers of examples in loaders"):

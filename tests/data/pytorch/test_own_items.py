@@ -15,7 +15,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data import TorchDataset
 from raysim.data.pixels.augment import crop_and_flip
-from raysim.runtime.actors.transport import carried
+from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.stored.origin import of_data
 from tests.data.pytorch.test_client_sets import LOCAL, SETS, TEST, Mapped, experiment, of_client
 
@@ -149,6 +149,6 @@ def test_items_of_a_users_own_class_of_data_follow_the_partition():
 def test_slices_of_one_tensor_travel_once():
     x, y = torch.arange(100_000.0).view(1000, 100), torch.arange(1000) % 2
     sets = [TensorDataset(*parts) for parts in zip(x.chunk(50), y.chunk(50), strict=True)]
-    pickled = cloudpickle.dumps(carried(experiment(sets)))
+    pickled = cloudpickle.dumps(wrap_for_ray(experiment(sets)))
     assert len(pickled) < 1.2 * x.nbytes
     assert torch.equal(torch.cat([own.tensors[0] for own in cloudpickle.loads(pickled).data.train]), x)

@@ -7,8 +7,8 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.bench.drawn import drawn
-from raysim.bench.reference import Loop
+from raysim.bench.drawn import draw_workload
+from raysim.bench.reference import ReferenceLoop
 from raysim.bench.workloads import simulation
 from raysim.engine.forms.fused import lacks
 from raysim.runtime.prepare import prepare
@@ -31,13 +31,13 @@ def assert_near(got_P, expected_P, initial_P):
 @pytest.mark.sample(20)
 @pytest.mark.parametrize("seed", range(120))
 def test_forms_agree(seed):
-    w = steady(drawn(seed, small=True, graph=seed >= 40))
+    w = steady(draw_workload(seed, small=True, graph=seed >= 40))
     initial_P = prepare(simulation(w, 0, "loop", None, 0)).network.initial()
     loop, *others = (simulation(w, 0, form, None, 0).run(None).x_P for form in ("loop", "stacked", "fused"))
     for x_P in others:
         assert_near(x_P, loop, initial_P)
     if "dropout" not in w.description:  # torch draws other masks
-        plain = Loop(w)
+        plain = ReferenceLoop(w)
         for _ in range(w.rounds):
             plain.round(list(range(w.clients)))
         assert_near(others[-1], torch.cat([t.detach().reshape(-1) for t in plain.state]), initial_P)
@@ -45,12 +45,12 @@ def test_forms_agree(seed):
 
 @pytest.mark.parametrize("seed", range(40, 48))
 def test_fused_has_the_same_bits_on_any_number_of_threads(seed):
-    sim = simulation(drawn(seed, small=True, graph=seed >= 44), 0, "fused", None, 0)
+    sim = simulation(draw_workload(seed, small=True, graph=seed >= 44), 0, "fused", None, 0)
     assert same(*(sim.replaced(placement=rs.Placement(threads=n)).run(None) for n in (1, 3)))
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_layer_without_a_stage_is_named(seed):
-    ready = prepare(simulation(drawn(seed, small=True, unusual=True), 0, "auto", None, 0))
+    ready = prepare(simulation(draw_workload(seed, small=True, unusual=True), 0, "auto", None, 0))
     assert lacks(ready.network).startswith("layer '")
     assert ready.form != "fused"

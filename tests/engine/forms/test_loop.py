@@ -11,7 +11,7 @@ from torch import nn
 
 import raysim as rs
 from raysim.core import streams
-from raysim.engine.batches import Batches, Examples
+from raysim.engine.batches import Batches, ShardedSet
 from raysim.engine.forms import Form, Loop, client_batches, pieces
 from raysim.engine.round_plan import Shards
 from raysim.network.function import NetworkFunction
@@ -37,7 +37,7 @@ def small_pieces(monkeypatch):
 )
 @pytest.mark.parametrize("steps_C", [None, np.array([3, 3, 1, 0])])
 def test_a_client_sees_the_batches_of_its_stack_without_padding(augment, sizes, steps_C):
-    examples, key_C = Examples(X, Y, Shards(START_N), augment), streams.key(0, torch.arange(4))
+    examples, key_C = ShardedSet(X, Y, Shards(START_N), augment), streams.key(0, torch.arange(4))
     batches = Batches(
         rs.Local(o.SGD(lr=1), **sizes), examples, np.arange(4), key_C, keys=True, steps_C=steps_C
     )

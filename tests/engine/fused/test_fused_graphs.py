@@ -27,7 +27,7 @@ class Tangle(nn.Module):
 
     def __init__(self, pick, C, kernel):
         super().__init__()
-        weighted = lambda inputs: blocks.weighted(inputs, C, kernel)
+        weighted = lambda inputs: blocks.conv_or_linear(inputs, C, kernel)
         kinds = [
             lambda: weighted(C),
             lambda: S(weighted(C), nn.ReLU(), nn.MaxPool2d(3, 1, 1) if kernel else nn.Tanh()),

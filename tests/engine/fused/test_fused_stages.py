@@ -50,7 +50,7 @@ def assert_equals_torch(net, shape, examples=5, scale=1.0):
     torch.testing.assert_close(loss_C[0].double(), loss.detach(), rtol=1e-5, atol=0)
     expected = {name: t.grad if t.requires_grad else t for name, t in row_of(exact).items()}
     largest = max(float(t.abs().max()) for t in expected.values())
-    for name, got in network.named(grad_CP[0]).items():
+    for name, got in network.split_row(grad_CP[0]).items():
         off = 1e-5 * float(expected[name].abs().max()) + 2e-6 * largest
         torch.testing.assert_close(
             got.double(), expected[name], rtol=0, atol=off, msg=lambda m, n=name: f"{n}: {m}"

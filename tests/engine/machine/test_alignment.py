@@ -3,17 +3,17 @@
 import numpy as np
 import torch
 
-from raysim.engine.machine.alignment import ALIGN, aligned, padded
+from raysim.engine.machine.alignment import ALIGN, align_tensor, padded
 from raysim.engine.rows.row_store import RowStore
 from raysim.runtime.conduct import coordinator_of
 
 
 def test_aligned_copies_only_unaligned_tensors():
     base = torch.arange(100.0)
-    assert aligned(base) is base
+    assert align_tensor(base) is base
     off = base[1:]
-    assert aligned(off).data_ptr() % ALIGN == 0
-    assert torch.equal(aligned(off), off)
+    assert align_tensor(off).data_ptr() % ALIGN == 0
+    assert torch.equal(align_tensor(off), off)
 
 
 def test_rows_are_aligned_in_views_and_in_copies():

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import raysim as rs
-from raysim.bench.server import llama, timed
+from raysim.bench.server import llama, time_steppers
 from raysim.core.machine.cores import cores
 from raysim.core.server import Server
 from raysim.core.server_step import Stepper
@@ -89,4 +89,4 @@ def test_a_run_takes_only_the_cores_that_it_has(width, given, asked, divided):
 
 def test_the_benchmark_times_each_stepper():
     assert round(sum(shape.numel() for shape in llama().values()) / 1e6) == 29
-    assert len(timed(Adam(lr=0.01), SHAPES, [Stepper(), CoreStepper(2)], 1)) == 2
+    assert len(time_steppers(Adam(lr=0.01), SHAPES, [Stepper(), CoreStepper(2)], 1)) == 2

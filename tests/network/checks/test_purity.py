@@ -359,7 +359,7 @@ def test_a_resumed_run_is_not_proved_again(tmp_path, monkeypatch):
     sim = run(RIGHT["encoder, sequence first"]).simulation
     expected = sim.run(None)
     sim.replaced(rounds=2).run(tmp_path / "run")
-    monkeypatch.setattr(proof, "Trial", lambda *_: pytest.fail("proved again"))
+    monkeypatch.setattr(proof, "NetworkTrial", lambda *_: pytest.fail("proved again"))
     assert torch.equal(rs.resume(tmp_path / "run", sim).x_P, expected.x_P)
 
 

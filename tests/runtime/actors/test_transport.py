@@ -17,7 +17,7 @@ import raysim as rs
 from raysim.engine.table import LazyTable, Table
 from raysim.runtime.actors import transport
 from raysim.runtime.actors.ray_fleet import RayFleet
-from raysim.runtime.actors.transport import Address, Line, LineListener, carried, pickled
+from raysim.runtime.actors.transport import Address, Line, LineListener, pickle_value, wrap_for_ray
 from raysim.runtime.conduct import conduct
 from tests.experiments import digits, same
 from tests.processes import kill
@@ -88,8 +88,8 @@ def test_only_one_caller_with_the_key_is_answered(listener):
 
 def test_functions_that_others_cannot_import_are_pickled_by_value():
     local = lambda x: x + 1
-    assert b"lambda" in pickled(local)
-    assert len(pickled(digits)) < 100
+    assert b"lambda" in pickle_value(local)
+    assert len(pickle_value(digits)) < 100
 
 
 # ---- arrays ---
@@ -116,18 +116,18 @@ def test_both_ends_read_the_arrays_of_the_other(listener, line):
 def test_tables_go_through_shared_memory(listener, line):
     rows_GP = torch.arange(30_000.0).view(3, -1)
     tables = Table(rows_GP, np.array([2, 0])), LazyTable(list(rows_GP))
-    values, beside = transport.packed(tables, {0: line.memory})[0]
+    values, beside = transport.pack_shared(tables, {0: line.memory})[0]
     assert not beside
-    assert len(pickled(values)) < 1000
+    assert len(pickle_value(values)) < 1000
     for table, value in zip(tables, values, strict=True):
-        got = transport.unpacked(value, listener.memory, ())
+        got = transport.unpack_shared(value, listener.memory, ())
         assert torch.equal(got.rows_GP, rows_GP)
         np.testing.assert_array_equal(got.group_N, table.group_N)
 
 
 def test_tables_of_other_types_are_sent_whole():
     table = Table(torch.ones(2, 3, dtype=torch.bfloat16))
-    assert transport.packed((table,), {0: None})[0][0][0] is table
+    assert transport.pack_shared((table,), {0: None})[0][0][0] is table
 
 
 def no_line(*_):
@@ -196,7 +196,7 @@ def test_networks_of_transformers_arrive_in_a_process_without_its_modules(tmp_pa
     from transformers import GPT2Config, GPT2LMHeadModel
 
     net = GPT2LMHeadModel(GPT2Config(vocab_size=9, n_positions=4, n_embd=4, n_layer=1, n_head=1))
-    (tmp_path / "net").write_bytes(ray.cloudpickle.dumps(carried(net)))
+    (tmp_path / "net").write_bytes(ray.cloudpickle.dumps(wrap_for_ray(net)))
     read = "import pickle, sys; print(type(pickle.load(open(sys.argv[1], 'rb'))).__name__)"
     done = subprocess.run(
         [sys.executable, "-c", read, tmp_path / "net"], capture_output=True, text=True, check=True

@@ -73,11 +73,11 @@ def dropout_stays_on_in_tests(monkeypatch):
 
 
 def tests_use_the_first_weights(monkeypatch):
-    original = function.NetworkFunction.predicted
+    original = function.NetworkFunction.eval_outputs
     stale = lambda network, x_P, x_n: original(
         network, x_P if network.facts.plain else network.initial(), x_n
     )
-    monkeypatch.setattr(function.NetworkFunction, "predicted", stale)
+    monkeypatch.setattr(function.NetworkFunction, "eval_outputs", stale)
 
 
 tests_use_the_first_weights.__test__ = False

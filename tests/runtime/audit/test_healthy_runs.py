@@ -7,7 +7,7 @@ import torch
 from torch import nn
 
 import raysim as rs
-from raysim.bench.drawn import drawn
+from raysim.bench.drawn import draw_workload
 from raysim.bench.workloads import simulation
 from raysim.runtime.audit.schedule import Auditor
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*a batch of one example", "igno
 
 def drawn_run(seed, form, rounds, **changes):
     """A drawn network, with a short last batch."""
-    workload = drawn(seed, small=True, graph=seed % 3 == 1, unusual=seed % 6 == 2)
+    workload = draw_workload(seed, small=True, graph=seed % 3 == 1, unusual=seed % 6 == 2)
     workload = replace(workload, per_client=workload.per_client + seed % 4, rounds=rounds)
     if form == "fused" and seed % 6 == 2:
         form = "loop"

@@ -78,7 +78,7 @@ def test_an_interrupted_run_leaves_the_queue():
 def test_only_submitted_runs_queue(monkeypatch, name, number, waits):
     """Four CPUs are free, so a later run waits for the earlier one only."""
     monkeypatch.setenv(reserving.GROUP, name)
-    monkeypatch.setattr(reserving, "own_number", lambda: number)
+    monkeypatch.setattr(reserving, "this_job_number", lambda: number)
     told, refuse = [], lambda growth: growth
     with ExitStack() as before:
         leave = before.enter_context(reserving.in_turn("raysim-first", "CPU", pytest.fail, 5))
@@ -111,7 +111,7 @@ def test_a_run_whose_node_is_lost_lets_others_pass(monkeypatch):
             ray.util.remove_placement_group(taken)
         return "..."
 
-    monkeypatch.setattr(reserving, "unused", free)
+    monkeypatch.setattr(reserving, "describe_free", free)
     assert sum(node["CPU"] for node in here) == 4
     ray.util.remove_placement_group(reserving.reserve([{"CPU": 4.0}], 60.0, tell, lambda growth: growth))
     assert lines == [1]

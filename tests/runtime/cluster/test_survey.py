@@ -20,7 +20,7 @@ def asked(question):
     """The answer of the program that nodes run, run here."""
     command = [sys.executable, "-c", *survey.program_of(question)]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120)
-    return survey.found(done.stdout)
+    return survey.parse_answers(done.stdout)
 
 
 def test_a_node_reports_its_versions():
@@ -81,7 +81,7 @@ print(task("import sys; print('FOUND' + sys.argv[1])", "{}").strip())
     ],
 )
 def test_answers_in_the_output_of_a_node(output, answer):
-    assert survey.found(output) == answer
+    assert survey.parse_answers(output) == answer
 
 
 LAUNCHED = """
@@ -144,7 +144,7 @@ def shared(monkeypatch, places, locked=()):
     monkeypatch.setattr(survey, "ask", lambda questions: {id: answer(id, q) for id, q in questions.items()})
     names = survey.answer_names(NODES)
     left = survey.ask({id: {"storage": ["/runs", "leave", names[id]]} for id in NODES})
-    return survey.shared("/runs", names, left, NODES)
+    return survey.survey_storage("/runs", names, left, NODES)
 
 
 def test_storage_that_all_nodes_share(monkeypatch, tmp_path):

@@ -189,7 +189,7 @@ def elsewhere(folder, **parts):
         for name, value in parts.items():
             before = facts["origin"][name]
             facts["origin"][name] = before | value if isinstance(value, dict) else value
-        return manifest.sealed(without("digest", "format")(facts))
+        return manifest.with_digest(without("digest", "format")(facts))
 
     for file in folder.glob("checkpoints/*/manifest.json"):
         edit(file, changed)
@@ -270,7 +270,7 @@ def test_digests_are_cheap():
 
 def test_a_field_of_a_later_version_is_no_difference():
     sim = experiment()
-    then = {k: v for k, v in origin.described(sim).items() if k != "downlink"}
+    then = {k: v for k, v in origin.as_plain_data(sim).items() if k != "downlink"}
     del then["local"]["shuffle"]
     assert ManifestRecord(then).differences(sim) == []
 

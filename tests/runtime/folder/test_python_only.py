@@ -11,7 +11,7 @@ from rich.console import Console
 from torch import nn
 
 import raysim as rs
-from raysim.report.tables import closing
+from raysim.report.tables import closing_table
 from raysim.runtime import launch
 from raysim.runtime.conduct import conduct
 from raysim.study.study import Study
@@ -145,7 +145,7 @@ def test_a_run_stopped_between_evaluations_has_totals(tmp_path, capsys, monkeypa
     assert result.totals == expected == rs.Result.read(tmp_path / "run", sim).totals
     del expected["examples_seen"]  # only checkpoints have it
     assert {n: facts[n] for n in expected} == expected
-    Console(width=120).print(closing(result))
+    Console(width=120).print(closing_table(result))
     text = " ".join(capsys.readouterr().out.split())
     assert re.search(r"90 .*120", text)
     assert "round 0" in text  # of the last evaluation

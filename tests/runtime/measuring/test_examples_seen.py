@@ -7,7 +7,7 @@ import torch
 import raysim as rs
 from raysim.tuning import sweep
 from tests.experiments import same, stop_after
-from tuning.population.population import grouped, run_all
+from tuning.population.population import run_all, stackable_groups
 
 SIZES, LENGTH, ALL = (5, 8, 13), 6, 26
 SGD = rs.optimizers.SGD(lr=0.05)
@@ -111,7 +111,7 @@ def test_a_training_function_counts_in_an_asynchronous_rule():
 def test_stacked_runs_count_as_single_ones(name):
     changes, each = CASES[name]
     runs = [three(**changes).replaced({"local.optimizer.lr": lr}) for lr in (0.01, 0.02)]
-    assert len(grouped(runs)) == 1
+    assert len(stackable_groups(runs)) == 1
     assert [table["examples_seen"].tolist() for table in run_all(runs)] == [[0, each, 2 * each]] * 2
 
 

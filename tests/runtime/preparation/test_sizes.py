@@ -10,12 +10,12 @@ from torch import nn
 
 import raysim as rs
 from raysim.doctor.experiment import need
-from raysim.planning.machines import Cluster, Machine
+from raysim.planning.machines import ClusterSpec, Machine
 from raysim.planning.measuring import calibrate
-from raysim.planning.predicting import predicted
+from raysim.planning.predicting import predict_run
 from raysim.runtime.preparation import sizes
 from raysim.runtime.preparation.footprint import footprint
-from raysim.runtime.preparation.sizes import Sizes
+from raysim.runtime.preparation.sizes import ByteSizes
 from raysim.runtime.prepare import prepare
 from tests.experiments import digits
 
@@ -26,7 +26,7 @@ CLIENTS = 30
 BLOCK = 3
 LOCAL = rs.Local(rs.optimizers.SGD(lr=0.1, momentum=0.9), steps=1, batch_size=8)
 SIM = digits(local=LOCAL, cohort=None, rounds=1, execution=rs.Execution(form="stacked", block=BLOCK))
-GPU = Cluster(Machine("worker", cpus=4, gpus=1, gbits=8.0, memory_gb=16, gpu_memory_gb=16), None, 1)
+GPU = ClusterSpec(Machine("worker", cpus=4, gpus=1, gbits=8.0, memory_gb=16, gpu_memory_gb=16), None, 1)
 
 
 def measured(sim):
@@ -36,7 +36,7 @@ def measured(sim):
 def estimates(sim):
     """Bytes by a run, the doctor and a plan."""
     run = footprint(prepare(sim), 0).counted
-    plan = predicted(sim, measured(sim), GPU).memory.gpu_bytes
+    plan = predict_run(sim, measured(sim), GPU).memory.gpu_bytes
     return np.array([run, need(sim).work, plan])
 
 
@@ -48,16 +48,16 @@ def test_all_four_count_the_same_sizes(monkeypatch):
     counted = []
 
     def record(**fields):
-        counted.append(Sizes(**fields))
+        counted.append(ByteSizes(**fields))
         return counted[-1]
 
-    monkeypatch.setattr(sizes, "Sizes", record)
+    monkeypatch.setattr(sizes, "ByteSizes", record)
     sim = SIM.replaced(
         local=replace(LOCAL, keep_state=True, accumulate=2),
         rule=rs.rules.Averaging(server=rs.optimizers.SGD(lr=1.0, momentum=0.5)),
         uplink=(rs.compressors.Feedback(rs.compressors.TopK(fraction=0.1)),),
     )
-    expected = Sizes(
+    expected = ByteSizes(
         model=MODEL,
         training_client=3 * MODEL,
         kept_client=MODEL,

@@ -47,7 +47,7 @@ def test_the_whole_interval_decides(values, bounds, answer):
 def test_one_seed_decides_only_exact_claims(bounds, of_means, value):
     found = found_of([value], of_means=of_means, **bounds)
     assert (found.answer, found.verdict) == ("inconclusive", "not decided")
-    assert found.measured.endswith("(no interval)")
+    assert found.measured_text.endswith("(no interval)")
     assert (
         found_of([value], exact=True, **bounds).answer
         == found_of([value] * 5, **bounds).answer
@@ -87,6 +87,6 @@ def test_numbers_of_a_run():
 
 
 def test_what_would_have_refuted_it_is_said():
-    assert found_of([1, 2], above=3).refuted == "at most 3"
-    assert found_of([1, 2], above=0, below=5).refuted == "at most 0 or at least 5"
-    assert found_of([1, 1], above=0).measured == "1 (1 to 1)"
+    assert found_of([1, 2], above=3).refuting_range == "at most 3"
+    assert found_of([1, 2], above=0, below=5).refuting_range == "at most 0 or at least 5"
+    assert found_of([1, 1], above=0).measured_text == "1 (1 to 1)"

@@ -8,7 +8,7 @@ from raysim.optimizers import SGD
 from raysim.rules import FedProx
 from tests.tuning.population.test_population_limits import Guarded, Unknown
 from tests.tuning.stacks import every, experiment, rates, rules
-from tuning.population.population import grouped, run_all
+from tuning.population.population import run_all, stackable_groups
 
 
 def test_order_is_kept_and_everybody_is_told():
@@ -28,7 +28,7 @@ def test_order_is_kept_and_everybody_is_told():
 
 def test_groups_are_by_what_must_be_the_same():
     simulations = [experiment(SGD(lr=lr), seed=seed) for lr in (0.1, 0.2) for seed in (0, 1)]
-    (first, none), (second, why) = grouped(simulations)
+    (first, none), (second, why) = stackable_groups(simulations)
     assert (first, second, none) == ([0, 2], [1, 3], None)
     assert "seed differs (0 and 1)" in why
 

@@ -9,7 +9,7 @@ import pytest
 from tests.tuning.fakes import curve, parabola
 from tests.tuning.parts import refused
 from tuning.regimes import stepsize
-from tuning.regimes.stepsize import Goal, Grid, Search
+from tuning.regimes.stepsize import Goal, Grid, StepSizeSearch
 
 # ---- reaching a target ------------------------------------------------------------------------------------------
 
@@ -46,7 +46,7 @@ def search(needed, grid=(0.25, 4.0, 5), limit=1000, seeds=(0, 1)):
         calls.append((sorted({f.lr for f in fakes}), fakes[0].rounds))
         return [curve(needed(f.lr) * (1 + 0.1 * f.seed), f.rounds) for f in fakes]
 
-    return Search(Fake, Goal("loss", 0.01), seeds, Grid(grid), limit, run_all), calls
+    return StepSizeSearch(Fake, Goal("loss", 0.01), seeds, Grid(grid), limit, run_all), calls
 
 
 def test_the_best_of_the_grid_by_the_mean_over_seeds():
@@ -102,7 +102,7 @@ def test_a_step_size_with_one_slow_seed_may_still_be_the_best():
         slow = lambda f: (10, 10, 110)[f.seed] if f.lr == 1 else 95
         return [curve(slow(f), f.rounds) for f in fakes]
 
-    found = Search(Fake, Goal("loss", 0.01), (0, 1, 2), Grid((0.25, 4.0, 5)), 1000, run_all)
+    found = StepSizeSearch(Fake, Goal("loss", 0.01), (0, 1, 2), Grid((0.25, 4.0, 5)), 1000, run_all)
     assert found.run(1.0, 100) == 1.0
     assert found.rounds[1.0] == pytest.approx([10, 10, 110])
 
@@ -137,6 +137,6 @@ def test_the_first_horizon_does_not_change_the_answer(horizon):
             tables.append(table.assign(loss=table["loss"].shift(rest * (len(table) > 2), fill_value=1.0)))
         return tables
 
-    found = Search(Fake, Goal("loss", 0.01), (0,), Grid((0.25, 4.0, 5)), 1000, run_all)
+    found = StepSizeSearch(Fake, Goal("loss", 0.01), (0,), Grid((0.25, 4.0, 5)), 1000, run_all)
     assert found.run(1.0, horizon) == 2.0
     assert found.rounds[2.0] == pytest.approx([95])

@@ -16,7 +16,7 @@ import numpy as np
 from raysim.engine.fused.builder import Builder, Memory
 from raysim.engine.fused.compile import Callee, inlined
 from raysim.engine.fused.exponential import exp32, expm1
-from raysim.engine.fused.passes import kernel, record, seen
+from raysim.engine.fused.passes import kernel, record, view_at
 from raysim.network.tracing.stages import Activation
 
 SLOPES = record("slopes", "a b")
@@ -33,8 +33,8 @@ def place(builder: Builder, stage: Activation) -> None:
 
 def _apply(stage, now, i):
     x, slopes, a, b = (
-        seen(now, stage.x, i, stage.size),
-        seen(now, stage.slopes, i, stage.size),
+        view_at(now, stage.x, i, stage.size),
+        view_at(now, stage.slopes, i, stage.size),
         stage.a,
         stage.b,
     )
@@ -56,7 +56,7 @@ def activation(function: Callable[..., Any]) -> Any:
 @kernel(SLOPES)
 def by_slopes(stage, now, i):
     """Multiply the gradient by the slopes that the forward pass has kept."""
-    dx, slopes = seen(now, stage.dx, i, stage.size), seen(now, stage.slopes, i, stage.size)
+    dx, slopes = view_at(now, stage.dx, i, stage.size), view_at(now, stage.slopes, i, stage.size)
     for j in range(len(dx)):
         dx[j] *= slopes[j]
 

@@ -17,7 +17,7 @@ from raysim.engine.fused.builder import Builder, Memory, channels_last, whole_nu
 from raysim.engine.fused.compile import inner
 from raysim.engine.fused.layers.moving import arrange
 from raysim.engine.fused.layers.pooling import largest_of, pool
-from raysim.engine.fused.passes import add_gradient, at, kernel, record, seen, weights_at
+from raysim.engine.fused.passes import add_gradient, at, kernel, record, view_at, weights_at
 from raysim.engine.fused.tiles import HALF, LANES, PIECES, PLACES, TALL
 from raysim.network.tracing.stages import NONE, Convolution, Pooling
 
@@ -116,10 +116,10 @@ def convolve(stage, now, i):
     """Apply the filters, which the first example copies from the client's row."""
     O, K, panel = stage.outputs, stage.kernel, LANES * (stage.kernel + 1)
     if i == 0:
-        w, panels = numbers_at(weights_at(now, stage.weight), O * K), seen(now, stage.panels, 0, O * panel)
+        w, panels = numbers_at(weights_at(now, stage.weight), O * K), view_at(now, stage.panels, 0, O * panel)
         _scatter(w, stage.panel_of, panels)
         if stage.passes:
-            _scatter(w, stage.filter_of, seen(now, stage.filters, 0, O * K))
+            _scatter(w, stage.filter_of, view_at(now, stage.filters, 0, O * K))
         for o in range(O if stage.bias != NONE else 0):
             panels[o // LANES * panel + o % LANES] = numbers_at(weights_at(now, stage.bias), O)[o]
     x, z, filters = (
@@ -135,12 +135,12 @@ def convolve(stage, now, i):
 @inner
 def _begin_back(stage, now, i):
     """Clear the gradients that this example is the first to add to, and add that of the biases."""
-    O, biases = stage.outputs, seen(now, stage.biases, 0, stage.outputs)
+    O, biases = stage.outputs, view_at(now, stage.biases, 0, stage.outputs)
     if i == 0:
-        clear(seen(now, stage.changes, 0, -(-O // HALF) * HALF * stage.runs * stage.pitch))
+        clear(view_at(now, stage.changes, 0, -(-O // HALF) * HALF * stage.runs * stage.pitch))
         clear(biases)
     if stage.passes:
-        clear(seen(now, stage.dx, i, stage.padded))
+        clear(view_at(now, stage.dx, i, stage.padded))
     if stage.trains_bias:
         add_rows(O, stage.pooled, at(now, stage.dy, i), at(now, stage.biases, 0))
 
@@ -151,7 +151,7 @@ def _end_back(stage, now, i):
     if i + 1 < now.examples:
         return
     size, beta, alpha = stage.outputs * stage.kernel, now.beta, now.alpha
-    changes, position = seen(now, stage.changes, 0, size), positions_at(stage.change_of, size)
+    changes, position = view_at(now, stage.changes, 0, size), positions_at(stage.change_of, size)
     source, target = (
         numbers_at(now.source + 4 * stage.weight, size),
         numbers_at(now.target + 4 * stage.weight, size),
@@ -159,7 +159,7 @@ def _end_back(stage, now, i):
     for j in range(size if stage.trains_weight else 0):
         target[j] = alpha * changes[position[j]] + (beta * source[j] if beta != 0 else np.float32(0))
     for o in range(stage.outputs if stage.trains_bias else 0):
-        add_gradient(now, stage.bias + o, seen(now, stage.biases, 0, stage.outputs)[o])
+        add_gradient(now, stage.bias + o, view_at(now, stage.biases, 0, stage.outputs)[o])
 
 
 @kernel(CONVOLUTION)
@@ -198,9 +198,9 @@ def pooled_back(stage, now, i):
     """Both gradients from the outputs' gradients that are not zero."""
     _begin_back(stage, now, i)
     O, most = stage.outputs, stage.outputs * stage.pooled
-    place, factor = integers_at(at(now, stage.items, 0), most), seen(now, stage.factors, 0, most)
+    place, factor = integers_at(at(now, stage.items, 0), most), view_at(now, stage.factors, 0, most)
     begins = integers_at(at(now, stage.begins, 0), O + 1)
-    origins, dy = positions_at(at(now, stage.origins, i), most), seen(now, stage.dy, i, most)
+    origins, dy = positions_at(at(now, stage.origins, i), most), view_at(now, stage.dy, i, most)
     n, one, none = np.uint64(0), np.uint64(1), np.uint64(0)  # unsigned, so that Numba need not look for n < 0
     for o in range(O):
         begins[o], j = n, np.uint64(o)
@@ -241,7 +241,7 @@ def _add_inputs(stage, now, dx, place, begins):
     items, factors = at(now, stage.items + 2 * most, 0), at(now, stage.factors + most, 0)
     own, factor, sorted_factor = (
         integers_at(items, most),
-        seen(now, stage.factors, 0, most),
+        view_at(now, stage.factors, 0, most),
         numbers_at(factors, most),
     )
     ends, window = integers_at(at(now, stage.begins + 2 * (O + 1), 0), Q + 1), integers_at(stage.window, Q)

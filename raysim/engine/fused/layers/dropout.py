@@ -11,7 +11,7 @@ from raysim.engine.fused.arrays import integers_at, positions_at
 from raysim.engine.fused.builder import Builder, Memory
 from raysim.engine.fused.compile import inner
 from raysim.engine.fused.layers.activations import by_slopes
-from raysim.engine.fused.passes import kernel, record, seen
+from raysim.engine.fused.passes import kernel, record, view_at
 from raysim.network.tracing.stages import Dropout
 
 DROPOUT = record("slopes drawn draws draw_of key least", "scale")
@@ -53,8 +53,8 @@ def _draw(factors, z, least, scale):
 @kernel(DROPOUT)
 def drop(stage, now, i):
     """Multiply each number by 0 or 1 / (1 - p), and keep that as its slope."""
-    x, slopes = seen(now, stage.x, i, stage.size), seen(now, stage.slopes, i, stage.size)
-    drawn = seen(now, stage.drawn, i, stage.draws) if stage.draw_of else slopes
+    x, slopes = view_at(now, stage.x, i, stage.size), view_at(now, stage.slopes, i, stage.size)
+    drawn = view_at(now, stage.drawn, i, stage.draws) if stage.draw_of else slopes
     key = np.uint64(integers_at(now.keys, stage.key + 1)[stage.key])
     _draw(drawn, key + np.uint64(i * stage.draws) * GOLDEN, np.int32(stage.least), stage.scale)
     draw_of = positions_at(stage.draw_of, stage.size if stage.draw_of else 0)

@@ -7,7 +7,7 @@ import numpy as np
 from raysim.engine.fused.arrays import numbers_at
 from raysim.engine.fused.builder import Builder
 from raysim.engine.fused.layers.moving import arrange
-from raysim.engine.fused.passes import kernel, record, seen, weights_at
+from raysim.engine.fused.passes import kernel, record, view_at, weights_at
 from raysim.network.tracing.stages import Embedding
 
 EMBEDDING = record("number width weight padding")
@@ -25,7 +25,7 @@ def look_up(stage, now, _):
     """Write the vectors of the tokens side by side."""
     width, w = stage.width, numbers_at(weights_at(now, stage.weight), stage.number * stage.width)
     for i in range(now.examples):
-        x, y = seen(now, stage.x, i, stage.size), seen(now, stage.y, i, stage.size * width)
+        x, y = view_at(now, stage.x, i, stage.size), view_at(now, stage.y, i, stage.size * width)
         for j in range(len(x)):
             vector, to = w[np.int64(x[j]) * width :], y[j * width :]
             for c in range(width):
@@ -44,7 +44,7 @@ def look_up_back(stage, now, _):
         for j in range(size):
             target[j] = beta * source[j] if beta != 0 else np.float32(0)
     for i in range(now.examples):
-        x, dy = seen(now, stage.x, i, stage.size), seen(now, stage.dy, i, stage.size * width)
+        x, dy = view_at(now, stage.x, i, stage.size), view_at(now, stage.dy, i, stage.size * width)
         for j in range(len(x)):
             token = np.int64(x[j])
             vector, gradient = target[token * width :], dy[j * width :]

@@ -12,7 +12,7 @@ from raysim.engine.fused.builder import Builder, Memory, Values
 from raysim.engine.fused.compile import inlined
 from raysim.engine.fused.layers.activations import ONE, ZERO
 from raysim.engine.fused.layers.moving import gather
-from raysim.engine.fused.passes import add_gradient, at, kernel, record, seen, weights_at
+from raysim.engine.fused.passes import add_gradient, at, kernel, record, view_at, weights_at
 from raysim.network.tracing.stages import Combination
 
 PAIR = record("z dz by_x by_z", "a b")
@@ -51,7 +51,7 @@ def spread(stage, now, i):
     """Broadcast a parameter, once for all examples: the stage after this one only reads it."""
     w = numbers_at(weights_at(now, stage.weight), stage.number)
     index = positions_at(stage.index, stage.size)
-    y = seen(now, stage.y, 0, stage.size)
+    y = view_at(now, stage.y, 0, stage.size)
     for j in range(0 if i else len(y)):
         y[j] = w[index[j]]
 
@@ -59,8 +59,8 @@ def spread(stage, now, i):
 @kernel(SPREAD)
 def spread_back(stage, now, i):
     """Add up the gradients of all examples, and then those of each number's copies."""
-    sums = seen(now, stage.sums, 0, stage.size)
-    dy = seen(now, stage.dy, i, stage.size)
+    sums = view_at(now, stage.sums, 0, stage.size)
+    dy = view_at(now, stage.dy, i, stage.size)
     for j in range(len(sums)):
         sums[j] += dy[j]
     if i + 1 < now.examples:
@@ -77,7 +77,7 @@ def spread_back(stage, now, i):
 
 @inlined
 def _both(stage, now, i, first, second):
-    return seen(now, first, i, stage.size), seen(now, second, i, stage.size)
+    return view_at(now, first, i, stage.size), view_at(now, second, i, stage.size)
 
 
 @kernel(PAIR)

@@ -15,9 +15,9 @@ from raysim.engine.fused.arrays import numbers_at
 from raysim.engine.fused.builder import Builder, Memory
 from raysim.engine.fused.compile import inner, separate
 from raysim.engine.fused.layers.moving import arrange
-from raysim.engine.fused.passes import at, kernel, record, seen, weights_at
+from raysim.engine.fused.passes import at, kernel, record, view_at, weights_at
 from raysim.engine.fused.tiles import DOTS, LANES, MARKS, ROWS, RUN
-from raysim.network.tracing.stages import NONE, Linear
+from raysim.network.tracing.stages import NONE, LinearStage
 
 dots: Any = tiles.dots
 marks: Any = tiles.marks
@@ -30,7 +30,7 @@ OUTPUTS, BATCH = 16, 2 * DOTS[0]  # rows at a time: of weights in the second-lev
 LINEAR = record("inputs outputs weight bias sparse sums")
 
 
-def place(builder: Builder, stage: Linear, sparse: bool) -> None:
+def place(builder: Builder, stage: LinearStage, sparse: bool) -> None:
     """Add a linear layer; with ``sparse`` its backward pass skips the gradients that are zero."""
     arrange(builder, np.arange(stage.inputs))
     out, sums = builder.values(np.arange(stage.outputs)), Memory(stage.outputs)
@@ -95,7 +95,7 @@ def apply(stage, now, _):
     """Y <- x w^T + b."""
     B, O, bias = now.examples, stage.outputs, numbers_at(weights_at(now, stage.bias), stage.outputs)
     for i in range(B):
-        y = seen(now, stage.y, i, O)
+        y = view_at(now, stage.y, i, O)
         for j in range(O):
             y[j] = np.float32(0) if stage.bias == NONE else bias[j]
     multiply(
@@ -124,9 +124,9 @@ def apply_back(stage, now, _):
         mix(O, B, I, dy, 1, row, x, row, old, new, I, beta, alpha, stage.sparse, now.coming, ahead)
     if not stage.trains_bias:
         return
-    sums = seen(now, stage.sums, 0, O)
+    sums = view_at(now, stage.sums, 0, O)
     for i in range(B):
-        own = seen(now, stage.dy, i, O)
+        own = view_at(now, stage.dy, i, O)
         for j in range(O):
             sums[j] += own[j]
     source, target = numbers_at(now.source + 4 * stage.bias, O), numbers_at(now.target + 4 * stage.bias, O)

@@ -10,8 +10,8 @@ import numpy as np
 from raysim.engine.fused.arrays import clear, positions_at
 from raysim.engine.fused.builder import Builder, Values, channels_last
 from raysim.engine.fused.compile import inner
-from raysim.engine.fused.passes import kernel, record, seen
-from raysim.network.tracing.stages import NONE, Concatenation, Selection
+from raysim.engine.fused.passes import kernel, record, view_at
+from raysim.network.tracing.stages import NONE, Concatenation, Gather
 
 MOVE = record("origins ends runs length outputs")
 """Runs of adjacent numbers, all of one length, with tables of where they begin in x and in y; the size of y."""
@@ -41,7 +41,7 @@ def gather(builder: Builder, index: np.ndarray, order: np.ndarray) -> None:
     builder.add(MOVE, select, select_back, builder.values(order), **runs)
 
 
-def place_selection(builder: Builder, stage: Selection) -> None:
+def place_selection(builder: Builder, stage: Gather) -> None:
     """Add a selection. A permutation only changes where later stages look."""
     index = stage.index
     if np.array_equal(np.sort(index), np.arange(builder.size)):
@@ -90,31 +90,31 @@ ALL = 1 << 32  # the tables say where numbers are, so the length of a view does 
 def move(stage, now, i):
     """Copy x to y."""
     origins, ends = positions_at(stage.origins, stage.runs), positions_at(stage.ends, stage.runs)
-    _copy(seen(now, stage.x, i, ALL), origins, seen(now, stage.y, i, ALL), ends, stage.length)
+    _copy(view_at(now, stage.x, i, ALL), origins, view_at(now, stage.y, i, ALL), ends, stage.length)
 
 
 @kernel(MOVE)
 def move_back(stage, now, i):
     """Copy dy to dx."""
     origins, ends = positions_at(stage.origins, stage.runs), positions_at(stage.ends, stage.runs)
-    _copy(seen(now, stage.dy, i, ALL), ends, seen(now, stage.dx, i, ALL), origins, stage.length)
+    _copy(view_at(now, stage.dy, i, ALL), ends, view_at(now, stage.dx, i, ALL), origins, stage.length)
 
 
 @kernel(MOVE)
 def select(stage, now, i):
     """Copy x to y, which is zero elsewhere."""
-    y = seen(now, stage.y, i, stage.outputs)
+    y = view_at(now, stage.y, i, stage.outputs)
     clear(y)
     origins = positions_at(stage.origins, stage.runs)
-    _copy(seen(now, stage.x, i, ALL), origins, y, positions_at(stage.ends, stage.runs), stage.length)
+    _copy(view_at(now, stage.x, i, ALL), origins, y, positions_at(stage.ends, stage.runs), stage.length)
 
 
 @inner
 def _add_back(stage, now, i):
     origins = positions_at(stage.origins, stage.runs)
     ends = positions_at(stage.ends, stage.runs)
-    dx = seen(now, stage.dx, i, ALL)
-    dy = seen(now, stage.dy, i, ALL)
+    dx = view_at(now, stage.dx, i, ALL)
+    dy = view_at(now, stage.dy, i, ALL)
     for r in range(stage.runs):
         run = dy[ends[r] :]
         to = dx[origins[r] :]
@@ -131,5 +131,5 @@ def add_back(stage, now, i):
 @kernel(MOVE)
 def select_back(stage, now, i):
     """Give each input the sum of the gradients of its copies."""
-    clear(seen(now, stage.dx, i, stage.size))
+    clear(view_at(now, stage.dx, i, stage.size))
     _add_back(stage, now, i)

@@ -12,7 +12,7 @@ from raysim.engine.fused.arrays import doubles_at, numbers_at
 from raysim.engine.fused.builder import Builder, Memory, channels_last
 from raysim.engine.fused.compile import inlined, inner
 from raysim.engine.fused.layers.moving import arrange
-from raysim.engine.fused.passes import add_gradient, at, kernel, record, seen, weights_at
+from raysim.engine.fused.passes import add_gradient, at, kernel, record, view_at, weights_at
 from raysim.network.tracing.stages import NONE, Normalisation
 
 NORMALISATION = record(
@@ -46,12 +46,12 @@ def _sums(stage, now, k):
 
 @inlined
 def _floats(stage, now, k):
-    return seen(now, stage.floats + k * stage.width, 0, stage.width)
+    return view_at(now, stage.floats + k * stage.width, 0, stage.width)
 
 
 @inlined
 def _row(stage, now, place, i, r):
-    return seen(now, place + r * stage.width, i, stage.width)
+    return view_at(now, place + r * stage.width, i, stage.width)
 
 
 @inner
@@ -126,7 +126,7 @@ def _move_statistics(stage, now, mean, variance):
 def normalise(stage, now, first):
     """Normalise one example, or the batch."""
     last, W = now.examples if stage.running != NONE else first + 1, stage.width
-    mean, scale = _floats(stage, now, 0), seen(now, stage.scales, first, W)
+    mean, scale = _floats(stage, now, 0), view_at(now, stage.scales, first, W)
     gain, bias, eps = _floats(stage, now, 2), _floats(stage, now, 3), stage.eps
     if first == 0:
         _read(stage, now, stage.weight, np.float32(1), gain)
@@ -150,7 +150,7 @@ def normalise_back(stage, now, first):
     last, W = now.examples if stage.running != NONE else first + 1, stage.width
     plain, along = _sums(stage, now, 0), _sums(stage, now, 1)
     of_gain, of_bias, gain = _sums(stage, now, 2), _sums(stage, now, 3), _floats(stage, now, 2)
-    mean, slope, scale = _floats(stage, now, 0), _floats(stage, now, 1), seen(now, stage.scales, first, W)
+    mean, slope, scale = _floats(stage, now, 0), _floats(stage, now, 1), view_at(now, stage.scales, first, W)
     for i in range(first, last):
         for r in range(stage.rows):
             dy, normal = _row(stage, now, stage.dx, i, r), _row(stage, now, stage.normal, i, r)

@@ -11,11 +11,11 @@ from raysim.engine.fused.arrays import integers_at, positions_at
 from raysim.engine.fused.builder import Builder, Memory, channels_last
 from raysim.engine.fused.compile import inner
 from raysim.engine.fused.layers.moving import arrange
-from raysim.engine.fused.passes import at, kernel, record, seen
+from raysim.engine.fused.passes import at, kernel, record, view_at
 from raysim.network.tracing.stages import NONE, Pooling
 
 largest: Any = tiles.largest
-weighted: Any = tiles.weighted  # Numba supplies their first argument
+weighted: Any = tiles.sum_scaled_rows  # Numba supplies their first argument
 
 LARGEST = record("channels pooled of windows origins")
 """The ``windows`` of ``of`` pixels at ``pooled`` places, and memory for the pixel that each output comes from."""
@@ -70,11 +70,11 @@ def take_largest(stage, now, i):
 @kernel(LARGEST)
 def take_largest_back(stage, now, i):
     """Pass each gradient to the pixel that was largest."""
-    C, dx = np.uint64(stage.channels), seen(now, stage.dx, i, stage.size)
+    C, dx = np.uint64(stage.channels), view_at(now, stage.dx, i, stage.size)
     for j in range(len(dx)):
         dx[j] = 0
     for q in range(stage.pooled):
-        dy = seen(now, stage.dy + q * stage.channels, i, C)
+        dy = view_at(now, stage.dy + q * stage.channels, i, C)
         origins = positions_at(at(now, stage.origins + q * stage.channels, i), C)
         for c in range(C):
             dx[origins[c] * C + c] += dy[c]

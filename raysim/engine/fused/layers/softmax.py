@@ -6,7 +6,7 @@ import numpy as np
 
 from raysim.engine.fused.builder import Builder, Memory
 from raysim.engine.fused.exponential import exp, log
-from raysim.engine.fused.passes import kernel, record, seen
+from raysim.engine.fused.passes import kernel, record, view_at
 from raysim.network.tracing.stages import Softmax
 
 SOFTMAX = record("p log")
@@ -20,7 +20,7 @@ def place(builder: Builder, stage: Softmax) -> None:
 @kernel(SOFTMAX)
 def softmax(stage, now, i):
     """Keep the probabilities p, and replace x by p or by ln p."""
-    x, p = seen(now, stage.x, i, stage.size), seen(now, stage.p, i, stage.size)
+    x, p = view_at(now, stage.x, i, stage.size), view_at(now, stage.p, i, stage.size)
     largest, mass = np.float64(x[0]), 0.0
     for j in range(1, len(x)):
         largest = max(largest, np.float64(x[j]))
@@ -37,7 +37,7 @@ def softmax(stage, now, i):
 @kernel(SOFTMAX)
 def softmax_back(stage, now, i):
     """Replace the gradient g by p (g - <g, p>), or for the logarithm by g - p Σ g."""
-    g, p, total = seen(now, stage.dx, i, stage.size), seen(now, stage.p, i, stage.size), 0.0
+    g, p, total = view_at(now, stage.dx, i, stage.size), view_at(now, stage.p, i, stage.size), 0.0
     for j in range(len(g)):
         total += g[j] if stage.log else g[j] * p[j]
     for j in range(len(g)):
