@@ -36,7 +36,7 @@ from raysim.report.figures.plots import curves, overview
 from raysim.report.headline import has_personal_models, headline, headlines, is_personal, metrics_table
 from raysim.report.notebook import image
 from raysim.report.tables import final_values, summarise_runs, summary
-from raysim.report.units import label, shown, unit
+from raysim.report.units import label, unit, with_unit
 from raysim.report.written_table import Format, write
 from raysim.rule import predicts
 from raysim.simulation import Simulation
@@ -133,7 +133,7 @@ class Result:
 
     def __repr__(self) -> str:
         final = {name: summary(self.metrics, name)[0] for name in headlines([self.metrics])}
-        values = [f"{label(name)} {shown(name, value)}" for name, value in final.items()]
+        values = [f"{label(name)} {with_unit(name, value)}" for name, value in final.items()]
         state = f"{self.status} after round {int(self.totals.get('round', 0))}"
         return f"<Result {self.label!r}: {', '.join([state, *values])}>"
 

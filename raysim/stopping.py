@@ -16,7 +16,7 @@ from raysim.privacy import GaussianMechanism
 from raysim.privacy.accounting import accounting
 from raysim.report.headline import caution, intended_column, validates
 from raysim.report.targets import require_target
-from raysim.report.units import Mode, better, is_total, label, shown
+from raysim.report.units import Mode, better, is_total, label, with_unit
 
 BUDGETS = (
     "bits_up",
@@ -312,7 +312,7 @@ class Ending:
             self._cost[name] = max(self._cost.get(name, 0), spent - self._totals.get(name, 0))
             self._totals[name] = spent
             if spent >= limit:
-                self.reason = f"{label(name)} reached {shown(name, limit)} after round {numbers['round']}"
+                self.reason = f"{label(name)} reached {with_unit(name, limit)} after round {numbers['round']}"
                 return
         for i, (rule, column, mode) in enumerate(self._watched):
             value = numbers.get(column) if evaluated or rule.target else None
@@ -352,7 +352,9 @@ class Ending:
         if rule.target:
             [(metric, target)] = rule.target.items()
             reached = signed <= (target if mode == "min" else -target)
-            return f"{label(metric)} reached {shown(metric, target)} after round {round}" if reached else ""
+            return (
+                f"{label(metric)} reached {with_unit(metric, target)} after round {round}" if reached else ""
+            )
         best, at, since = self._best.get(i, (math.inf, 0, 0))
         improved = signed < best - rule.min_change
         best, at, since = (signed, round, 0) if improved else (best, at, since + 1)
@@ -398,7 +400,7 @@ def unheard(simulation: Experiment) -> str:
 
 
 def _budget_reason(name: str, limit: float, round: int) -> str:
-    return f"{label(name)} would exceed {shown(name, limit)} after round {round}"
+    return f"{label(name)} would exceed {with_unit(name, limit)} after round {round}"
 
 
 def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
@@ -424,6 +426,6 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
     return _budget_reason(name, limit, last["round"]) if share[name, limit] > 1 or not last["round"] else ""
 
 
-def written(rules: Sequence[Stop]) -> list[dict[str, Any]]:
+def as_entries(rules: Sequence[Stop]) -> list[dict[str, Any]]:
     """Return stop rules as plain data, which ``Stop(**entry)`` reads back."""
     return [{f.name: v for f in fields(r) if (v := getattr(r, f.name)) != f.default} for r in rules]

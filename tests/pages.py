@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 
 import raysim as rs
-from raysim.report.units import data_size, shown, with_spread
+from raysim.report.units import data_size, with_spread, with_unit
 from raysim.study.study import Study
 
 ROOT = Path(__file__).parent.parent
@@ -23,7 +23,7 @@ def results():
     metrics = ("loss", "accuracy", "client_accuracy_mean", "client_accuracy_worst")
     cells = lambda row: [*(spread(row, name) for name in metrics), data_size(row["bits_up"])]
     rows = [
-        f"| {label} | {' | '.join(cells(row))} | {shown('sim_seconds', row['sim_seconds'])} |"
+        f"| {label} | {' | '.join(cells(row))} | {with_unit('sim_seconds', row['sim_seconds'])} |"
         for label, row in table.iterrows()
     ]
     head = [

@@ -405,7 +405,7 @@ class SweepDefinition:
         block = {f.name: getattr(self.block, f.name) for f in fields(SweepConfig)}
         block["over"] = {path: _plain(space.as_mapping()) for path, space in self.spaces.items()}
         mode = self.block.mode or direction(self.block.metric)
-        block |= {"mode": mode, "scheduler": schedulers.written(self.scheduler)}
+        block |= {"mode": mode, "scheduler": schedulers.as_yaml(self.scheduler)}
         return spec.write_yaml(spec.picture(self.base) | {"sweep": block})
 
     # ---- checks ------------------------------------------------------------------------------------------------

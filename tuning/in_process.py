@@ -19,7 +19,7 @@ from raysim.runtime.processes import AS_PLACED, HERE, Hardware, on_workers, proc
 from .definition import SweepDefinition
 from .earlier.runs import warn_of_earlier
 from .population import population
-from .population.limits import divided
+from .population.limits import divide_stacks
 from .records import Run, rows_of, status_of
 from .results.progress import Watch
 from .results.ranking import budget_of
@@ -92,7 +92,7 @@ def run(
         if there is HERE:
             results = (_ran(definition, stack, hardware, watch) for stack in stacks)
         else:
-            stacks = divided(stacks, there.room) if hardware.share else stacks
+            stacks = divide_stacks(stacks, there.room) if hardware.share else stacks
             calls = [functools.partial(_ran_elsewhere, definition, stack, hardware) for stack in stacks]
             results = (_show_notes(runs, notes, watch) for _, (runs, notes) in there.each(calls))
         for finished in itertools.chain.from_iterable(results):
@@ -119,7 +119,7 @@ def _show_notes(runs: list[Run], notes: list[str], watch: Watch) -> list[Run]:
 def _ran(definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware, watch: Watch) -> Iterator[Run]:
     """Yield the runs of a stack as they end."""
     name, waiting = ",".join(f"{i}/{seed}" for i, seed in jobs), iter(jobs)
-    simulations = [hardware.placed(definition.simulation(definition.points[i], seed)) for i, seed in jobs]
+    simulations = [hardware.place_run(definition.simulation(definition.points[i], seed)) for i, seed in jobs]
     left, begin = len(jobs), time.monotonic()
     # Those that have ended are counted by the display itself.
     progress = lambda share: watch.report_progress(name, 1 - (1 - share) * len(jobs) / left, left)

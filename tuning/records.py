@@ -14,11 +14,11 @@ from pydantic import TypeAdapter, ValidationError
 
 from raysim.core.plugin import ConfigError
 from raysim.evaluation.evaluation import Evaluation
-from raysim.report.units import Mode, direction, label, shown
+from raysim.report.units import Mode, direction, label, with_unit
 from raysim.stopping import with_rounding
 from raysim.stored.manifest import FORMAT, Damaged, parse_json, trial_digest
 
-from .results.ranking import At, Row, budget_of, deciding_rows, mean_of, number, reached, target_of
+from .results.ranking import At, Row, budget_of, deciding_rows, mean_of, number, target_of, value_of_run
 
 
 @dataclass
@@ -98,7 +98,7 @@ UNRECORDED = 3
 """The format of a stored run that names none: that of the last release that recorded none, or an earlier one."""
 
 
-def written(run: Run, sweep: str) -> str:
+def as_line(run: Run, sweep: str) -> str:
     """Return a run as a line of a file, with a digest of its result.
 
     Args:
@@ -110,7 +110,7 @@ def written(run: Run, sweep: str) -> str:
 
 
 def read(line: str) -> tuple[Run, str | None]:
-    """Read a line of ``written``; returns the run and the digest of its sweep, which the first release did not write.
+    """Read a line of ``as_line``; returns the run and the digest of its sweep, which the first release did not write.
 
     Raises:
         Damaged: the line differs from what was written.
@@ -156,7 +156,7 @@ def ended_together(runs: list[Run]) -> bool:
 def nearest(rows: list[dict[str, Any]], target: dict[str, float]) -> float:
     """Return the value of a target's metric that came nearest to the target; NaN if there is none."""
     [metric] = target
-    return reached(rows, metric, direction(metric) or "min", "best")
+    return value_of_run(rows, metric, direction(metric) or "min", "best")
 
 
 def status_of(rows: list[dict[str, Any]]) -> str:
@@ -226,6 +226,6 @@ def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evalua
         return ""
     chosen = mean(by_trial[best(values)[0]], lambda run: mean_of(run.deciding_rows(metric, mode, at), test))
     return (
-        f"Chosen by {label(metric)}; its {label(test)} is {shown(test, chosen)}. Choosing on the test set would have "
-        f"claimed {shown(test, best(tests)[1])}."
+        f"Chosen by {label(metric)}; its {label(test)} is {with_unit(test, chosen)}. Choosing on the test set would "
+        f"have claimed {with_unit(test, best(tests)[1])}."
     )

@@ -31,7 +31,7 @@ from raysim.user_code.header import without_folders
 
 from .earlier.released_fields import OF_0A81547, OF_D55AAED, written_then
 from .earlier.runs import EarlierRuns
-from .population.limits import divided, stackable_groups
+from .population.limits import divide_stacks, stackable_groups
 from .population.population import metrics_of_group
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
@@ -213,8 +213,8 @@ def _in_stacks(
 ) -> Iterator[tuple[int, pd.DataFrame]]:
     """Yield the position and the metrics of each experiment, as soon as its stack has run."""
     groups = [group for group, _ in stackable_groups(simulations)]
-    groups = divided(groups, there.room) if hardware.share else groups
-    stacks = [[hardware.placed(simulations[i]) for i in group] for group in groups]
+    groups = divide_stacks(groups, there.room) if hardware.share else groups
+    stacks = [[hardware.place_run(simulations[i]) for i in group] for group in groups]
     for k, tables in there.each([functools.partial(metrics_of_group, stack) for stack in stacks]):
         yield from zip(groups[k], tables, strict=True)
 

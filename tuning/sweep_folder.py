@@ -34,7 +34,7 @@ from raysim.stored.manifest import Damaged
 from raysim.stored.mirror import WorkingFolder, working_folder
 from raysim.stored.storage import text, write
 
-from .records import Run, read, written
+from .records import Run, as_line, read
 
 DATA = "# data "
 """Prefix of the last line of sweep.yaml, which holds a digest of the data files."""
@@ -226,7 +226,7 @@ class Folder:
             for name in _RESULTS:
                 (self.path / name).unlink(missing_ok=True)
             self._store()
-            write(self._log, "".join(f"{written(run, digest_of(text))}\n" for run in runs))
+            write(self._log, "".join(f"{as_line(run, digest_of(text))}\n" for run in runs))
             self._store()
             (self.path / NEXT).replace(self.path / "sweep.yaml")
             self._store()
@@ -290,7 +290,7 @@ class Folder:
         """
         try:
             with open(self._log, "a", encoding="utf-8") as file:
-                file.write(written(run, self._sweep()) + "\n")
+                file.write(as_line(run, self._sweep()) + "\n")
                 file.flush()
                 os.fsync(file.fileno())
         except OSError as error:

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.job_hardware import MOST_KINDS, Job, choose_hardware
+from raysim.runtime.job_hardware import MOST_KINDS, ManyRuns, choose_hardware
 from raysim.runtime.preparation.device import has_usable_gpu
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 from raysim.simulation import Simulation
@@ -56,7 +56,7 @@ def hardware_of(definition: SweepDefinition, kept: list[Run], tell: Callable[[st
     runs = min(max(1, (definition.total - len(ended)) // seeds), block.concurrent or definition.total)
     began_on = ended[-1].device if ended else ""
     return choose_hardware(
-        Job(place, _all_stacks(definition), runs, route, block.gpus, began_on, seeds), tell
+        ManyRuns(place, _all_stacks(definition), runs, route, block.gpus, began_on, seeds), tell
     )
 
 

@@ -316,6 +316,6 @@ def _status_lines(run: ClusterRun) -> list[str]:
 
 
 def _number(name: str, value: Any) -> str:
-    from raysim.report.units import shown
+    from raysim.report.units import with_unit
 
-    return shown(name, value) if isinstance(value, (int, float)) else ""
+    return with_unit(name, value) if isinstance(value, (int, float)) else ""

@@ -22,7 +22,7 @@ from raysim.report.events import (
 )
 from raysim.report.notebook import LiveOutput, in_notebook
 from raysim.report.output import console
-from raysim.report.units import count_text, duration, rate, shown
+from raysim.report.units import count_text, duration, rate, with_unit
 
 if TYPE_CHECKING:
     from raysim.report.ended_run import EndedRun
@@ -70,7 +70,7 @@ class RunProgress(Listener):
             for text in event.advice:
                 self._print(text)
         elif self.shown and isinstance(event, Timed):
-            tried = ", ".join(f"{form} {shown('seconds', s)}" for form, s in event.seconds.items())
+            tried = ", ".join(f"{form} {with_unit('seconds', s)}" for form, s in event.seconds.items())
             self._print(f"Timed the first block: {tried}. Running as {event.form}.")
         elif self.shown and isinstance(event, Waiting):
             self._print(event.text)
@@ -124,9 +124,9 @@ class RunProgress(Listener):
             names = [name for name in USUAL if name in self.latest][:2]
         if self.latest.keys() & {"own_loss", "tuned_loss"}:
             names.append("client_accuracy" if "client_accuracy" in self.latest else "client_loss")
-        parts = [f"{n.replace('_', ' ')} {shown(n, self.latest[n])}" for n in names if n in self.latest]
+        parts = [f"{n.replace('_', ' ')} {with_unit(n, self.latest[n])}" for n in names if n in self.latest]
         if "sim_seconds" in self.latest:
-            parts.append(f"{shown('sim_seconds', self.latest['sim_seconds'])} simulated")
+            parts.append(f"{with_unit('sim_seconds', self.latest['sim_seconds'])} simulated")
         if "staleness" in self.latest:
             parts.append(f"staleness {self.latest['staleness']:.1f}")
         if self._speed:

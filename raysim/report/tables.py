@@ -24,8 +24,8 @@ from raysim.report.units import (
     is_total,
     label,
     rate,
-    shown,
     with_spread,
+    with_unit,
 )
 from raysim.report.written_table import WrittenTable
 
@@ -64,11 +64,11 @@ def _closing_rows(result: EndedRun) -> list[tuple[str, str]]:
     for name in dict.fromkeys([*headlines([metrics]), *OF_SERVER]):
         if name in metrics:
             final, best, at = summary(metrics, name)
-            text = f"{shown(name, final)}, best {shown(name, best)} after round {at}"
-            rows.append((label(name), (text if math.isfinite(best) else shown(name, final)) + since))
+            text = f"{with_unit(name, final)}, best {with_unit(name, best)} after round {at}"
+            rows.append((label(name), (text if math.isfinite(best) else with_unit(name, final)) + since))
     rows += [("note", note) for note in notes([metrics])]
     for name in [*_of_function(result), *_further(result)]:
-        rows.append((label(name), shown(name, float(metrics[name].iloc[-1])) + since))
+        rows.append((label(name), with_unit(name, float(metrics[name].iloc[-1])) + since))
     updates = float(done["client_updates"])
     if updates > 0 and result.seconds > 0:
         rows.append(("client updates", f"{updates:,.0f}, {rate(updates / result.seconds)} per second"))
@@ -79,7 +79,7 @@ def _closing_rows(result: EndedRun) -> list[tuple[str, str]]:
         each = f", {data_size(total / updates)} per client update" if updates else ""
         rows.append((label(name), data_size(total) + each))
     spent = [name for name in ("top_bits_up", "top_bits_down", "example_epsilon") if name in metrics]
-    rows += [(label(name), shown(name, float(metrics[name].iloc[-1])) + since) for name in spent]
+    rows += [(label(name), with_unit(name, float(metrics[name].iloc[-1])) + since) for name in spent]
     rows.append(("time in rounds", duration(result.seconds)))
     if result.folder is not None:
         rows.append(("folder", str(result.folder)))
@@ -212,14 +212,14 @@ def comparison_table(table: pd.DataFrame, metric: str, mode: Mode | None = None)
         mode: "min" or "max", whichever is better; None for the metric's own direction.
     """
     sign = "≥" if better(metric, mode, HOW) == "max" else "≤"
-    target = f"{sign} {shown(metric, float(table['target'].iloc[0]))}"
+    target = f"{sign} {with_unit(metric, float(table['target'].iloc[0]))}"
     costs = [str(c) for c in table.columns if c not in ("final", "best", "target")]
     rows = []
     for name, row in table.to_dict("index").items():
-        final = shown(metric, row["final"]) if math.isfinite(row["final"]) else "diverged"
+        final = with_unit(metric, row["final"]) if math.isfinite(row["final"]) else "diverged"
         missing = "–" if math.isfinite(row["round"]) else "never"  # not every run has every cost
-        cost = [shown(c, row[c]) if math.isfinite(row[c]) else missing for c in costs]
-        rows.append((str(name), final, shown(metric, row["best"]), *cost))
+        cost = [with_unit(c, row[c]) if math.isfinite(row[c]) else missing for c in costs]
+        rows.append((str(name), final, with_unit(metric, row["best"]), *cost))
     title = f"{label(metric)}, and what each run spent to reach {target}"
     return WrittenTable(title, ("run", "final", "best", *(_COSTS[c] for c in costs)), tuple(rows))
 

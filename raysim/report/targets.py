@@ -9,7 +9,7 @@ import numpy as np
 
 from raysim.core.common.metric_names import USUAL, metric_of
 from raysim.core.plugin import ConfigError, shown
-from raysim.report.units import Mode, better, direction, label, shown as with_unit
+from raysim.report.units import Mode, better, direction, label, with_unit
 
 HOW = "only loss and accuracy can be targets"
 

@@ -137,7 +137,7 @@ def axis_label(column: str, unit: str) -> str:
     return f"{label(column)}, {unit}" if unit else label(column)
 
 
-def shown(column: str, value: float) -> str:
+def with_unit(column: str, value: float) -> str:
     """Return a column's value with its unit: "1.25 MB", "93.4 %", "0.213"."""
     if not math.isfinite(value):
         return "none" if column.endswith("epsilon") and math.isnan(value) else "not finite"
@@ -174,12 +174,12 @@ def is_at_rate(column: str) -> bool:
 
 def data_size(bits: float) -> str:
     """Return bits as kB, MB or GB (powers of 1000)."""
-    return shown("bits", bits)
+    return with_unit("bits", bits)
 
 
 def duration(seconds: float) -> str:
     """Return seconds as ms, s, min, h or days."""
-    return shown("seconds", seconds)
+    return with_unit("seconds", seconds)
 
 
 def count_text(number: int, thing: str) -> str:
@@ -205,7 +205,7 @@ def with_spread(name: str, mean: float, sd: float) -> str:
     if not math.isfinite(mean):
         return "–"
     if not math.isfinite(sd):
-        return shown(name, mean)
+        return with_unit(name, mean)
     divisor, unit = scale(name, abs(mean))
     mean, sd = mean / divisor, sd / divisor
     digits = 3 if is_total(name) else 4

@@ -274,7 +274,9 @@ def _memory(ready: Prepared, fleet: Any) -> int:
     """Check the memory that a large model on CPUs will take on this machine, and return it; 0 for other runs."""
     if not ready.large or ready.device != "cpu":
         return 0
-    return footprint.checked(ready, sum(fleet.pool.near) if ready.simulation.placement.actors else 0)
+    return footprint.check_peak_memory(
+        ready, sum(fleet.pool.near) if ready.simulation.placement.actors else 0
+    )
 
 
 def _in_fastest_form(ready: Prepared, fleet: Any, log: EventLog) -> Prepared:

@@ -43,7 +43,7 @@ Tell = Callable[[str], object]
 
 
 @dataclass(frozen=True)
-class Job:
+class ManyRuns:
     """Work of many runs.
 
     Args:
@@ -88,7 +88,7 @@ class _Fit(NamedTuple):
     processes: int = 1
 
 
-def choose_hardware(job: Job, tell: Tell) -> Hardware:
+def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
     """Return the hardware for all runs of a job, and say what it is if there are GPUs."""
     place = job.placement
     is_asked = place.device == "cuda" or bool(job.share)
@@ -119,7 +119,7 @@ def advice_in(event: Event) -> list[str]:
 # ---- the GPUs ----------------------------------------------------------------------------------------------------
 
 
-def _find_gpus(job: Job) -> _Gpus:
+def _find_gpus(job: ManyRuns) -> _Gpus:
     """Return the GPUs that are there now. Machines that a cluster could add cost money, so they must be asked for."""
     if not on_workers(job.placement):
         ray = sys.modules.get("ray")
@@ -141,11 +141,11 @@ def _find_gpus(job: Job) -> _Gpus:
     return _Gpus(int(sum(node["GPU"] for node in nodes)), min(node["CPU"] / node["GPU"] for node in nodes))
 
 
-def _needs_ray(job: Job) -> bool:
+def _needs_ray(job: ManyRuns) -> bool:
     return job.route == "ray" or on_workers(job.placement)
 
 
-def _as_asked(job: Job, gpus: _Gpus, tell: Tell) -> Hardware:
+def _as_asked(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
     """Return the share of a GPU that the user has set, or else a whole one."""
     if job.route == "process":
         return _in_this_process(tell) if gpus.number else Hardware("cuda")
@@ -154,7 +154,7 @@ def _as_asked(job: Job, gpus: _Gpus, tell: Tell) -> Hardware:
     return _on_ray(job, gpus, job.share or 1.0, tell)
 
 
-def _on_gpus(job: Job, gpus: _Gpus, kinds: list[_Sample], stacks: int, tell: Tell) -> Hardware:
+def _on_gpus(job: ManyRuns, gpus: _Gpus, kinds: list[_Sample], stacks: int, tell: Tell) -> Hardware:
     """Return the hardware of a job that is worth GPUs, unless one shows that its runs should avoid it."""
     is_asked = job.placement.device == "cuda"
     examine = functools.partial(_examine, kinds, job.seeds)
@@ -186,7 +186,7 @@ def _gpu_share(gpus: _Gpus, share: float) -> Hardware:
     return Hardware("cuda", cut(share), cut(min(1.0, gpus.cores_each * share)))
 
 
-def _on_ray(job: Job, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
+def _on_ray(job: ManyRuns, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
     sharing = max(1, math.floor(1 / share + 1e-3))
     used = min(gpus.number, math.ceil(job.runs * max(1.0, share) / sharing))
     where = count_text(used, "GPU") if used else "GPUs"

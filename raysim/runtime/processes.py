@@ -29,7 +29,7 @@ class Hardware:
     share: float = 0.0
     cpus: float = 1.0
 
-    def placed(self, simulation: Simulation) -> Simulation:
+    def place_run(self, simulation: Simulation) -> Simulation:
         """Return an experiment on this device."""
         if self.device == "auto":
             return simulation

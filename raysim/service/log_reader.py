@@ -9,7 +9,7 @@ import re
 from datetime import datetime
 from typing import Any
 
-from raysim.report.units import shown
+from raysim.report.units import with_unit
 from raysim.runtime.listeners import log_lines
 
 _FROM_RAY = re.compile(r"Running entrypoint for job |\S+ \S+\tINFO job_manager\.py")
@@ -77,7 +77,7 @@ def readable(line: dict[str, Any]) -> str:
 
 def _round(line: dict[str, Any]) -> str:
     numbers = [
-        f"{n} {shown(n, line[n])}" for n in ("loss", "accuracy") if isinstance(line.get(n), (int, float))
+        f"{n} {with_unit(n, line[n])}" for n in ("loss", "accuracy") if isinstance(line.get(n), (int, float))
     ]
     return "  ".join([f"round {line.get('round', '?')}/{line.get('rounds', '?')}", *numbers])
 

@@ -98,7 +98,9 @@ def submit_tuning(
     from raysim.service import tuning_jobs
 
     with looked_for_in(*([code] if code else []), file.parent):
-        text, name, experiments = tuning_jobs.checked(read_text(file, "The experiment"), overrides, file.stem)
+        text, name, experiments = tuning_jobs.check_file(
+            read_text(file, "The experiment"), overrides, file.stem
+        )
     for experiment in experiments:
         _require_uploaded(experiment, code)
     if code:
@@ -247,7 +249,7 @@ def _require_complete(base: str, facts: dict[str, str], overrides: list[str], co
             else:
                 from raysim.service import tuning_jobs
 
-                tuning_jobs.checked(facts["experiment"], overrides)
+                tuning_jobs.check_file(facts["experiment"], overrides)
 
 
 def _require_resumable(cluster: Cluster, job: Job, overrides: list[str]) -> None:

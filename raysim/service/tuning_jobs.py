@@ -18,7 +18,7 @@ Log = Callable[..., None]
 """Writes a line of the job's log, from an event and further fields."""
 
 
-def checked(text: str, overrides: list[str], name: str = "") -> tuple[str, str, list[Simulation]]:
+def check_file(text: str, overrides: list[str], name: str = "") -> tuple[str, str, list[Simulation]]:
     """Check the file of a sweep or probe, without reading its data.
 
     Returns:
@@ -44,7 +44,7 @@ def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
     """Run or resume a sweep or probe; return "finished", "stopped", "diverged" or "failed"."""
     if job_kinds.of_tree(spec.read(text)) is job_kinds.SWEEP:
         return _sweep(text, overrides, storage.as_place(folder), log)
-    text, _, _ = checked(text, overrides)
+    text, _, _ = check_file(text, overrides)
     storage.folder(folder).write(job_kinds.REGIMES.file, text)  # to resume it on another cluster
     try:
         probe = Regimes.from_yaml(text).run(lambda line: log(_event(line), text=line), folder)

@@ -215,7 +215,7 @@ class Study:
         hardware = study_runs.hardware_of(runs, root, fresh, say)
         if root is not None:
             run_folders.require_room(
-                root, {name: hardware.placed(run.simulation) for name, run in named.items()}
+                root, {name: hardware.place_run(run.simulation) for name, run in named.items()}
             )
             if not fresh:
                 run_folders.warn_of_earlier(root, self.experiments())

@@ -16,7 +16,7 @@ from raysim.report.events import STOP, Event, Warned
 from raysim.report.tables import has_diverged
 from raysim.result import run_name
 from raysim.runtime.folder import resuming
-from raysim.runtime.job_hardware import Job, choose_hardware
+from raysim.runtime.job_hardware import ManyRuns, choose_hardware
 from raysim.runtime.listeners.events import Watch
 from raysim.runtime.listeners.logged_runs import Loggers, configuration
 from raysim.runtime.processes import AS_PLACED, Hardware, processes
@@ -46,7 +46,7 @@ def hardware_of(runs: Sequence[StudyRun], root: Path | str | None, fresh: bool, 
     left = sum(fresh or not run.has_ended for run in runs)
     if not left or any(run.simulation.placement != place for run in runs):
         return AS_PLACED
-    return choose_hardware(Job(place, [[run.simulation] for run in runs], left, folder=root), tell)
+    return choose_hardware(ManyRuns(place, [[run.simulation] for run in runs], left, folder=root), tell)
 
 
 def run_each(
@@ -90,7 +90,7 @@ def _metrics(
 ) -> pd.DataFrame:
     # An interrupted run stays on the kind of device that it began on.
     is_new = fresh or run.place is None or not run_folders.has_run(run.place)
-    simulation = hardware.placed(run.simulation) if is_new else run.simulation
+    simulation = hardware.place_run(run.simulation) if is_new else run.simulation
     try:
         return run_folders.metrics(simulation, run.place, fresh, known, loggers, watch)
     except ConfigError as error:

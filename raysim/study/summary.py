@@ -18,7 +18,7 @@ from raysim.report.figures.plots import literal
 from raysim.report.headline import headlines
 from raysim.report.paired import equal
 from raysim.report.tables import Runs, has_diverged, require_column, summarise_runs
-from raysim.report.units import axis_label, direction, duration, scale, shown
+from raysim.report.units import axis_label, direction, duration, scale, with_unit
 from raysim.report.view import Options, View
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
     """Describe how a run ended in one line, with its stop rule if the experiment is given."""
     last = table.iloc[-1]
-    values = [f"{name.replace('_', ' ')} {shown(name, float(last[name]))}" for name in headlines([table])]
+    values = [f"{name.replace('_', ' ')} {with_unit(name, float(last[name]))}" for name in headlines([table])]
     outcome = "diverged" if has_diverged(table) else ", ".join(values) or "finished"
     rows: list[Any] = table.to_dict("records")
     why = why_over(simulation, rows) if simulation and not has_diverged(table) else ""

@@ -171,7 +171,7 @@ def test_stops_studies_sweeps_and_plots_know_the_columns():
     loss = result.metrics["dark_loss"]
     stopped = sim.replaced(stop=[rs.Stop(target={"dark_loss": loss.min()})]).run(None)
     assert stopped.totals["round"] == loss.argmin()
-    assert units.shown("dark_accuracy", 0.5) == "50.0 %"
+    assert units.with_unit("dark_accuracy", 0.5) == "50.0 %"
     table = (
         rs.Study("s", {"one": sim}, columns=("dark_loss",), target={"dark_accuracy": 0.1}).run(None).table()
     )

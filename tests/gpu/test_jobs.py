@@ -11,7 +11,7 @@ from raysim.tuning.regimes.regimes_config import read
 from raysim.tuning.sweep_folder import Folder
 
 import raysim as rs
-from raysim.runtime.job_hardware import Job, choose_hardware
+from raysim.runtime.job_hardware import ManyRuns, choose_hardware
 from tests import rehearsal
 from tests.gpu.both import CPU, run
 from tests.gpu.counted_network import network
@@ -195,5 +195,5 @@ def test_trials_share_a_gpu_as_far_as_memory_cores_and_work_allow(
     gpu.count, gpu.memory, torch.cuda._cached_device_count = 2, int(gigabytes * (1 << 30)), None
     monkeypatch.setattr(job_hardware, "cores", lambda: cores)
     monkeypatch.setattr(job_hardware, "processes", lambda place, *_: processes.processes(place, None))
-    hardware = choose_hardware(Job(rs.Placement(), [[modest()]] * runs, runs), lambda _: None)
+    hardware = choose_hardware(ManyRuns(rs.Placement(), [[modest()]] * runs, runs), lambda _: None)
     assert (hardware.device, hardware.share, hardware.cpus) == ("cuda", share, 1)

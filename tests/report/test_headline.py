@@ -10,7 +10,7 @@ from raysim.result import was_personal
 from raysim.runtime.earlier.format_4_training import wrong_metrics_in_format_4
 from raysim.runtime.prepare import prepare
 from tests.study.families import LR, experiment, gossip, held_out
-from tuning.records import written
+from tuning.records import as_line
 from tuning.sweep import plan_of
 from tuning.sweep_folder import digest_of
 
@@ -79,7 +79,7 @@ def test_an_earlier_sweep_is_ranked_anew_and_keeps_its_runs_and_columns(tmp_path
     text = (tmp_path / "sweep.yaml").read_text().replace("client_loss", "loss")
     (tmp_path / "sweep.yaml").write_text(text)
     runs = [dataclasses.replace(run, format=4) for run in runs]
-    (tmp_path / "trials.jsonl").write_text("".join(f"{written(run, digest_of(text))}\n" for run in runs))
+    (tmp_path / "trials.jsonl").write_text("".join(f"{as_line(run, digest_of(text))}\n" for run in runs))
     with pytest.warns(UserWarning, match="now ranks by client_loss"):
         found = rs.tuning.sweep(*arguments, folder=tmp_path, resume=True)
     assert found.runs == runs

@@ -87,4 +87,4 @@ def test_summary_of_a_run_that_never_was_finite():
     ],
 )
 def test_numbers_for_people(column, value, text):
-    assert units.shown(column, value) == text
+    assert units.with_unit(column, value) == text

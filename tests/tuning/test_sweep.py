@@ -14,7 +14,7 @@ import tuning
 from tests.commands import call
 from tests.tuning.parts import LR, TEXT, Brittle, defined, refused, shown, tiny, training
 from tuning.definition import SweepDefinition
-from tuning.records import Run, reached
+from tuning.records import Run, value_of_run
 from tuning.results import figures
 from tuning.results.table import summary_table, table_with_units
 from tuning.sweep import Sweep
@@ -61,8 +61,8 @@ def test_curves_and_trials_hold_every_run():
 )
 def test_last_and_best_value(mode, at, naive):
     rows = [{"round": i, "loss": v} for i, v in enumerate((5.0, 1.0, math.nan, 3.0))]
-    assert reached(rows, "loss", mode, at) == naive
-    assert math.isnan(reached(rows, "accuracy", mode, at))
+    assert value_of_run(rows, "loss", mode, at) == naive
+    assert math.isnan(value_of_run(rows, "accuracy", mode, at))
 
 
 def test_accuracy_is_better_when_high():

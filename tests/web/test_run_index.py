@@ -229,7 +229,7 @@ def trials(folder, accuracies):
     text = ""
     for i, accuracy in enumerate(accuracies):
         values, rows = {"local.optimizer.lr": 0.1 * i}, [row(3, 0.5) | {"accuracy": accuracy}]
-        text += records.written(records.Run(i, 0, values, "finished", rows), "00") + "\n"
+        text += records.as_line(records.Run(i, 0, values, "finished", rows), "00") + "\n"
     (folder / "trials.jsonl").write_text(text)
 
 

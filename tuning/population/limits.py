@@ -66,7 +66,7 @@ def stackable_groups(simulations: Sequence[Simulation]) -> list[tuple[list[int],
     return groups
 
 
-def divided(stacks: Iterable[Sequence[T]], processes: float) -> list[Sequence[T]]:
+def divide_stacks(stacks: Iterable[Sequence[T]], processes: float) -> list[Sequence[T]]:
     """Cut the largest stacks into even pieces, until there is one for each process or each trial is alone."""
     stacks = list(stacks)
     pieces = [1] * len(stacks)

@@ -47,7 +47,7 @@ from raysim.optimizers.mass import MaSS
 from raysim.privacy.planned import plans_noise
 from raysim.report.headline import caution
 from raysim.report.written_table import WrittenTable, csv
-from raysim.runtime.job_hardware import Job, choose_hardware
+from raysim.runtime.job_hardware import ManyRuns, choose_hardware
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.processes import AS_PLACED, Hardware, Processes, processes
@@ -207,7 +207,7 @@ class Regimes:
         if any(found.simulation.placement != place for found in findings):
             return AS_PLACED
         runs = self.block.steps.log_grid[2] * self.block.seeds
-        return choose_hardware(Job(place, self._first_stacks(findings), runs), tell or (lambda _: None))
+        return choose_hardware(ManyRuns(place, self._first_stacks(findings), runs), tell or (lambda _: None))
 
     def _first_stacks(self, findings: list[Finding]) -> Iterator[list[Simulation]]:
         """Yield the stacks with which the search begins at each value, but for their step sizes."""
@@ -337,7 +337,7 @@ class Regimes:
         if block.noise and values and block.along != "local_steps":
             lr, rounds, _ = found.best[values[0]]
             seed = found.simulation.seed
-            run = hardware.placed(self._at(found, values[0], lr, seed, math.ceil(rounds[0])))
+            run = hardware.place_run(self._at(found, values[0], lr, seed, math.ceil(rounds[0])))
             try:
                 largest = min(block.values[-1], NOISE_BATCH) if block.along == "batch_size" else None
                 [(_, found.noise)] = there.each([functools.partial(noise.along, run, batch_size=largest)])

@@ -7,7 +7,7 @@ import math
 from raysim.core.plugin import ConfigError
 from raysim.privacy.planned import plans_noise
 from raysim.report.targets import in_words
-from raysim.report.units import count_text, direction, label as column_label, shown
+from raysim.report.units import count_text, direction, label as column_label, with_unit
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
 
@@ -102,7 +102,7 @@ def why_no_best(runs: list[Run], definition: SweepDefinition) -> str:
         [metric] = target
         best = max if direction(metric) == "max" else min
         values = [value for run in ended if math.isfinite(value := nearest(run.rows, target))]
-        came = f", the best was {shown(metric, best(values))}" if values else ""
+        came = f", the best was {with_unit(metric, best(values))}" if values else ""
         return (
             f"No run reached {in_words(target)}{came}. Raise rounds, or choose an easier target in sweep.at."
         )

@@ -15,7 +15,7 @@ from matplotlib.ticker import LogLocator
 from raysim.report.figures import plots
 from raysim.report.figures.plots import literal
 from raysim.report.notebook_figure import Figure
-from raysim.report.units import axis_label, scale, shown
+from raysim.report.units import axis_label, scale, with_unit
 from raysim.spec.fields import value_text
 
 from ..spaces import Listed, label, names
@@ -169,7 +169,7 @@ class Drawing:
         if worded and self.numeric(field):
             panel.margins(y=0.15)
             words = literal(
-                f"{_title(best)}: {label({field: best[field]})}, {shown(self.metric, best[self.metric])}"
+                f"{_title(best)}: {label({field: best[field]})}, {with_unit(self.metric, best[self.metric])}"
             )
             up = self.definition.mode == "max"
             panel.annotate(
@@ -406,7 +406,7 @@ def _draw_sound(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.ndar
     drawn = LineCollection(list(lines[order[::-1]]), array=values[order[::-1]], **look)
     panel.add_collection(drawn)
     words = label({field: best[field] for field in drawing.definition.spaces})
-    words = f"{_title(best)}: {words}, {shown(drawing.metric, best[drawing.metric])}"
+    words = f"{_title(best)}: {words}, {with_unit(drawing.metric, best[drawing.metric])}"
     panel.plot(*lines[order[0]].T, color="black", linewidth=4.5, label=literal(words, 300))
     panel.plot(*lines[order[0]].T, color=drawn.to_rgba(values[order[0]]), linewidth=2.5)  # type: ignore[arg-type]
     ticks = LogLocator(subs=(1, 2, 5)) if drawing.norm else None

@@ -70,7 +70,7 @@ def require_at(at: dict[str, float]) -> None:
 
 def budget_in_words(budget: tuple[str, float]) -> str:
     """Format a budget, such as "uplink ≤ 25 kB"."""
-    return f"{units.label(budget[0])} ≤ {units.shown(*budget)}"
+    return f"{units.label(budget[0])} ≤ {units.with_unit(*budget)}"
 
 
 def qualifier(at: At) -> str:
@@ -140,6 +140,6 @@ def mean_of(rows: Sequence[Row], column: str) -> float:
     return math.fsum(values) / len(values) if values and all(map(math.isfinite, values)) else math.nan
 
 
-def reached(rows: Sequence[Row], metric: str, mode: str, at: At) -> float:
+def value_of_run(rows: Sequence[Row], metric: str, mode: str, at: At) -> float:
     """Return the value of a run with these rows; NaN if it is missing or not finite. See ``deciding_rows``."""
     return mean_of(deciding_rows(rows, metric, mode, at), metric)

@@ -10,7 +10,7 @@ import pandas as pd
 
 from raysim.report.paired import equal
 from raysim.report.targets import in_words
-from raysim.report.units import duration, label, shown, with_spread
+from raysim.report.units import duration, label, with_spread, with_unit
 from raysim.report.written_table import WrittenTable
 from raysim.spec.fields import value_text
 
@@ -213,7 +213,7 @@ def _result_text(run: Run, definition: SweepDefinition, value: str) -> str:
         return value
     if target := target_of(block.at):
         [metric] = target
-        return f"{in_words(target)} not reached, best {shown(metric, nearest(run.rows, target))}"
+        return f"{in_words(target)} not reached, best {with_unit(metric, nearest(run.rows, target))}"
     return f"{label(block.metric)} {NO_VALUE}"
 
 
@@ -263,7 +263,7 @@ def table_with_units(table: pd.DataFrame, definition: AnySweep, so_far: bool = F
 
 def _format_value(metric: str, value: float) -> str:
     """Format a value with its unit, abbreviating huge ones."""
-    return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else shown(metric, value)
+    return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else with_unit(metric, value)
 
 
 def _cell(metric: str, row: dict[Any, Any], seeds: int) -> str:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ray.tune.experiment import Trial
 from ray.tune.schedulers import AsyncHyperBandScheduler, MedianStoppingRule, TrialScheduler
 
-from ..results.ranking import Row, number, reached
+from ..results.ranking import Row, number, value_of_run
 
 if TYPE_CHECKING:
     from ..definition import SweepDefinition
@@ -37,7 +37,7 @@ def worst(definition: SweepDefinition) -> float:
 def objective(curves: Curves, definition: SweepDefinition) -> float:
     """Return the mean value of a trial's seeds as a finite number."""
     block = definition.block
-    values = [reached(rows, block.metric, definition.mode, block.at) for rows in curves]
+    values = [value_of_run(rows, block.metric, definition.mode, block.at) for rows in curves]
     mean = math.fsum(values) / len(values)
     return mean if math.isfinite(mean) else worst(definition)
 

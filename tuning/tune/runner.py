@@ -27,7 +27,7 @@ from raysim.stored import storage
 
 from ..definition import SweepDefinition
 from ..earlier.runs import warn_of_earlier
-from ..population.limits import divided
+from ..population.limits import divide_stacks
 from ..records import Run, group_by_trial
 from ..results.progress import Watch
 from ..results.ranking import number
@@ -182,7 +182,7 @@ def _passes(
     alone = lambda i, seed: {"trial": i, "seeds": str(seed)} | definition.points[i]
     if not definition.base.placement.actors:
         room = capacity.room_for(hardware.bundle(definition.base.placement))
-        stacks = divided(
+        stacks = divide_stacks(
             stacks_of(definition, tried, watch.once), min(room, definition.block.concurrent or room)
         )
         if any(len(keys) > 1 for keys in stacks):

@@ -84,7 +84,7 @@ def read(written: Any) -> Scheduler | None:
     return spec.build(_KINDS[name], tree, "sweep.scheduler")  # type: ignore[return-value]
 
 
-def written(scheduler: Scheduler | None) -> Any:
+def as_yaml(scheduler: Scheduler | None) -> Any:
     """Return a scheduler as in YAML."""
     if scheduler is None:
         return "none"

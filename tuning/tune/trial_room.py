@@ -50,7 +50,9 @@ def join_cluster(definition: SweepDefinition, hardware: Hardware = AS_PLACED) ->
         require_room(definition, [dict(node) for node in capacity.nodes()], "the cluster", hardware)
         return
     bundles = bundles_of(definition, hardware)
-    needs = f"A trial of this sweep needs {capacity.shown(bundles)} ({_needs(definition, hardware)})"
+    needs = (
+        f"A trial of this sweep needs {capacity.describe_bundles(bundles)} ({_needs(definition, hardware)})"
+    )
     reserving.require_possible(
         bundles,
         lambda _: (

@@ -40,7 +40,7 @@ class Worker:
 
     def simulation(self, values: dict[str, Any], seed: int) -> Simulation:
         """Return the experiment of a run."""
-        return self.hardware.placed(self.definition.simulation(values, seed))
+        return self.hardware.place_run(self.definition.simulation(values, seed))
 
 
 def values_of(point: dict[str, Any]) -> dict[str, Any]:

@@ -44,7 +44,7 @@ def read(data: Data) -> Dataset:
     memory.require(what, _MADE * data.numbers(), advice)
     with memory.explained(what, advice):
         dataset = data.load()
-    return checked(dataset, type(data).__name__) if _is_users(data) else _with_columns(dataset, data)
+    return check_dataset(dataset, type(data).__name__) if _is_users(data) else _with_columns(dataset, data)
 
 
 def _with_columns(dataset: Dataset, data: Data) -> Dataset:
@@ -101,7 +101,7 @@ def _is_users(data: Data) -> bool:
     return type(data).__module__.partition(".")[0] != "raysim"
 
 
-def checked(dataset: Any, name: str) -> Dataset:
+def check_dataset(dataset: Any, name: str) -> Dataset:
     """Return a user's data set with arrays that torch can read, floats in single precision.
 
     The given arrays are not changed. Inputs mapped from a file stay on disk.

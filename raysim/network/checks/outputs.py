@@ -114,8 +114,8 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
         raise ConfigError(f"The model's scores or predictions must be a tensor, got {describe_output(out)}.")
     if not out.is_floating_point():
         raise ConfigError(
-            f"The model must return differentiable real numbers, got {shown(out)}. Return the scores themselves, "
-            "before argmax, comparisons or rounding (for complex ones, the real part or the modulus)."
+            f"The model must return differentiable real numbers, got {type_and_shape(out)}. Return the scores "
+            "themselves, before argmax, comparisons or rounding (for complex ones, the real part or the modulus)."
         )
     if out.dim() == 0 or len(out) != len(y_n):
         raise ConfigError(
@@ -126,7 +126,7 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
     _require_shape(dataset.loss, out, y_n, dataset)
 
 
-def shown(t: Tensor) -> str:
+def type_and_shape(t: Tensor) -> str:
     """Return a tensor's dtype and shape, for messages."""
     return f"{str(t.dtype).removeprefix('torch.')} {list(t.shape)}"
 
@@ -154,8 +154,8 @@ def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
     )
     if fits:
         raise ConfigError(
-            f"The model returns {out.shape[-1]} scores, {shown(out)}, but the {what} go up to {largest}, which needs "
-            f"at least {largest + 1}. Give its last layer {dataset.outputs} outputs."
+            f"The model returns {out.shape[-1]} scores, {type_and_shape(out)}, but the {what} go up to {largest}, "
+            f"which needs at least {largest + 1}. Give its last layer {dataset.outputs} outputs."
         )
     advice = "Flatten the remaining axes with x.flatten(1), or average over them, before the last layer."
     if y_n.dim() == 2 and out.dim() == 3 and out.shape[2] == y_n.shape[1]:
@@ -169,7 +169,7 @@ def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
         )
     raise ConfigError(
         f"The loss of {what} {list(y_n.shape)} needs scores {axes}, here {[*y_n.shape, dataset.outputs]}, but the "
-        f"model returns {shown(out)}. {advice}"
+        f"model returns {type_and_shape(out)}. {advice}"
     )
 
 
@@ -184,8 +184,8 @@ def _require_predictions(out: Tensor, y_n: Tensor) -> None:
     if out.dim() == 2 and column.shape[1:] == (1,) and bool((y_n == y_n.round()).all()):
         advice += " If the targets are class labels, give them as integers: np.asarray(y, np.int64)."
     raise ConfigError(
-        f"The model returns {shown(out)}, but the targets are {shown(column)}, and squared error compares them one by "
-        f"one. {advice}"
+        f"The model returns {type_and_shape(out)}, but the targets are {type_and_shape(column)}, and squared error "
+        f"compares them one by one. {advice}"
     )
 
 

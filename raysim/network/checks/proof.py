@@ -30,7 +30,7 @@ from raysim.network.checks.outputs import (
     require_classes_last,
     require_fit,
     require_output,
-    shown,
+    type_and_shape,
 )
 from raysim.network.checks.purity import NetworkTrial
 from raysim.network.copying import deep_copy
@@ -295,13 +295,13 @@ def _check_loss(loss: Loss, out: Tensor, y_n: Tensor) -> None:
         raise
     except Exception as error:  # a user's loss may raise anything
         raise ConfigError(
-            f"The loss {name} fails on outputs {shown(out)} and targets {shown(y_n)}: {first_line(error)}. Change the "
-            "model's outputs, the targets or the loss."
+            f"The loss {name} fails on outputs {type_and_shape(out)} and targets {type_and_shape(y_n)}: "
+            f"{first_line(error)}. Change the model's outputs, the targets or the loss."
         ) from error
     if not loss_n.is_floating_point():
         raise ConfigError(
-            f"The loss {name} must return differentiable real numbers, got {shown(loss_n)}. Remove comparisons and "
-            "rounding."
+            f"The loss {name} must return differentiable real numbers, got {type_and_shape(loss_n)}. Remove "
+            "comparisons and rounding."
         )
     if mixes and not torch.equal(loss_n.nan_to_num(), _losses(loss, out, y_n).nan_to_num()):
         raise ConfigError(
@@ -328,11 +328,11 @@ def _check_batch_loss(loss: Loss, out: Tensor, y_n: Tensor) -> None:
         raise
     except Exception as error:  # a user's loss may raise anything
         raise ConfigError(
-            f"The loss {name_of(inner)} fails on outputs {shown(out)} and targets {shown(y_n)}: {first_line(error)}. "
-            "Change the model's outputs, the targets or the loss."
+            f"The loss {name_of(inner)} fails on outputs {type_and_shape(out)} and targets {type_and_shape(y_n)}: "
+            f"{first_line(error)}. Change the model's outputs, the targets or the loss."
         ) from error
     if not isinstance(total, Tensor) or total.numel() != 1 or not total.is_floating_point():
-        got = shown(total) if isinstance(total, Tensor) else type(total).__name__
+        got = type_and_shape(total) if isinstance(total, Tensor) else type(total).__name__
         raise ConfigError(
             f"The loss {name_of(inner)} must return one real number for a whole batch, a tensor, got {got}. If it "
             "returns one for each example, use it without BatchLoss."
@@ -365,7 +365,7 @@ def _mixes_distinct(loss: Loss, out: Tensor, y_n: Tensor) -> bool:
 def _check_hits(loss: Loss, out: Tensor, y_n: Tensor) -> None:
     hits = loss.hits(unwritten(loss, out), unwritten(loss, y_n))
     if hits is not None and (not isinstance(hits, Tensor) or hits.shape != (len(out),)):
-        got = shown(hits) if isinstance(hits, Tensor) else type(hits).__name__
+        got = type_and_shape(hits) if isinstance(hits, Tensor) else type(hits).__name__
         raise ConfigError(
             f"{type(loss).__name__}.hits must return one number for each of the {len(out)} examples, or None, got "
             f"{got}. Do not average over the batch."

@@ -162,7 +162,7 @@ def holds(nodes: list[dict[str, float]], bundles: list[Bundle]) -> bool:
     return True
 
 
-def shown(bundles: list[Bundle]) -> str:
+def describe_bundles(bundles: list[Bundle]) -> str:
     """Return bundles as text, such as "3 x (1 GPU, 4 CPU) and 1 x (0.5 GPU, 2 CPU)"."""
     words = lambda bundle: ", ".join(f"{v:g} {k}" for k, v in bundle.items())
     if len(bundles) == 1:

@@ -234,8 +234,9 @@ def reserve(placement: Placement, tell: reserving.Tell) -> Reserved:
         if not group:
             raise
         raise ConfigError(
-            f"{error} This process's own placement group, {capacity.shown(group.bundle_specs)}, is too small for the "
-            f"actors: add {capacity.shown(bundles(placement))} to it, in Ray Tune by tune.with_resources."
+            f"{error} This process's own placement group, {capacity.describe_bundles(group.bundle_specs)}, is too "
+            f"small for the actors: add {capacity.describe_bundles(bundles(placement))} to it, in Ray Tune by "
+            "tune.with_resources."
         ) from None
 
 
@@ -274,8 +275,8 @@ def reserve_process(
         where = f"this node, which has the folder {place}," if here else "the largest node of the cluster"
         advice = "Use fewer threads" + (", give the folder as a URL," if here else "")
         return (
-            f"The run needs {capacity.shown([needs])} on one node, but {where} has {capacity.shown([most])}{growth}. "
-            f"{advice} or set placement.actors to 1 or more."
+            f"The run needs {capacity.describe_bundles([needs])} on one node, but {where} has "
+            f"{capacity.describe_bundles([most])}{growth}. {advice} or set placement.actors to 1 or more."
         )
 
     return reserving.reserve([needs], placement.wait, tell, refuse, here)
@@ -289,8 +290,8 @@ def _too_few(placement: Placement, growth: str) -> str:
             return _too_few_of(placement, kind, need, have.get(kind, 0), growth)
     nodes = [{kind: node.get(kind, 0) for kind in ("CPU", "GPU")} for node in capacity.nodes()]
     return (
-        f"The placement needs {capacity.shown(wanted)}, each on one node, but the cluster's nodes have "
-        f"{'; '.join(capacity.shown([node]) for node in nodes)}{growth}. Use fewer or smaller actors."
+        f"The placement needs {capacity.describe_bundles(wanted)}, each on one node, but the cluster's nodes have "
+        f"{'; '.join(capacity.describe_bundles([node]) for node in nodes)}{growth}. Use fewer or smaller actors."
     )
 
 

@@ -25,7 +25,7 @@ from ray.util.placement_group import PlacementGroup, PlacementGroupID, placement
 from raysim.core.placement import SUBMITTED
 from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster import capacity, ray_internals
-from raysim.runtime.cluster.capacity import Bundle, describe_free, shown
+from raysim.runtime.cluster.capacity import Bundle, describe_bundles, describe_free
 
 GROW = 1800.0  # seconds for an autoscaler to add machines: clouds take minutes, and sometimes refuse at first
 QUIET, EACH = 2.0, 60.0  # seconds before the first message about waiting, and between messages
@@ -131,7 +131,7 @@ class Wait:
     def reset(self) -> None:
         """Begin again, because the resources are there."""
         if self._told:
-            self.tell(f"got {shown(self.bundles)}")
+            self.tell(f"got {describe_bundles(self.bundles)}")
         self._told = False
         self._begin = time.monotonic()
         self._due = self._begin + QUIET
@@ -159,7 +159,7 @@ class Wait:
         if now >= self._due:
             self._due = now + EACH
             self._told = True
-            text = f"waiting for {reason} (needs {shown(self.bundles)}, {describe_free()})"
+            text = f"waiting for {reason} (needs {describe_bundles(self.bundles)}, {describe_free()})"
             text += f"; {self._failure}" if self._failure and reason == _MACHINES else ""
             self.tell(text + (f"; at most {left:.0f} s" if left < math.inf else ""))
 
@@ -177,7 +177,7 @@ class Wait:
         return (_MACHINES, long) if starting or self._reason == _MACHINES else (_OTHER_WORK, self.seconds)
 
     def _timeout(self, seconds: float) -> str:
-        needs = shown(self.bundles)
+        needs = describe_bundles(self.bundles)
         if self._reason == _MACHINES:
             why = self._failure or (
                 "See `ray status` for the cloud's answer, such as a quota or a machine type that is not available"

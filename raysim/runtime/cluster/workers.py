@@ -63,7 +63,9 @@ class Workers:
         self._running: dict[Any, tuple[int, PlacementGroup]] = {}
         self.room = capacity.room_for(bundle)
         if "GPU" not in bundle:  # the job has named its GPUs
-            tell(f"training on the cluster, with {capacity.shown([bundle])} for each stack of runs")
+            tell(
+                f"training on the cluster, with {capacity.describe_bundles([bundle])} for each stack of runs"
+            )
 
     def each(self, calls: Sequence[Callable[[], Any]]) -> Iterator[tuple[int, Any]]:
         """Yield the position and the result of each call as it ends.

@@ -74,7 +74,7 @@ def _activations(ready: Prepared) -> float:
     return max(step, 2 * outputs * min(len(data.x_test), examples_in_chunk(data)))
 
 
-def checked(ready: Prepared, near: int) -> int:
+def check_peak_memory(ready: Prepared, near: int) -> int:
     """Return the estimate in bytes, with a warning if this machine has less; arguments as for ``footprint``.
 
     Raises:

@@ -7,7 +7,7 @@ import pytest
 
 import raysim as rs
 from raysim.data.common import loading
-from raysim.data.common.loading import checked
+from raysim.data.common.loading import check_dataset
 from tests.experiments import arrays
 
 
@@ -34,7 +34,7 @@ def test_arrays_of_users_classes_are_not_changed():
         __module__ = "mine"
 
     before = kept.x_train.copy()
-    loading.reorder_examples(checked(kept, "Mine"), np.arange(50)[::-1], object.__new__(Mine))
+    loading.reorder_examples(check_dataset(kept, "Mine"), np.arange(50)[::-1], object.__new__(Mine))
     assert np.array_equal(kept.x_train, before)
 
 

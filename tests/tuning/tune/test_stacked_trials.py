@@ -13,7 +13,7 @@ from raysim.stored.manifest import CheckpointError
 from tests.tuning.parts import LR, Brittle, Wary, defined, tiny, training
 from tests.tuning.tune.test_trainable import trial_of
 from tuning.population import Population
-from tuning.population.limits import divided
+from tuning.population.limits import divide_stacks
 from tuning.tune.callbacks import Sink
 
 RATES = [0.03, 0.3, 1e38, 0.1]
@@ -72,7 +72,7 @@ def test_a_checkpoint_that_lacks_a_trial_is_refused(tmp_path):
     ("processes", "sizes"), [(1, [6, 2]), (3, [3, 3, 2]), (4, [2, 2, 2, 2]), (float("inf"), [1] * 8)]
 )
 def test_stacks_are_divided_until_no_process_is_idle(processes, sizes):
-    pieces = divided(["abcdef", "gh"], processes)
+    pieces = divide_stacks(["abcdef", "gh"], processes)
     assert [len(piece) for piece in pieces] == sizes
     assert "".join(pieces) == "abcdefgh"
 
