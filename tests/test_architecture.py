@@ -1,6 +1,7 @@
 """The shape of the code: imports run one way, private names stay in their file, and parts speak for themselves."""
 
 import ast
+import re
 from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
@@ -90,6 +91,16 @@ def test_only_run_uses_what_simulation_imports_from_above():
     [run] = [node for node in ast.walk(whole) if isinstance(node, ast.FunctionDef) and node.name == "run"]
     assert names == {"drive", "Result"}
     assert uses(whole) == uses(run)
+
+
+def test_the_ways_of_a_round_and_a_sweep_name_real_functions():
+    named = re.findall(r"`([\w.]+)` \(`([\w/]+\.py)`\)", (ROOT / "docs/development.md").read_text())
+    assert len(named) > 20
+    for name, file in named:
+        node = tree(ROOT / file)
+        for part in name.split("."):
+            node = next((inner for inner in node.body if getattr(inner, "name", "") == part), None)
+            assert node, f"{file} has no {name}"
 
 
 def test_private_names_stay_in_their_file():

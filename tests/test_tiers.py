@@ -1,4 +1,4 @@
-"""The first tier names files that exist, in every folder of tests."""
+"""The first tier names files that exist, in the tests of every package."""
 
 from tests.first_tier import FILES, TESTS
 
@@ -7,9 +7,8 @@ def test_its_files_exist():
     assert [file for file in FILES if not file.exists()] == []
 
 
-def test_it_has_a_file_of_every_folder():
+def test_it_has_a_file_of_every_package():
     """Tests of GPUs need a process of their own, those of advice parse all the source, and loggers need trackers."""
-    folders = {file.parent for file in TESTS.rglob("test_*.py")}
-    assert folders - {file.parent for file in FILES} == {
-        TESTS / name for name in ("gpu", "advice", "loggers")
-    }
+    package = lambda file: file.relative_to(TESTS).parent.parts[:1]
+    missing = set(map(package, TESTS.rglob("test_*.py"))) - set(map(package, FILES))
+    assert missing == {("gpu",), ("advice",), ("loggers",)}
