@@ -37,6 +37,7 @@ from raysim.data.public import Public, as_public, split_rest, with_public
 from raysim.data.pytorch import own_items
 from raysim.data.pytorch.given_loaders import GivenLoaders
 from raysim.data.pytorch.unreadable import left_unread
+from raysim.engine.examples.computed_order import AnyOrder
 from raysim.engine.examples.file_array import LazyArray
 from raysim.engine.execution import Execution
 from raysim.engine.machine import global_generators, memory
@@ -377,7 +378,7 @@ def _complete_data(sim: Simulation, read: Dataset) -> tuple[Dataset, own_items.I
     return dataset, items
 
 
-def _share_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, np.ndarray]:
+def _share_examples(sim: Simulation, dataset: Dataset) -> tuple[Shards, AnyOrder]:
     """Return each client's share of the examples, and the order in which these must be stored."""
     shards, order = Shards.of(sim.split(dataset))
     empty = np.flatnonzero(shards.sizes_N == 0)

@@ -426,6 +426,6 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
     return _budget_reason(name, limit, last["round"]) if share[name, limit] > 1 or not last["round"] else ""
 
 
-def as_entries(rules: Sequence[Stop]) -> list[dict[str, Any]]:
+def written(rules: Sequence[Stop]) -> list[dict[str, Any]]:
     """Return stop rules as plain data, which ``Stop(**entry)`` reads back."""
     return [{f.name: v for f in fields(r) if (v := getattr(r, f.name)) != f.default} for r in rules]

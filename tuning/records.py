@@ -34,7 +34,7 @@ class Run:
         seconds: duration; runs that trained together share theirs.
         error: traceback if it failed.
         history: [round, values] for each phase, if the values changed during the run.
-        data: digest of its data files, if a release up to 0.5.0 made it in a sweep that varies the data.
+        data: digest of its data files, if a release up to format 5 made it in a sweep that varies the data.
         format: identifies the release that made the run: see ``manifest.FORMAT``.
         record: its whole experiment but for the seed, as ``ExperimentRecord.to_json``; None up to 0.5.0.
         device: "cpu" or "cuda"; "" in sweeps that an earlier release began, whose runs each chose their own.
@@ -110,7 +110,7 @@ def as_line(run: Run, sweep: str) -> str:
 
 
 def read(line: str) -> tuple[Run, str | None]:
-    """Read a line of ``as_line``; returns the run and the digest of its sweep, which the first release did not write.
+    """Read a line of ``as_line``; returns the run and the digest of its sweep, which format 1 did not write.
 
     Raises:
         Damaged: the line differs from what was written.

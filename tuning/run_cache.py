@@ -29,7 +29,7 @@ from raysim.stored.manifest import FORMAT, file_digest
 from raysim.stored.moved_files import with_moved_paths
 from raysim.user_code.header import without_folders
 
-from .earlier.released_fields import OF_0A81547, OF_D55AAED, written_then
+from .earlier.released_fields import OF_FORMAT_1, OF_FORMAT_2, written_then
 from .earlier.runs import EarlierRuns
 from .population.limits import divide_stacks, stackable_groups
 from .population.population import metrics_of_group
@@ -39,9 +39,9 @@ DIGITS = 16  # length of a digest in a file's name
 _TEXT = b"raysim.experiment"
 """Metadata key under which a file stores its experiment, for later releases to read."""
 _FORMAT = b"raysim.format"
-"""Metadata key for ``manifest.FORMAT``. Files without it are of release 0.3.0 or earlier."""
-_SINCE_SIXTH = ("own data", "model files")
-"""Digests that releases up to 0.5.0 did not store."""
+"""Metadata key for ``manifest.FORMAT``. Files without it are of format 3 or earlier."""
+_SINCE_FORMAT_6 = ("own data", "model files")
+"""Digests that releases up to format 5 did not store."""
 _NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
 
 
@@ -153,7 +153,7 @@ class RunCache:
             files = [file for files in kept.values() for file in files]
             self._others = _read_again(files, self.folder or "")
             self._unread = len(files) > sum(map(len, self._others.values()))
-        fewer = _without_lines(text, _SINCE_SIXTH)
+        fewer = _without_lines(text, _SINCE_FORMAT_6)
         texts = dict.fromkeys((text, fewer, _with_paths(fewer, simulation)))
         others = [file for each in texts for file in (self._others or {}).get(each, [])]
         for file in [*kept.get(_name(text), []), *others]:
@@ -180,13 +180,13 @@ class RunCache:
         return table
 
     def _earlier_names(self, simulation: Simulation) -> Iterator[str]:
-        """Names that the releases d55aaed and 0a81547 gave to an experiment's file."""
+        """Names that formats 1 and 2 gave to an experiment's file."""
         plain = simulation.replaced(name="", placement=Placement())
         code = without_folders(origin.own_code(plain))
-        then = spec.write_yaml(written_then(plain, OF_0A81547))
+        then = spec.write_yaml(written_then(plain, OF_FORMAT_2))
         yield _name(f"raysim 0.1.0\n{code}{then}{self._digest_lines(simulation, IN_DATA_LINE)}")
         plain = plain.replaced(placement=Placement(threads=1))
-        yield _name(f"raysim 0.1.0\n{spec.write_yaml(written_then(plain, OF_D55AAED))}")
+        yield _name(f"raysim 0.1.0\n{spec.write_yaml(written_then(plain, OF_FORMAT_1))}")
 
     def _write(self, text: str, table: pd.DataFrame) -> None:
         """Write a file in one step, with a digest of its content in its name."""
@@ -263,7 +263,7 @@ def _read_again(files: list[Path], folder: Path | str) -> dict[str, list[Path]]:
 
 def _metrics(file: Path) -> pd.DataFrame | None:
     """Stored metrics; None if the file is damaged."""
-    _, dash, digest = file.stem.partition("-")  # the first release wrote no digest
+    _, dash, digest = file.stem.partition("-")  # format 1 wrote no digest
     try:
         if dash and file_digest(file)[:DIGITS] != digest:
             return None

@@ -46,7 +46,7 @@ class StoredSweep:
 
     @functools.cached_property
     def stored_block(self) -> SweepConfig | None:
-        """The block ``sweep`` of the stored file. The first release wrote none if parts exist in Python only."""
+        """The block ``sweep`` of the stored file. Format 1 wrote none if parts exist in Python only."""
         return _block_in(self.there)
 
     @property
@@ -56,7 +56,7 @@ class StoredSweep:
 
     @property
     def has_owners(self) -> bool:
-        """True if the file has a digest of the examples' owners, which releases up to 0.4.0 did not write."""
+        """True if the file has a digest of the examples' owners, which releases up to format 4 did not write."""
         return bool(self._words_after(OWNERS))
 
     def block_changes(self) -> list[spec.Difference]:
@@ -110,7 +110,7 @@ class StoredSweep:
         )
 
     def _file_digests(self) -> dict[str, str]:
-        """The digests in the last lines by name. The first release wrote none."""
+        """The digests in the last lines by name. Format 1 wrote none."""
         base, words = (self.old or self.new).base, self._words_after(DATA)
         parts = {"data": base.data, "devices": base.devices}
         names = [name for name, part in parts.items() if part is not None and paths(part)]

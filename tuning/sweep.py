@@ -162,7 +162,7 @@ class Sweep:
                 )
             definition = SweepDefinition.read_stored(text, stored.place, overrides)
         except ConfigError as error:
-            if overrides or not runs or "\nsweep:" not in text:  # the first release wrote no block for these
+            if overrides or not runs or "\nsweep:" not in text:  # format 1 wrote no block for these
                 raise
             definition = WithoutExperiment(SweepOutline.read(text), str(error))
         loaded = cls(definition, folder)

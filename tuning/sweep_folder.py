@@ -41,7 +41,7 @@ DATA = "# data "
 IN_DATA_LINE = ("data", "devices", "test sets")
 """The digests in that line, as far as the experiment has such files."""
 OWNERS = "# owners "
-"""Prefix of the line before it, with a digest of the examples' owners. Releases up to 0.4.0 wrote none."""
+"""Prefix of the line before it, with a digest of the examples' owners. Releases up to format 4 wrote none."""
 NEXT = "sweep.yaml.next"
 """The new sweep.yaml, while the folder is being switched to another sweep."""
 LOG = "trials.jsonl"

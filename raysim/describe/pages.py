@@ -80,11 +80,11 @@ _KINDS = {
 """For each kind of part: its page, its heading, and its place in an experiment."""
 
 PLUMBING = {
-    "Arrivals": "count measured sent settled throw_away",
+    "Arrivals": "add_bits count measured sent settled throw_away",
     "Batch": "rows picked",
     "ClientState": "changed commit handed_out holds numbers",
     "Clients": "asked count exchange follow hold late measured passed protects received received_alone sent settled "
-    "received_by sent_models skipped step stepped throw_away",
+    "add_bits received_by sent_models skipped step stepped throw_away",
     "Cohort": "batches delivered held_out layers running trains",
     "Constants": "check",
     "Pull": "rows",

@@ -8,7 +8,7 @@ import sys
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, cast
 
 from torch import Tensor, nn
 
@@ -80,7 +80,7 @@ def _as_initialised(layer: nn.Module) -> bool:
     """Return whether a layer's weights fill the range ±1/√inputs, from which torch draws them, and keep within it."""
     if not isinstance(layer, (nn.Linear, ConvNd)):
         return False
-    weight = layer.weight.detach()
+    weight = cast("Tensor", layer.weight).detach()
     largest = float(weight.abs().max()) * math.sqrt(weight[0].numel())
     return 1 - 10 / weight.numel() - 0.01 < largest < 1.01  # 1 % for rounding to 16 bits
 

@@ -106,4 +106,4 @@ def _blocks(module: nn.Module, name: str) -> Iterator[tuple[str, nn.Module]]:
 def _effect(layer: nn.Module) -> str:
     if isinstance(layer, Norm) and layer.running_mean is not None:
         return "keeps its running statistics frozen"
-    return "drops nothing" if isinstance(layer, DropoutNd) and layer.p > 0 else ""
+    return "drops nothing" if isinstance(layer, DropoutNd) and vars(layer)["p"] > 0 else ""

@@ -163,7 +163,7 @@ def _same_run(root: Path, to: Path) -> bool:
     here = storage.text(to, "experiment.yaml")
     if here is None or _job_type(root) is not job_kinds.RUN:
         return False
-    origin = reading.read_status(to).get("origin")  # the first release recorded none
+    origin = reading.read_status(to).get("origin")  # format 1 recorded none
     same_origin = origin is not None and origin == reading.read_status(root).get("origin")
     return same_origin or here == storage.text(root, "experiment.yaml")
 

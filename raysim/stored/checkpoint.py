@@ -485,7 +485,7 @@ def _valid(ids: np.ndarray, seen: np.ndarray, clients: int) -> bool:
 
 
 def _kept_rows(tensors: dict[str, np.ndarray], ids: np.ndarray) -> Kept:
-    """Return the clients' kept rows from a file's tensors. The first release wrote no masks: all hold every row."""
+    """Return the clients' kept rows from a file's tensors. Format 1 wrote no masks: all hold every row."""
     every, names = np.ones(ids.shape, np.uint8), [n for n in tensors if n.startswith("row.")]
     arrays = {n.removeprefix("row."): tensors[n] for n in names}
     return {n: (tensors.get(f"holds.{n}", every).astype(bool), rows) for n, rows in arrays.items()}

@@ -144,7 +144,7 @@ def _rows(file: Path, client: int) -> dict[str, Tensor]:
     with safe_open(file, "pt") as stored:
         names, is_client_N = set(stored.keys()), stored.get_tensor("ids") == client
         for name in (name.removeprefix("row.") for name in names if name.startswith("row.")):
-            masked = f"holds.{name}" in names  # in the first release every client holds every row
+            masked = f"holds.{name}" in names  # in format 1 every client holds every row
             holds_N = stored.get_tensor(f"holds.{name}").bool() if masked else torch.ones_like(is_client_N)
             for at in is_client_N[holds_N].nonzero().flatten().tolist():
                 rows[name] = stored.get_slice(f"row.{name}")[at : at + 1][0].clone()

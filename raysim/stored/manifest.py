@@ -389,7 +389,7 @@ def count_intact(lines: Iterable[bytes], before: int | None) -> tuple[int, int |
         rest, mark, written = line.rpartition(_CHECKSUM)
         if line[:1] != b"{" or line[-1:] != b"}":
             return count, before
-        if not mark:  # the first release wrote no checksums
+        if not mark:  # format 1 wrote no checksums
             if before:
                 return count, before
             before = None
@@ -455,7 +455,7 @@ def rows_at(rows: list[Row], checkpoint: Mapping[str, Any]) -> list[Row]:
 
     Args:
         rows: of the run.
-        checkpoint: the checkpoint's manifest. In the first release it does not say how many there were.
+        checkpoint: the checkpoint's manifest. In format 1 it does not say how many there were.
     """
     written = checkpoint.get("metrics")
     if written is None:

@@ -56,7 +56,7 @@ from raysim.network.copying import deep_copy
 from raysim.network.packed_inputs import arguments, unpack
 from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml
-from raysim.stopping import as_entries
+from raysim.stopping import written
 from raysim.stored.effects import NO_NUMBER, has_effect
 from raysim.stored.manifest import Fingerprint, Origin
 from raysim.stored.moved_files import with_moved_code, with_moved_paths
@@ -216,7 +216,7 @@ def network_folder(simulation: Simulation) -> str | None:
 
 def as_plain_data(simulation: Simulation) -> dict[str, Any]:
     """Return an experiment as plain data, even if some of its parts exist in Python only."""
-    tree = cast("dict[str, Any]", describe_part(simulation)) | {"stop": as_entries(simulation.stop)}
+    tree = cast("dict[str, Any]", describe_part(simulation)) | {"stop": written(simulation.stop)}
     return {
         name: value for name, value in tree.items() if name != "class" and not has_effect(name, NO_NUMBER)
     }
@@ -409,7 +409,7 @@ def _numbers(value: Tensor) -> np.ndarray:
 
 
 def is_same_network(then: Origin, module: nn.Module) -> bool:
-    """Compare a network with a run's digest. That of releases up to 0.4.0 covers a pretrained network's path."""
+    """Compare a network with a run's digest. That of releases up to format 4 covers a pretrained network's path."""
     tokenizer = then["experiment"]["data"].get("tokenizer")
     folder = tokenizer.get("folder") if isinstance(tokenizer, dict) else None
     return any(of_network(module, source) == then["network"] for source in ("", None, folder))

@@ -16,7 +16,7 @@ from torch import nn
 from raysim.core.plugin import ConfigError, DataError, shown
 from raysim.files.folder_names import command
 from raysim.simulation import Simulation
-from raysim.stopping import Stop, as_entries as plain_rules
+from raysim.stopping import Stop, written as plain_rules
 from raysim.stored import checkpoint, origin, reading
 from raysim.stored.effects import NO_NUMBER, Effect, field_of
 from raysim.stored.identity import ExperimentRecord, ManifestRecord

@@ -19,7 +19,7 @@ from raysim.runtime.folder import resuming
 from raysim.runtime.listeners.events import Watch
 from raysim.runtime.listeners.logged_runs import Loggers
 from raysim.simulation import Simulation
-from raysim.stopping import as_entries
+from raysim.stopping import written
 from raysim.stored import checkpoint, identity, origin, owner, reading, same_experiment, storage
 from raysim.stored.owner import gone
 from raysim.user_code.header import missing_parts
@@ -199,7 +199,7 @@ def require_same(simulation: Simulation, place: Path | str) -> None:
         same_experiment.require_unchanged(place, simulation)  # nor corrected since
     except ConfigError as error:
         raise ConfigError(f"{error} {_CURE}") from None
-    rules = as_entries(simulation.stop)
+    rules = written(simulation.stop)
     if reading.read_status_or_start(place).get("stop", rules) != rules:
         raise ConfigError(
             f"The run in {place} was resumed with other stop rules than those of this study. {_CURE}"

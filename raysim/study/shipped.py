@@ -16,7 +16,7 @@ EARLIER = {
         "study.columns=[]",
     )
 }
-"""Settings of a study in release d55aaed. Its folders resume with them, and with rules added since."""
+"""Settings of a study in format 1. Its folders resume with them, and with rules added since."""
 
 
 def text(name: str) -> str:

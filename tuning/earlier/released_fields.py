@@ -1,6 +1,6 @@
 """Experiments in the format of earlier releases, some of whose files store only a digest of it.
 
-Probes and calibrations of the releases d55aaed and 0a81547 are found by a digest of the experiment with every field
+Probes and calibrations of formats 1 and 2 are found by a digest of the experiment with every field
 written out, so that the digest needs the fields of that release. Later files hold the experiment itself, so that this
 list never grows.
 """
@@ -72,10 +72,10 @@ TorchDataset train test clients classes normalize; Trace path repeat; Trackio pr
 positions dropout; TrimmedMean trim; TwoLayer width scale signs; Uniform low high; UnitSphere data targets; WandB
 project entity mode; WarmUp rounds then; Words size pattern mask; Yogi lr beta1 beta2 eps initial;
 """
-OF_0A81547: dict[str, set[str]] = {
+OF_FORMAT_2: dict[str, set[str]] = {
     name: set(fields) for name, *fields in (entry.split() for entry in _FIELDS.split(";") if entry.strip())
 }
-"""Fields of each class at 0a81547."""
+"""Fields of each class in format 2."""
 _ADDED = {
     "CNN": {"norm"},
     "Custom": {"output"},
@@ -86,10 +86,10 @@ _ADDED = {
     "Simulation": {"loss", "keep", "devices", "waiting", "stop", "evaluation", "loggers"},
     "Text": {"tokenizer"},
 }
-OF_D55AAED: dict[str, set[str]] = {
-    name: fields - _ADDED.get(name, set()) for name, fields in OF_0A81547.items()
+OF_FORMAT_1: dict[str, set[str]] = {
+    name: fields - _ADDED.get(name, set()) for name, fields in OF_FORMAT_2.items()
 }
-"""Fields of each class at d55aaed."""
+"""Fields of each class in format 1."""
 
 
 def written_then(value: Any, fields: Mapping[str, set[str]], named: bool = False) -> Any:
@@ -142,7 +142,7 @@ def calibration_digests(simulation: Simulation) -> list[str]:
         return ["in Python only"]
     code = origin.own_code(simulation)
     digests = []
-    for released, own in ((OF_D55AAED, {}), (OF_0A81547, {"code": code} if code else {})):
+    for released, own in ((OF_FORMAT_1, {}), (OF_FORMAT_2, {"code": code} if code else {})):
         tree = written_then(simulation, released)
         plain = {name: value for name, value in tree.items() if name not in _NO_MATTER} | own
         for threads in {simulation.placement.threads, simulation.placement.threads or 1}:

@@ -92,7 +92,7 @@ def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
 
 
 def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:
-    """Warn if a release up to 0.5.0 wrote other iterations for the regimes in a folder, before they are replaced.
+    """Warn if a release up to format 5 wrote other iterations for the regimes in a folder, before they are replaced.
 
     Args:
         folder: the folder on this machine.

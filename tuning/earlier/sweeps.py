@@ -1,4 +1,4 @@
-"""Sweeps of releases up to 0.5.0: records for their runs, which have none, and warnings of their wrong tables."""
+"""Sweeps of releases up to format 5: records for their runs, which have none, and warnings of their wrong tables."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from ..results import comparable, ranking
 from ..results.best import Best
 from ..stored_sweep import StoredSweep
 
-FIFTH = 5
+LAST_WITHOUT_RECORDS = 5
 """The last format whose runs have no records."""
 
 # ---- records -------------------------------------------------------------------------------------------------------
@@ -182,13 +182,13 @@ def warn_of_other_metric(stored: StoredSweep) -> bool:
 
 def was_stopped_blindly(run: Run, metric: str) -> bool:
     """Return whether a scheduler stopped a run in a round in which the metric was not measured."""
-    is_earlier = run.format <= FIFTH and run.status == "stopped" and bool(run.rows)
+    is_earlier = run.format <= LAST_WITHOUT_RECORDS and run.status == "stopped" and bool(run.rows)
     return is_earlier and math.isnan(ranking.number(run.rows[-1], metric))
 
 
 def warn_of_wrong_table(definition: SweepDefinition, runs: list[Run], folder: Path | str) -> None:
     """Warn if the files that an earlier release wrote say something that the sweep's runs do not."""
-    if not runs or any(run.format > FIFTH for run in runs):
+    if not runs or any(run.format > LAST_WITHOUT_RECORDS for run in runs):
         return
     if faults := list(_find_faults(definition, runs, folder)):
         warnings.warn(

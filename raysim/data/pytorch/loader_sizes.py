@@ -56,7 +56,7 @@ def size_of(loader: Any) -> LoaderSize:
 
 
 def stated_length(loader: Any) -> int | None:
-    """Return the length that a loader states, whatever that counts. Releases up to 0.5 weighted clients by it."""
+    """Return the length that a loader states, whatever that counts. Releases up to format 5 weighted clients by it."""
     if isinstance(loader, torch_data.DataLoader):
         sampler: Any = getattr(loader.batch_sampler, "sampler", loader.sampler)
         choosing = (torch_data.SubsetRandomSampler, torch_data.DistributedSampler, Sequence, np.ndarray)

@@ -28,21 +28,21 @@ FAULTS = "a byte order mark, speakers' names, or headings that were taken for sp
 
 @on_driver
 def earlier_readings(data: Data) -> list[Dataset]:
-    """Return the data as the releases up to 0.3.0 and as 0.4.0 read them, if they could; only for a text."""
+    """Return the data as the releases up to format 3 and as 0.4.0 read them, if they could; only for a text."""
     readings = []
-    for read in (_up_to_third, _fourth) if type(data) is Text else ():
+    for read in (_read_up_to_format_3, _read_in_format_4) if type(data) is Text else ():
         assert isinstance(data, Text)
         with contextlib.suppress(ValueError, OSError, EOFError, zlib.error):
             readings.append(read(data))
     return readings
 
 
-def _up_to_third(data: Text) -> Dataset:
+def _read_up_to_format_3(data: Text) -> Dataset:
     text = expanded(data.path).read_text(encoding="utf-8")
     return _dataset(data, text, r"(?:\A|(?<=\n\n))([^\n:]{1,40}):\n", np.asarray)
 
 
-def _fourth(data: Text) -> Dataset:
+def _read_in_format_4(data: Text) -> Dataset:
     content = expanded(data.path).read_bytes()
     text = decode_text(gzip.decompress(content) if content.startswith(b"\x1f\x8b") else content)
     text = text.replace("\r\n", "\n").replace("\r", "\n").replace("\n\ufeff", "\n")

@@ -33,7 +33,7 @@ class _Operations(TorchDispatchMode):
     """Counts torch's operations, except those that only change how memory is read.
 
     Args:
-        as_released: use torch's formulas alone, as releases up to 0.5 did.
+        as_released: use torch's formulas alone, as releases up to format 5 did.
     """
 
     number, flops = 0, 0

@@ -98,7 +98,7 @@ def upgrade_checkpoint(last: Checkpoint, ready: Prepared, place: Path | str) -> 
 
 
 def wrong_in_format_4(ready: Prepared) -> Iterator[str]:
-    """Yield what the fourth release and those before it got wrong in an experiment."""
+    """Yield what the releases up to format 4 got wrong in an experiment."""
     yield from wrong_privacy_in_format_4(ready)
     yield from wrong_metrics_in_format_4(ready)
     yield from wrong_costs_in_format_4(ready)
@@ -106,7 +106,7 @@ def wrong_in_format_4(ready: Prepared) -> Iterator[str]:
 
 
 def wrong_in_format_5(ready: Prepared) -> Iterator[str]:
-    """Yield what the fifth release and those before it got wrong in an experiment. Audits find wrong networks."""
+    """Yield what the releases up to format 5 got wrong in an experiment. Audits find wrong networks."""
     yield from wrong_own_code_in_format_5(ready)
     yield from wrong_matches_in_format_5(ready)
     yield from wrong_rules_in_format_5(ready)
@@ -120,7 +120,7 @@ def wrong_in_metrics(simulation: Simulation) -> Iterator[str]:
 
 
 def wrong_in_stacks(simulation: Simulation) -> bool:
-    """Return whether running statistics went wrong if the third release trained an experiment in a stack of trials.
+    """Return whether running statistics went wrong if format 3 trained an experiment in a stack of trials.
 
     Stacks gave them to the rule like weights. That is harmless if the rule adds the clients' mean change, or lets
     ``Server.step`` move them; and with a transform that covers them, single runs do the same.

@@ -1,4 +1,4 @@
-"""What the first four releases got wrong in private runs. A run whose ε was wrong has none after it is resumed."""
+"""What the releases up to format 4 got wrong in private runs. A wrong ε is withdrawn on resuming."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What release 0.5.0 and those before it got wrong in rules that met other losses, networks or measurements."""
+"""What the releases up to format 5 got wrong in rules that met other losses, networks or measurements."""
 
 from __future__ import annotations
 

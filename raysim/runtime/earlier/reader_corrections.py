@@ -41,7 +41,7 @@ def misread(data: Data, format: int) -> str:
 
 
 def wrong_augmentation_in_format_4(data: Data) -> Iterator[str]:
-    """Yield the fault of the releases up to the fourth with a data set that has its own transform."""
+    """Yield the fault of the releases up to format 4 with a data set that has its own transform."""
     if isinstance(data, HuggingFace) and data.augment and data.dataset is not None:
         splits = data.dataset.values() if isinstance(data.dataset, Mapping) else [data.dataset]
         if any(split.format["type"] == "custom" for split in splits):
@@ -65,7 +65,7 @@ def text_as_begun(simulation: Simulation, then: Origin | None) -> Dataset | None
 
     Args:
         simulation: the run's experiment.
-        then: what it began with; None for the first release, which recorded nothing.
+        then: what it began with; None for format 1, which recorded nothing.
     """
     if type(simulation.data) is not Text:
         return None

@@ -1,4 +1,4 @@
-"""Warns of finished runs that the releases up to the fourth got wrong, and that a study or a sweep only reads."""
+"""Warns of finished runs that the releases up to format 4 got wrong, and that a study or a sweep only reads."""
 
 from __future__ import annotations
 

@@ -211,7 +211,7 @@ def _require_fit(facts: dict[str, Any], rows: list[Row], damage: str, simulation
         raise CheckpointError(f"it is of another experiment: {changes[0]}")
     if "metrics" in facts:
         problem = manifest.metrics_mismatch(rows, facts["metrics"])
-    else:  # the first release did not record how many rows there were
+    else:  # format 1 did not record how many rows there were
         rounds = {row["round"] for row in manifest.rows_at(rows, facts)}
         due = range(0, facts["round"] + 1, simulation.evaluate_every)
         problem = next((f"it lacks round {r}" for r in due if r not in rounds), "")

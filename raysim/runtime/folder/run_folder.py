@@ -44,7 +44,7 @@ from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, S
 from raysim.report.headline import is_personal
 from raysim.runtime.earlier import corrections
 from raysim.runtime.folder import resuming
-from raysim.stopping import Ending, as_entries
+from raysim.stopping import Ending, written
 from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
 from raysim.stored.checkpoint import Checkpoint
 from raysim.stored.manifest import (
@@ -195,7 +195,7 @@ class RunRecord(Listener):
     def known_end(self, simulation: Simulation) -> tuple[int, str] | None:
         """Return the last round and the reason if the run was over at the last checkpoint, by the same stop rules."""
         facts = self.last.manifest if self.last else {}
-        same = (facts.get("rounds"), facts.get("stop")) == (simulation.rounds, as_entries(simulation.stop))
+        same = (facts.get("rounds"), facts.get("stop")) == (simulation.rounds, written(simulation.stop))
         return (facts["round"], facts["reason"]) if same and facts.get("reason") else None
 
 
@@ -400,7 +400,7 @@ class RunFolder(RunRecord):
             "client_rows": sum(map(len, run.tables)),
             "cohort_rows": self._cohort_rows,
             "rounds": run.simulation.rounds,
-            "stop": as_entries(run.simulation.stop),
+            "stop": written(run.simulation.stop),
             "reason": run.ending.reason,
             "origin": self._origin,
             "metrics": self._metrics.lines(),
@@ -463,7 +463,7 @@ class RunFolder(RunRecord):
             "status": status,
             "round": run.server.round,
             "rounds": run.simulation.rounds,
-            "stop": as_entries(run.simulation.stop),
+            "stop": written(run.simulation.stop),
             "personal": is_personal(run.simulation),
             "form": run.ready.form,
             "block": run.ready.block,

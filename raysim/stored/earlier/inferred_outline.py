@@ -51,7 +51,7 @@ def client_names(origin: Origin, notes: Mapping[str, Any]) -> list[str]:
 
 
 def of_text(text: Text, tokens: int) -> ExampleForm:
-    """Return the form of a text with so many different tokens, for the first release, which recorded no shapes."""
+    """Return the form of a text with so many different tokens, for format 1, which recorded no shapes."""
     window = _integers([text.length], tokens)
     return _with_labels(window, window)
 
