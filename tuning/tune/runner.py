@@ -103,7 +103,7 @@ def _neighbour(values: list[Any], value: Any, step: int) -> Any:
 NAME = "tune"
 """Ray Tune's folder inside the sweep's."""
 RECORDS = "records.sha256"
-"""A file in it with the digest of the experiments that its checkpoints belong to. Releases up to format 5 wrote none."""
+"""A file in it with the digest of the experiments that its checkpoints belong to. Format 5 has none."""
 _PENDING = "TUNE_MAX_PENDING_TRIALS_PG"
 
 
