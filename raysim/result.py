@@ -32,9 +32,9 @@ from raysim.models import building
 from raysim.network import shared_state, torch_generator
 from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
-from raysim.report.figures.plots import curves, overview
 from raysim.report.headline import has_personal_models, headline, headlines, is_personal, metrics_table
 from raysim.report.notebook import image
+from raysim.report.plots import curves, overview
 from raysim.report.tables import final_values, summarise_runs, summary
 from raysim.report.units import label, unit, with_unit
 from raysim.report.written_table import Format, write

@@ -18,7 +18,7 @@ from scipy.special import eval_legendre
 
 import raysim as rs
 from raysim.parts import Data, Dataset, Partition, streams
-from raysim.report.figures import plots
+from raysim.report import plots
 
 LR = 8.0
 EIGENVALUES = {1: 1 / 12, 2: 0.0273, 4: 0.00228, 3: 0.0}  # in three dimensions, by degree

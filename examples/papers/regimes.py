@@ -20,7 +20,7 @@ from raysim.tuning.regimes.stepsize import Goal
 
 import raysim as rs
 from raysim.optimizers import Constants
-from raysim.report.figures import plots
+from raysim.report import plots
 from raysim.report.notebook_figure import Figure
 
 OTHERS = 253  # coordinates beside the one with variance 1: together they have variance 13, so that

@@ -145,7 +145,7 @@ def _style_for_width(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
     """Set the font size for a width, and yield a function that resizes a figure to that width."""
     from matplotlib import rc_context
 
-    from raysim.report.figures.plots import fit_width
+    from raysim.report.plots import fit_width
 
     if width is None:
         yield lambda figure: figure
@@ -219,7 +219,7 @@ def _curves(
 
 
 def _of_runs(runs: dict[str, DataFrame], metric: str, against: list[str], options: Options) -> Figure:
-    from raysim.report.figures.plots import curves
+    from raysim.report.plots import curves
     from raysim.study.colours import looks
 
     return curves(runs, metric, against, looks([run.attrs.get("folder") for run in runs.values()]), **options)

@@ -34,7 +34,7 @@ class TorchDataset(Data):
 
     Random transforms need ``Local.train``, which gets the items themselves. Otherwise they are refused, as one draw
     would be used throughout. For random augmentation of every batch set ``Dataset.augment`` to a function (x [clients,
-    batch, ...], key [clients]) -> x such as ``raysim.data.pixels.augment.crop_and_flip``::
+    batch, ...], key [clients]) -> x such as ``raysim.data.augment.crop_and_flip``::
 
         def data():
             return dataclasses.replace(TorchDataset(train, test).load(), augment=crop_and_flip)

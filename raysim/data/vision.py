@@ -16,11 +16,11 @@ import numpy as np
 from raysim import vision
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.losses import CrossEntropy
+from raysim.data.augment import crop_and_flip
 from raysim.data.augmentations import Augmentation
 from raysim.data.augmentations.augmentation import with_augmentation
 from raysim.data.common.usage import record_usage
 from raysim.data.pixels import idx_files, vision_files
-from raysim.data.pixels.augment import crop_and_flip
 from raysim.data.pixels.images import channels_first, from_bytes
 from raysim.files.file_paths import PathText
 from raysim.files.folder_names import expanded

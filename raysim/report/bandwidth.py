@@ -11,7 +11,7 @@ import pandas as pd
 
 from raysim.clock.devices import bandwidth_of
 from raysim.core.plugin import ConfigError
-from raysim.report.figures import plots
+from raysim.report import plots
 from raysim.report.paired import equal
 from raysim.report.tables import Runs
 from raysim.report.targets import cost_to_target, in_words

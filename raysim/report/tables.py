@@ -13,8 +13,8 @@ import numpy as np
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.report.columns import KNOWN, SUCCESS, known_column
-from raysim.report.figures.plots import require
 from raysim.report.headline import OF_SERVER, headline, headlines, notes, on_test_sets, shown_first
+from raysim.report.plots import require
 from raysim.report.targets import cost_to_target, first_reached, in_words
 from raysim.report.units import (
     Mode,

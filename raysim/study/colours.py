@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from raysim.core.plugin import ConfigError
-from raysim.report.figures.plots import line_style
+from raysim.report.plots import line_style
 from raysim.stored import manifest, storage
 
 FILE = "study_variant.json"

@@ -18,9 +18,9 @@ from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchor_paths
 from raysim.files.folder_names import require_folder_name
 from raysim.report.bandwidth import tables_of_times
-from raysim.report.figures.plots import literal
 from raysim.report.headline import caution, headline, headlines, intended_column, notes
 from raysim.report.notebook import image
+from raysim.report.plots import literal
 from raysim.report.tables import all_tables, final_values, shown_columns, summarise_runs
 from raysim.report.units import is_cost, is_total
 from raysim.report.view import Options, View

@@ -12,11 +12,11 @@ import pandas as pd
 from typing_extensions import Unpack
 
 from raysim.core.plugin import ConfigError
+from raysim.report import plots
 from raysim.report.bandwidth import BANDWIDTH, draw_times
-from raysim.report.figures import plots
-from raysim.report.figures.plots import literal
 from raysim.report.headline import headlines
 from raysim.report.paired import equal
+from raysim.report.plots import literal
 from raysim.report.tables import Runs, has_diverged, require_column, summarise_runs
 from raysim.report.units import axis_label, direction, duration, scale, with_unit
 from raysim.report.view import Options, View

@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn import functional as F
 
 import raysim as rs
-from raysim.data.pixels.augment import crop_and_flip
+from raysim.data.augment import crop_and_flip
 from raysim.losses import ModelLoss
 from tests.experiments import same
 from tests.plain import X, Y, by_hand, data, sim, with_batches

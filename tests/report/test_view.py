@@ -9,7 +9,7 @@ import pytest
 from matplotlib.figure import Figure
 
 import raysim as rs
-from raysim.report.figures.plots import curves, fit_width
+from raysim.report.plots import curves, fit_width
 from tests.commands import call
 
 STUDY = """

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
 
-from raysim.report.figures import plots
-from raysim.report.figures.plots import literal
+from raysim.report import plots
 from raysim.report.notebook_figure import Figure
+from raysim.report.plots import literal
 from raysim.report.units import axis_label, scale
 
 from . import fits

@@ -12,9 +12,9 @@ from matplotlib.collections import LineCollection
 from matplotlib.colors import LogNorm
 from matplotlib.ticker import LogLocator
 
-from raysim.report.figures import plots
-from raysim.report.figures.plots import literal
+from raysim.report import plots
 from raysim.report.notebook_figure import Figure
+from raysim.report.plots import literal
 from raysim.report.units import axis_label, scale, with_unit
 from raysim.spec.fields import value_text
 

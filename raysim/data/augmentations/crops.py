@@ -11,8 +11,8 @@ from torch import Tensor
 
 from raysim.core import streams
 from raysim.core.plugin import Count
+from raysim.data.augment import moved, shifts
 from raysim.data.augmentations.augmentation import Augmentation, Levels
-from raysim.data.pixels.augment import moved, shifts
 
 
 @dataclass(frozen=True)

@@ -149,7 +149,7 @@ def for_training(dataset: Dataset, wanted: bool, of_network: bool) -> Items | No
             f"TorchDataset: {items.random} has different numbers each time that it is read, but raysim would use one "
             "draw throughout. Train on the items themselves, with Local(train=...). Or remove random transforms, and "
             "augment every batch: let a function return dataclasses.replace(TorchDataset(...).load(), "
-            "augment=raysim.data.pixels.augment.crop_and_flip), and use it as the experiment's data."
+            "augment=raysim.data.augment.crop_and_flip), and use it as the experiment's data."
         )
     if wanted and other_x and items.reader.keys.y is not None:
         raise ConfigError(

@@ -12,7 +12,7 @@ import numpy as np
 
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import ConfigError
-from raysim.report.figures.plots import COLOURS, literal, make_logarithmic, quieten
+from raysim.report.plots import COLOURS, literal, make_logarithmic, quieten
 from raysim.report.units import axis_label, scale
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from scipy.sparse import csr_array
 
 from raysim.core.interfaces import Topology
 from raysim.core.traits import trait
-from raysim.report.figures.plots import COLOURS, literal
+from raysim.report.plots import COLOURS, literal
 from raysim.topologies.grid import sides
 from raysim.topologies.spectrum import beta, period
 

@@ -23,7 +23,7 @@ from raysim.files.file_systems import reason
 from raysim.loggers.logger import Logger, LoggerRun, Row, RunInfo
 from raysim.report.ended_run import EndedRun
 from raysim.report.events import Evaluated, Event, Listener, Resumed, Warned
-from raysim.report.figures.plots import overview
+from raysim.report.plots import overview
 from raysim.result import run_name
 from raysim.runtime.listeners.events import Watch
 from raysim.spec.fields import flat

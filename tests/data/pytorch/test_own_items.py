@@ -14,7 +14,7 @@ import raysim as rs
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.data import TorchDataset
-from raysim.data.pixels.augment import crop_and_flip
+from raysim.data.augment import crop_and_flip
 from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.stored.origin import of_data
 from tests.data.pytorch.test_client_sets import LOCAL, SETS, TEST, Mapped, experiment, of_client

@@ -3,7 +3,7 @@
 import torch
 
 from raysim.core import streams
-from raysim.data.pixels.augment import crop_and_flip
+from raysim.data.augment import crop_and_flip
 
 
 def stack(clients=3, batch=17, channels=3, height=9, width=12):

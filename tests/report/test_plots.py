@@ -12,7 +12,7 @@ import pandas as pd
 import pytest
 
 from raysim.core.plugin import ConfigError
-from raysim.report.figures.plots import curves, literal, overview
+from raysim.report.plots import curves, literal, overview
 from tests.report.drawn import drawn
 
 
