@@ -45,7 +45,7 @@ def on_unseen(cohort: Cohort, function: OwnEvaluation, first: int, x_P: Tensor) 
 def on_clients(
     cohort: Cohort, function: OwnEvaluation, model: str, parts: tuple[str, ...], rule: Rule, *server: Any
 ) -> None:
-    """Report ``model/part/metric`` for each client; see ``own_models.measured``."""
+    """Report ``model/part/metric`` for each client; see ``personal_models.report_metrics``."""
     x_CP = whole_models(cohort, model, rule, Server.of(*server)).expand(len(cohort), -1)
     ways = predictions(cohort, model, rule, Server.of(*server)) or [None] * len(cohort)
     for part in parts:

@@ -15,7 +15,7 @@ from raysim.core.losses import CrossEntropy
 from raysim.engine.cohort import Cohort
 from raysim.engine.examples.measured_sets import CLIENTS_TEST
 from raysim.engine.forms import FORMS
-from raysim.evaluation import personal_models as own_models
+from raysim.evaluation import personal_models
 from raysim.network.batch import Batch
 from raysim.network.function import NetworkFunction
 from raysim.runtime.conduct import coordinator_of
@@ -50,7 +50,7 @@ def of_clients():
     def own():
         for begin, end in zip(plan.bounds[:-1], plan.bounds[1:], strict=True):
             cohort = Cohort(host, plan, int(begin), int(end), measure=True)
-            own_models.scores(cohort, own_CP[: len(cohort)], CLIENTS_TEST, ())
+            personal_models.scores(cohort, own_CP[: len(cohort)], CLIENTS_TEST, ())
 
     forward, server, theirs = shortest(
         lambda: network.loss_and_hits(network.eval_outputs(x_P, x), y),

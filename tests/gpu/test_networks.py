@@ -19,7 +19,7 @@ from raysim.core import streams
 from raysim.core.interfaces import Model
 from tests.experiments import digits, same
 from tests.gpu.both import CPU, CUDA, agree, run
-from tests.network.layers import LAYERS, in_bfloat16
+from tests.network.every_layer import LAYERS, in_bfloat16
 from tests.plain import Calling, Y, data, with_batches
 
 TOKENS, LENGTH = 30, 8

@@ -3,7 +3,7 @@
 import pytest
 
 import raysim as rs
-from tests.network.layers import LAYERS, in_bfloat16
+from tests.network.every_layer import LAYERS, in_bfloat16
 
 
 @pytest.mark.sample(9)

@@ -74,7 +74,7 @@ NETWORKS = {
     "groups": (
         lambda: nn.Sequential(nn.Conv2d(2, 4, 3, groups=2), nn.PReLU(), nn.Flatten(), nn.Linear(64, 3)),
         IMAGES,
-        "stacked",
+        "by_vmap",
     ),
     "series": (
         lambda: Own(
@@ -90,7 +90,7 @@ NETWORKS = {
             nn.Linear(4, 3),
         ),
         SERIES,
-        "stacked",
+        "by_vmap",
     ),
     "embedding": (
         lambda: Own(
@@ -105,16 +105,16 @@ NETWORKS = {
             lambda x, a, b: b(a(x.flatten(1, -2))[0][:, -1]), nn.GRU(9, 3, batch_first=True), nn.Linear(3, 3)
         ),
         SERIES,
-        "stacked",
+        "by_vmap",
     ),
     "transformer": (rs.models.Transformer(width=8, heads=2, layers=1, dropout=0.0), TEXT, "by_layer"),
     "learnt positions": (
         rs.models.Transformer(width=8, heads=2, layers=1, positions="learned"),
         TEXT,
-        "stacked",
+        "by_vmap",
     ),
     "LoRA": (rs.models.LoRA(rs.models.MLP((6,)), rank=2), VECTORS, "by_layer"),
-    "LoRA on images": (rs.models.LoRA(rs.models.CNN((2, 4), 4), rank=2), IMAGES, "stacked"),
+    "LoRA on images": (rs.models.LoRA(rs.models.CNN((2, 4), 4), rank=2), IMAGES, "by_vmap"),
     "branches on its inputs": (
         lambda: Own(
             lambda x, a, b: a(x) * b.weight if x.isfinite().all() else x, nn.Linear(5, 3), nn.PReLU()

@@ -20,7 +20,7 @@ class Halved(rs.optimizers.SGD):
 SWEEP = """
 import raysim as rs, tuning
 from raysim.user_code.import_paths import is_own
-from raysim.service.packing import packed
+from raysim.service.packing import pack_upload
 
 local = rs.Local(tuning.Halved(lr=0.1), steps=1, batch_size=8)
 parts = dict(data=rs.data.Digits(), partition=rs.partitions.IID(4), model=rs.models.Linear())
@@ -28,7 +28,7 @@ sim = rs.Simulation(**parts, local=local, rounds=1)
 found = rs.tuning.sweep(sim, {{"local.optimizer.lr": [0.1, 0.2]}}, how={how!r}, folder=None)
 assert [run.status for run in found.runs] == ["finished"] * 2, found.runs
 assert is_own("tuning")
-with packed({{"id": "x"}}, "") as environment:
+with pack_upload({{"id": "x"}}, "") as environment:
     print(environment["py_modules"][1])
 """
 

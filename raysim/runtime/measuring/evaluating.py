@@ -33,7 +33,7 @@ from raysim.engine.kinds import SERVER
 from raysim.engine.own.plain_network import function_of
 from raysim.engine.round_plan import Shards
 from raysim.engine.rows.personal_layers import PersonalLayers, whole_model
-from raysim.evaluation import personal_models as own_models
+from raysim.evaluation import personal_models
 from raysim.evaluation.batch_statistics import layers_in_order, moments, set_statistics
 from raysim.evaluation.client_names import client_names
 from raysim.evaluation.client_numbers import (
@@ -349,12 +349,12 @@ class Evaluator:
         plan = ready.plan_for(self.ids, server.round).after(server.round)
         shared = models, parts, self.settings.metrics, ready.simulation.rule, *server.parts()
         reports = self._ask_clients(
-            Exchange(own_models.report_metrics, shared, plan, "none", measure=True)
+            Exchange(personal_models.report_metrics, shared, plan, "none", measure=True)
         ).reports
         place = np.argsort(plan.ids_C)
         numbers = []
         for model, part in itertools.product(models, parts):
-            keys = {name: own_models.key(model, part, name) for name in self.directions}
+            keys = {name: personal_models.key(model, part, name) for name in self.directions}
             columns = {name: reports[key][place] for name, key in keys.items() if key in reports}
             numbers += of_model(model, part, columns, self.held[part].sizes_N[self.ids])
         return numbers

@@ -17,7 +17,7 @@ from raysim.engine.examples.measured_sets import CLIENTS_TEST, TEST, UNSEEN, VAL
 from raysim.engine.host import ClientError
 from raysim.engine.kinds import SERVER
 from raysim.engine.rows.personal_layers import whole_model
-from raysim.evaluation import by_function, personal_models as own_models
+from raysim.evaluation import by_function, personal_models
 from raysim.evaluation.client_numbers import ClientNumbers, of_model
 from raysim.evaluation.returned import WHERE
 from raysim.report.columns import OF_MODELS, RESULT_METRICS, descriptions_of
@@ -174,7 +174,7 @@ def _numbers(reports: Reports, model: str, part: str, examples_C: np.ndarray) ->
 
 def _metrics(reports: Reports, model: str, part: str) -> Reports:
     """Return the reports on a model and a set, by column."""
-    prefix = own_models.key(model, part, "")
+    prefix = personal_models.key(model, part, "")
     return {_column(name.removeprefix(prefix)): reports[name] for name in reports if name.startswith(prefix)}
 
 

@@ -44,12 +44,12 @@ import raysim as rs
 from raysim.runtime.actors import transport
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.conduct import conduct
-put, received, down, up = ray.put, transport.received, [], []
+put, received, down, up = ray.put, transport.unpack_answers, [], []
 def counted(answers, blocks):
     up.append(sum(array.nbytes for partial, _ in answers for sums in partial.nodes.values() for array in sums))
     return received(answers, blocks)
 ray.put = lambda value: (down.append(getattr(value, "nbytes", 0)), put(value))[1]
-transport.received = counted
+transport.unpack_answers = counted
 sim = rs.Simulation.from_yaml(open(sys.argv[1]).read())
 placement_groups.connect(sim.placement)
 x_P = conduct(sim).server.x_P
