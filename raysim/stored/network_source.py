@@ -30,7 +30,7 @@ from raysim.network.copying import copy_network
 from raysim.network.running_statistics import row_of
 from raysim.simulation import Simulation, seeded_network, unsplit
 from raysim.stored import origin, same_experiment
-from raysim.stored.earlier import inferred_outline as earlier_outline
+from raysim.stored.earlier import inferred_outline
 from raysim.stored.manifest import Origin
 from raysim.stored.moved_files import new_place
 from raysim.stored.outline import ExampleForm, Outline, examples_of, made_up, read_outline
@@ -94,7 +94,7 @@ class NetworkSource:
         self.part("model")
         model = self.base_model()
         if isinstance(model, (Custom, OwnNetwork)):  # these take no data
-            module = self._build_network(self._made_up(self._examples or earlier_outline.ANY))
+            module = self._build_network(self._made_up(self._examples or inferred_outline.ANY))
         elif _is_built_in(model) and self._examples is not None:
             module = self._build_network(self._made_up(self._examples))
         else:
@@ -213,18 +213,18 @@ class NetworkSource:
         if self._outline is not None:
             return self._outline["examples"]
         if self._origin is not None:
-            return earlier_outline.from_origin(self._origin, self._notes)
+            return inferred_outline.from_origin(self._origin, self._notes)
         if self._place is None:
             return None
         model = self.part_if_there("model")
         if isinstance(data, Text) and _is_built_in(model) and not trait(model, "adapts_model"):
-            return earlier_outline.of_text(data, self._vocabulary(data))
-        return earlier_outline.of_images(data)
+            return inferred_outline.of_text(data, self._vocabulary(data))
+        return inferred_outline.of_images(data)
 
     def _vocabulary(self, text: Text) -> int:
         """The number of tokens, from the number of parameters, to which each token adds the same."""
         networks = (
-            self._build_network(made_up(earlier_outline.of_text(text, tokens), {})) for tokens in (1, 2)
+            self._build_network(made_up(inferred_outline.of_text(text, tokens), {})) for tokens in (1, 2)
         )
         one, two = (sum(t.numel() for t in row_of(network).values()) for network in networks)
         return max(1, 1 + (self._P - one) // (two - one))
@@ -244,7 +244,7 @@ class NetworkSource:
             if json.loads(json.dumps(dataset.notes.get("clients"))) == self._notes.get("clients"):
                 names_N = client_names(dataset, shards)
                 return [] if names_N is None else [str(name) for name in names_N]
-        return [] if self._origin is None else earlier_outline.client_names(self._origin, self._notes)
+        return [] if self._origin is None else inferred_outline.client_names(self._origin, self._notes)
 
     @functools.cached_property
     def _outline(self) -> Outline | None:

@@ -109,7 +109,8 @@ def test_looking_at_a_running_sweep_changes_nothing(s):
 
 
 def test_one_process_at_a_time(s, once):
-    code = f"from tuning.sweep_folder import Folder, Path\nwith Folder(Path({str(s)!r})).hold_lock(): print('in'); input()"
+    code = "from tuning.sweep_folder import Folder, Path\n"
+    code += f"with Folder(Path({str(s)!r})).hold_lock(): print('in'); input()"
     other = subprocess.Popen(
         [sys.executable, "-u", "-c", code],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=Path(__file__).parents[2],

@@ -362,8 +362,10 @@ def _quiet() -> Iterator[None]:
     for logger in loggers:
         logger.setLevel(logging.CRITICAL)
     try:
-        # Its usage statistics would import MLflow and W&B, which takes seconds.
-        with ray_internals.NAMES.replace("tag_callbacks", lambda *_, **__: None):
+        with contextlib.ExitStack() as stack:
+            # Its usage statistics would import MLflow and W&B, which takes seconds. A Ray without them is as good.
+            with contextlib.suppress(ImportError):
+                stack.enter_context(ray_internals.NAMES.replace("tag_callbacks", lambda *_, **__: None))
             yield
     finally:
         for logger, level in zip(loggers, levels, strict=True):
