@@ -199,9 +199,8 @@ class Conductor:
             self._log.on_event(Warned(text))
         self.close()
         self._gave_up = True
-        if (
-            self._reserved and not self._reserved.again
-        ):  # its actors have ended, unless they wait for another run
+        # Its actors have ended, unless they wait for another run.
+        if self._reserved and not self._reserved.again:
             self._reserved = replace(self._reserved, actors=())
 
 

@@ -100,13 +100,8 @@ class IncrementalRun(Conductor):
         if (self.simulation.local.is_own or state) and state != ready.network.facts.state:
             return True
         forms = {ready.form, choices.form}
-        is_chosen = self.simulation.execution.form == "auto" and forms <= {
-            "loop",
-            "stacked",
-            "inplace",
-            "fused",
-        }
-        return is_chosen and len(forms) > 1 and choices.device == ready.device
+        is_other = len(forms) > 1 and forms <= {"loop", "stacked", "inplace", "fused"}
+        return is_other and self.simulation.execution.form == "auto" and choices.device == ready.device
 
     def _give_up(self, changed: StateChanged) -> None:
         if not self._made_by:

@@ -204,9 +204,8 @@ def _require_shared(place: Path | str | None) -> None:
 def _options(placement: Placement, reserved: placement_groups.Reserved) -> dict[str, Any]:
     """Return the coordinator's Ray options, with one thread that runs and one that answers."""
     options: dict[str, Any] = {"max_concurrency": 2}
-    if (
-        torch.cuda.is_available()
-    ):  # the script may build its network on a GPU, which older versions of Ray would hide
+    # The script may build its network on a GPU, which older versions of Ray would hide.
+    if torch.cuda.is_available():
         options["runtime_env"] = SEEING
     if placement.actors:
         here = ray.get_runtime_context().get_node_id()

@@ -94,9 +94,8 @@ def _cost(host: Host, plan: RoundPlan, work: Callable[[RoundPlan], ClientState])
         numbers_each.append(max(numbers, default=0))
         sizes.append(int(few.weight_C.max()))
         bytes_each.append(each + ORDER * int(_examples_seen(host, few.ids_C).max()))
-    drawn = ORDER * min(
-        DRAW, int(_examples_seen(host, by_size).sum())
-    )  # at once, for clients of later stacks too
+    # Batches are drawn at once, for clients of later stacks too.
+    drawn = ORDER * min(DRAW, int(_examples_seen(host, by_size).sum()))
     free = int(ROOM * usable) - baseline - drawn - host.rows.bytes_on_device(kept)
     typical_and_large = ((each[0], each[1]) for each in (sizes, bytes_each, numbers_each))
     return MemoryCost(max(free, usable // 10), *typical_and_large)

@@ -171,6 +171,5 @@ def without_api_server() -> AbstractContextManager[None]:
     Without a dashboard that process only gathers usage statistics, for which it asks the metadata services of three
     clouds even when statistics are turned off.
     """
-    return ray_internals.NAMES.replace(
-        "start_api_server", lambda *_, **__: (None, None)
-    )  # as if it had failed
+    # Ray gets this result when the server fails to start.
+    return ray_internals.NAMES.replace("start_api_server", lambda *_, **__: (None, None))
