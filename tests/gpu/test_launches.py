@@ -11,6 +11,7 @@ import raysim as rs
 from raysim import parts
 from raysim.core import streams
 from raysim.engine import batches
+from raysim.engine.training import passes
 from raysim.network import step_keys
 from raysim.runtime.earlier.checkpoint_choices import read_choices
 from raysim.runtime.prepare import prepare
@@ -181,6 +182,6 @@ class WithSums(parts.Rule):
 
 @pytest.mark.parametrize("function", ["moments", "branching"])
 def test_sums_over_examples_and_their_time(monkeypatch, function):
-    monkeypatch.setattr("raysim.engine.training.passes.IN_STACK", 50)
-    monkeypatch.setitem(rs.engine.passes.AT_ONCE, "cuda", 64)
+    monkeypatch.setattr(passes, "IN_STACK", 50)
+    monkeypatch.setitem(passes.AT_ONCE, "cuda", 64)
     agree(ragged(True, rule=WithSums(function), devices=rs.Devices(step_seconds=0.1)), "stacked")

@@ -24,7 +24,7 @@ def same(a: Any, b: Any) -> bool:
     compare = _COMPARE.get(type(a))
     if compare is not None:
         return compare(a, b)
-    if dataclasses.is_dataclass(a):
+    if dataclasses.is_dataclass(a) and not isinstance(a, type):  # two classes are not their defaults
         return all(same(getattr(a, f.name), getattr(b, f.name)) for f in dataclasses.fields(a))
     try:
         return bool(a == b)
