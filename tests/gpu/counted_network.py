@@ -9,6 +9,15 @@ from pathlib import Path
 from torch import nn
 
 
+def wait_for_both(started, gpu):
+    """These trials end sooner than a process starts, and Ray Tune would give all of them to the first."""
+    started.mkdir(exist_ok=True)
+    (started / gpu).touch()
+    deadline = time.monotonic() + 240
+    while len(os.listdir(started)) < 2 and time.monotonic() < deadline:
+        time.sleep(0.1)
+
+
 def network(folder=""):
     """In a worker, a file named after its GPU appears in the folder once work has been launched there."""
     # By name, since the digest of this code would include the counts.
@@ -21,5 +30,7 @@ def network(folder=""):
 
     if folder and (gpu := os.getenv("CUDA_VISIBLE_DEVICES")):
         threading.Thread(target=watch, args=(launches(),), daemon=True).start()
+        if "raysim.tuning.tune.trainable" in sys.modules:
+            wait_for_both(Path(f"{folder}.started"), gpu)
     layers = nn.Linear(64, 256), nn.ReLU(), nn.Linear(256, 256), nn.ReLU(), nn.Linear(256, 10)
     return nn.Sequential(nn.Flatten(), *layers)
