@@ -172,7 +172,7 @@ def _labels_of_clients(host: Host, ids_C: np.ndarray) -> Sequence[Tensor]:
     examples = host.examples
     start_N = examples.shards.start_N
     index_n = torch.from_numpy(
-        np.concatenate([np.arange(start_N[i], start_N[i + 1]) for i in ids_C.tolist()])
+        np.concatenate([np.arange(int(start_N[i]), int(start_N[i + 1])) for i in ids_C.tolist()])
     )
     if examples.y.is_meta:  # labels are read with their inputs
         y_n = torch.cat([examples.at(index)[1] for index in index_n.split(AT_ONCE["cpu"])])
