@@ -205,8 +205,9 @@ class Coordinator:
                 backup = None
                 if self.ending.near:
                     backup = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raysim-")))
-                    self.server.fetch_model()  # undoing the round may replace hosts
-                    self.fleet.save_rows(backup)
+                    with self.log.warnings_added():
+                        self.server.fetch_model()  # undoing the round may replace hosts
+                        self.fleet.save_rows(backup)
                 return self._run_round(backup)
             except NoMoreRounds as error:
                 self.tell(Warned(str(error)))

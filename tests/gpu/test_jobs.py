@@ -189,7 +189,7 @@ class TestOnTwoGpusAndOneCore:
 def test_trials_share_a_gpu_as_far_as_memory_cores_and_work_allow(
     gpu, monkeypatch, gigabytes, cores, runs, share
 ):
-    """On two GPUs. This process stands in for the one that tries the runs."""
+    """On two GPUs. The runs are tried in this process instead of a worker."""
     from raysim.runtime import job_hardware, processes
 
     gpu.count, gpu.memory, torch.cuda._cached_device_count = 2, int(gigabytes * (1 << 30)), None

@@ -76,7 +76,7 @@ class TrialFleet:
         self.requests: SimpleQueue[Request | None] = SimpleQueue()
         self.answers: SimpleQueue[Any] = SimpleQueue()
         self.closed = False
-        self.measured: dict[str, Measured] = {}  # of the server's model, while its row of metrics is made
+        self.measured: dict[str, Measured] = {}  # of the global model, while its row of metrics is made
 
     @property
     def kernels(self) -> list[dict[str, str]]:

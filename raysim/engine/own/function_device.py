@@ -48,7 +48,7 @@ class FunctionDevice:
         device: the host's.
         arithmetic: how GPUs compute.
         has_arrays: whether the function gets items of raysim's arrays.
-        trains: it is the training function, so the user is told if it leaves the run's device.
+        trains: whether it is the training function, which warns if it leaves the run's device.
     """
 
     def __init__(self, device: torch.device, arithmetic: Arithmetic, has_arrays: bool, trains: bool) -> None:
