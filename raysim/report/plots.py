@@ -13,28 +13,49 @@ import numpy as np
 from typing_extensions import Unpack
 
 from raysim.core.plugin import ConfigError
+from raysim.report.figures.legends import add_legend, take_legend
 from raysim.report.headline import shown_first
 from raysim.report.units import axis_label, is_loss, label, scale
 from raysim.report.view import Limits, Options, Scale, View
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
-    from matplotlib.legend import Legend
     from pandas import DataFrame
 
     from raysim.report.notebook_figure import Figure
 
 # Ten colours that are distinct with any colour vision: Petroff, Accessible Color Sequences for Data Visualization,
-# 2021, https://arxiv.org/abs/2107.02270; further runs repeat them in another line style.
+# 2021, https://arxiv.org/abs/2107.02270; further runs repeat them with other dashes and markers.
 COLOURS = (
     "#3f90da", "#ffa90e", "#bd1f01", "#94a4a2", "#832db6", "#a96b59", "#e76300",
     "#b9ac70", "#717581", "#92dadd",
 )  # fmt: skip
-_STYLES = ("-", "--", ":", "-.")
+_STYLES = ("-", (0, (2.4, 1.2)), (0, (0.8, 1.0)), (0, (3.2, 1.0, 0.8, 1.0)))
+_MARKERS = (
+    None,
+    "s",
+    "^",
+    "D",
+    "v",
+    "<",
+    "p",
+    ">",
+    "d",
+    "P",
+    "*",
+)  # eleven: each meets each of the four dashes
+_HOLLOW = {
+    "markersize": 5,
+    "markerfacecolor": "white",
+    "markeredgewidth": 1.1,
+}  # shows its shape on a thick line
 _BROKEN: dict[str, Any] = {"linewidth": 1.2, "linestyle": (0, (3, 1.5))}
-_MARKED = 12  # maximum number of points for a line with markers
+_MARKED = 12  # maximum number of points for a line with a marker at each
+_SPARSE = 6  # markers on a longer line, if its style has any
+_LETTERS = 240  # maximum characters of a line's label; the legend breaks long ones
 _NARROW = 2.6  # minimum panel width in inches, with labels; narrower panels are stacked vertically
 _AUTOMATIC = View()
+_EXPLODED = 2.0  # a loss has exploded if it is this many times that before training
 _START = 0.1  # share of a run whose losses may lie above the axis
 
 
@@ -121,9 +142,17 @@ def _panels(number: int, sharey: bool = False) -> tuple[Figure, list[Axes]]:
 
 
 def line_style(i: int, repeat: int = 0) -> dict[str, Any]:
-    """Return colour and line style of the i-th run or variant; further runs of a variant have other dashes."""
-    style = _STYLES[(i // len(COLOURS) + repeat) % len(_STYLES)]
-    return {"color": COLOURS[i % len(COLOURS)], "linestyle": style, "linewidth": 1.9}
+    """Return the look of the i-th run or variant. Further lines of a colour have other dashes and markers.
+
+    Args:
+        i: decides the colour.
+        repeat: counts further runs of a variant.
+    """
+    turn = i // len(COLOURS) + repeat
+    look = {"color": COLOURS[i % len(COLOURS)], "linestyle": _STYLES[turn % len(_STYLES)], "linewidth": 1.9}
+    if marker := _MARKERS[turn % len(_MARKERS)]:
+        look |= {"marker": marker, **_HOLLOW}
+    return look
 
 
 def draw_line(
@@ -137,8 +166,13 @@ def draw_line(
     if not finite.any():
         return
     few = finite.sum() <= _MARKED
-    look = look | {"label": literal(look["label"])} if "label" in look else look
-    panel.plot(xs[finite], ys[finite], **({"marker": "o" if few else None, "markersize": 4} | look))
+    look = look | {"label": literal(look["label"], _LETTERS)} if "label" in look else look
+    step = int(finite.sum()) // _SPARSE
+    # Lines begin their markers at different points, so that these do not cover each other.
+    marks: dict[str, Any] = (
+        {"marker": "o", "markersize": 4} if few else {"markevery": (len(panel.lines) % step, step)}
+    )
+    panel.plot(xs[finite], ys[finite], **(marks | look))
     if "label" in look and "loss" in table and not np.isfinite(_numbers(table["loss"])[-1]):
         last = xs[finite][-1], ys[finite][-1]
         panel.plot(*last, "X", color=look["color"], markersize=10, zorder=3)
@@ -189,16 +223,18 @@ def finish_panel(
     spreads = lambda ys: (
         _decades(ys) > (1 if "loss" in drawn[0] or is_loss(drawn[0]) else 2) and y_unit != "%"
     )
-    y_scale, top = view.yscale or _scale_for(spreads(ys), view.ylim), None
+    y_scale, top, cut = view.yscale or _scale_for(spreads(ys), view.ylim), None, "the start"
     if is_loss(drawn[0]) and view.xlim is None and view.ylim is None:
         top = _top_after_start(runs, x, drawn, y_scale)
+        if (below_explosions := _top_of_sound_runs(runs, drawn, y_scale)) is not None:
+            top, cut = below_explosions, "what rises"
     if top is not None:
         y_scale = view.yscale or _scale_for(spreads(ys[ys <= top]), None)
     panel.xaxis.set_major_locator(Even(whole=x == "round"))
     _set_axis(panel, "x", x, xs, per_x, view.xscale or _scale_for(x_spreads, view.xlim), view.xlim)
     _set_axis(panel, "y", drawn[0], ys, per_y, y_scale, view.ylim)
     if top is not None:
-        _cut_above(panel, top / per_y, ys.max() / per_y)
+        _cut_above(panel, top / per_y, ys.max() / per_y, cut)
     quieten(panel)
 
 
@@ -209,21 +245,39 @@ def _top_after_start(runs: dict[str, DataFrame], x: str, drawn: list[str], scale
         name: table.loc[table["round"] >= _START * table["round"].max()] for name, table in tables.items()
     }
     every, kept = all_values(tables, drawn), all_values(later, drawn)
-    if max(map(len, later.values()), default=0) < 3 or not len(kept) or (scale == "log" and every.min() <= 0):
+    return _top_of(kept, every, scale) if max(map(len, later.values()), default=0) >= 3 else None
+
+
+def _top_of_sound_runs(runs: dict[str, DataFrame], drawn: list[str], scale: Scale) -> float | None:
+    """Return the largest loss of the runs that did not explode, if the others would take most of the axis."""
+    losses = [values for name, table in runs.items() if len(values := all_values({name: table}, drawn))]
+    sound = [values for values in losses if values[0] <= 0 or values.max() <= _EXPLODED * values[0]]
+    if not sound or len(sound) == len(losses):
+        return None
+    starts = [values[:1] for values in losses]
+    return _top_of(np.concatenate([*sound, *starts]), np.concatenate(losses), scale)
+
+
+def _top_of(kept: np.ndarray, every: np.ndarray, scale: Scale) -> float | None:
+    """Return the largest of the kept values, if they would take less than half of an axis with all; else None."""
+    if not len(kept) or (scale == "log" and every.min() <= 0):
         return None
     low, top, high = (np.log if scale == "log" else np.asarray)([every.min(), kept.max(), every.max()])
     return float(kept.max()) if 0 < top - low < (high - low) / 2 else None
 
 
-def _cut_above(panel: Axes, top: float, highest: float) -> None:
+def _cut_above(panel: Axes, top: float, highest: float, what: str) -> None:
     """End the vertical axis a little above a value, and say how far the lines go on."""
     place = panel.yaxis.get_transform()
     bottom = panel.dataLim.minposy if panel.get_yscale() == "log" else panel.dataLim.y0
     ends = place.transform(np.array([bottom, top]))
     low, high = place.inverted().transform(ends + np.array([-0.05, 0.1]) * np.ptp(ends))
     panel.set_ylim(low, high)
-    start = f"{highest:,.0f}" if 100 <= highest < 1e9 else f"{highest:.3g}"
-    panel.set_title(f"the start, up to {start}, is cut off", loc="right", fontsize="small", color="0.4")
+    for cross in panel.lines:  # a run that diverged keeps its mark, at the edge
+        if cross.get_marker() == "X" and _numbers(cross.get_ydata())[0] > high:
+            cross.set(ydata=[high], clip_on=False)
+    end = f"{highest:,.0f}" if 100 <= highest < 1e9 else f"{highest:.3g}"
+    panel.set_title(f"{what}, up to {end}, is cut off", loc="right", fontsize="small", color="0.4")
 
 
 def _decades(values: np.ndarray) -> float:
@@ -284,6 +338,25 @@ def make_logarithmic(panel: Axes, decades: float, axis: Literal["x", "y"] = "y")
         which.set_minor_locator(NullLocator())
 
 
+def make_logarithmic_with_zero(panel: Axes, values: np.ndarray, axis: Literal["x", "y"]) -> None:
+    """Make an axis logarithmic for values that are positive or 0; 0 gets a place of its own before the others."""
+    positive = values[values > 0]
+    if len(positive) == len(values):
+        make_logarithmic(panel, _decades(values), axis)
+        return
+    from raysim.report.figures.ticks import plain
+
+    first, last = int(np.floor(np.log10(positive.min()))), int(np.ceil(np.log10(positive.max())))
+    stride = 1 + (last - first) // 6
+    set_scale = panel.set_xscale if axis == "x" else panel.set_yscale
+    set_scale("symlog", linthresh=10.0**first, linscale=0.9 * stride)
+    ticks = [0.0, *10.0 ** np.arange(first, last + 1, stride)]
+    which = panel.xaxis if axis == "x" else panel.yaxis
+    which.set_ticks(ticks, [plain(tick) for tick in ticks])
+    which.set_ticks([], minor=True)
+    panel.set(**{f"{axis}lim": (-0.3 * 10.0**first, 1.5**stride * positive.max())})
+
+
 def _explain_styles(panel: Axes) -> None:
     """Add a grey legend for solid and dashed lines, since colours stand for runs."""
     from matplotlib.lines import Line2D
@@ -309,15 +382,7 @@ def add_titles(
         figure.suptitle(literal(str(title)), fontsize="large")
     if len(names) == 1 and not note:
         return
-    handles, labels = panels[0].get_legend_handles_labels()
-    width = max([len(text) for text in labels], default=1)
-    columns = max(1, min(len(labels), int(18 * len(panels) * 3 / (width + 8))))
-    _legend(figure, handles, labels, columns, note)
-
-
-def _legend(figure: Figure, handles: list[Any], labels: list[str], columns: int, note: str) -> Legend:
-    place = {"loc": "outside lower center", "ncols": columns, "frameon": False}
-    return figure.legend(handles, labels, title=note or None, title_fontsize="small", **place)
+    add_legend(figure, *panels[0].get_legend_handles_labels(), note)
 
 
 def fit_width(figure: Figure, inches: float) -> Figure:
@@ -325,6 +390,7 @@ def fit_width(figure: Figure, inches: float) -> Figure:
 
     Panels that would be too narrow side by side are stacked vertically.
     """
+    legends = [take_legend(figure, legend) for legend in list(figure.legends)]
     width, height = figure.get_size_inches()
     panels, scale = figure.axes, inches / width
     if len(panels) > 1 and inches < _NARROW * len(panels) and _in_a_row(panels):
@@ -335,22 +401,9 @@ def fit_width(figure: Figure, inches: float) -> Figure:
             panel.set_subplotspec(grid[i])
             panel.yaxis.label.set_visible(True)
             panel.tick_params(labelleft=True)
-    height *= scale
-    figure.set_size_inches(inches, height)
-    for legend in list(figure.legends):
-        handles, texts = (
-            [h for h in legend.legend_handles if h],
-            [text.get_text() for text in legend.get_texts()],
-        )
-        note = legend.get_title().get_text()
-        note = note.replace("; ", "\n") if inches < _NARROW + 1 else note
-        for columns in range(min(len(texts), 6), 0, -1):
-            legend.remove()
-            legend = _legend(figure, handles, texts, columns, note)
-            figure.draw_without_rendering()
-            if legend.get_window_extent().width <= figure.bbox.width:
-                break
-        figure.set_size_inches(inches, height + legend.get_window_extent().height / figure.dpi)
+    figure.set_size_inches(inches, height * scale)
+    for legend in legends:
+        add_legend(figure, *legend)
     return figure
 
 

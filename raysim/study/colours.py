@@ -1,52 +1,63 @@
-"""Gives a variant the same colour in the figures of its study and in figures of its runs' folders."""
+"""Gives a variant the same colour and label in the figures of its study and wherever its runs' folders are shown."""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
 import json
-from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from raysim.core.plugin import ConfigError
-from raysim.report.plots import line_style
+from raysim.report.plots import COLOURS, line_style
 from raysim.stored import manifest, storage
 
 FILE = "study_variant.json"
 
 
-def record(place: Path | str, study: str, variant: int) -> None:
-    """Write into a run's folder which of a study's variants it is, unless the folder may only be read."""
+def record(place: Path | str, study: str, variant: int, label: str = "") -> None:
+    """Write into a run's folder which of a study's variants it is, unless the folder may only be read.
+
+    Args:
+        place: the run's folder.
+        study: name of the study.
+        variant: the variant's place among the study's.
+        label: the variant's name in tables and figures, by which the browser calls the run.
+    """
     with contextlib.suppress(OSError, ConfigError):
-        known = _read_variant(place)
-        if known != (study, variant) and (known or storage.content(place, FILE) is None):  # not a user's file
-            storage.folder(place).write(FILE, json.dumps({"study": study, "variant": variant}))
+        content = storage.content(place, FILE)
+        known = _parse_variant(content)
+        if known != (study, variant, label) and (known or content is None):  # not a user's file
+            facts = {"study": study, "variant": variant, "label": label}
+            storage.folder(place).write(FILE, json.dumps(facts))
 
 
-def _read_variant(place: Path | str) -> tuple[str, int] | None:
+def _parse_variant(content: bytes | None) -> tuple[str, int, str] | None:
+    """Return study, place and label from what ``record`` wrote, or None; earlier releases wrote no label."""
     try:
-        facts = manifest.parse_json(storage.content(place, FILE) or b"{}")
+        facts = manifest.parse_json(content or b"{}")
     except ValueError:
         return None
-    study, variant = facts.get("study"), facts.get("variant")
-    return (study, variant) if isinstance(study, str) and type(variant) is int else None
+    study, variant, label = facts.get("study"), facts.get("variant"), facts.get("label", "")
+    if isinstance(study, str) and type(variant) is int and isinstance(label, str):
+        return study, variant, label
+    return None
 
 
 def looks(places: Sequence[Path | str | None]) -> list[dict[str, Any]]:
     """Return the line style of each run, given its folder.
 
-    The variants of the first study among them have their colours, and their seeds differ by dashes. Other runs get the
-    colours that are left, in order.
+    The variants of the first study among them have their colours, and their seeds differ by dashes and markers. Other
+    runs get the colours that are left, in order.
     """
-    recorded = [_read_variant(place) if place else None for place in places]
+    recorded = [_parse_variant(storage.content(place, FILE)) if place else None for place in places]
     first = next((known[0] for known in recorded if known), None)
     variants = [known[1] if known and known[0] == first else None for known in recorded]
-    free, repeats = (i for i in itertools.count() if i not in variants), Counter[int]()
-    styles = []
+    free = (i for i in itertools.count() if i not in variants)
+    taken: list[int] = []
     for variant in variants:
         number = next(free) if variant is None else variant
-        styles.append(line_style(number, repeats[number]))
-        repeats[number] += 1
-    return styles
+        # The eleventh variant has the colour of the first, so it competes with that one's seeds for the dashes.
+        taken.append(next(n for n in itertools.count(number, len(COLOURS)) if n not in taken))
+    return [line_style(number) for number in taken]
