@@ -14,6 +14,7 @@ from typing_extensions import Unpack
 from raysim.core.plugin import ConfigError
 from raysim.report import plots
 from raysim.report.bandwidth import BANDWIDTH, draw_times
+from raysim.report.figures.good_range import ON_AN_AXIS, GoodRange, ink_on
 from raysim.report.headline import headlines
 from raysim.report.paired import equal
 from raysim.report.plots import literal
@@ -78,10 +79,9 @@ def figure(
     names, order = view.names(list(runs)), list(dict.fromkeys([*variants, *runs]))
     looks = [plots.line_style(order.index(v)) | {"label": name} for name, v in zip(names, runs, strict=True)]
     means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
-    height = 3.9 + 0.09 * len(runs)  # room for the legend
     from raysim.report.notebook_figure import Figure  # imported late, because it takes half a second
 
-    out = Figure(figsize=(1.2 + 4.6 * len(pairs), height), layout="constrained")
+    out = Figure(figsize=(1.2 + 4.6 * len(pairs), 3.7), layout="constrained")
     panels = list(out.subplots(1, len(pairs), squeeze=False)[0])
     for panel, (metric, against) in zip(panels, pairs, strict=True):
         if target and against == BANDWIDTH:
@@ -204,7 +204,7 @@ def _table(runs: Runs, grid: Grid, metric: str, title: str) -> WrittenTable:
     (mean, sd, diverged), seeds = final(runs, grid, metric), max(len(tables) for tables in runs.values())
     (divisor, unit), spread = _scale(mean, metric), f"mean ± standard deviation of {seeds} seeds"
     title = f"{title}: final {axis_label(metric, unit)}, {spread if seeds > 1 else 'one seed'}"
-    decimals, rows, bold = _decimals(mean / divisor), [], set()
+    decimals, rows, bold = _decimals(mean / divisor, metric), [], set()
     for i, condition in enumerate(grid.conditions):
         means, sds = mean.iloc[i] / divisor, sd.iloc[i] / divisor
         texts = [_text(m, s, decimals) for m, s in zip(means, sds, strict=True)]
@@ -222,7 +222,8 @@ def _table(runs: Runs, grid: Grid, metric: str, title: str) -> WrittenTable:
 def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
     """Draw a heat map of means for each metric; grey cells diverged.
 
-    Bright cells are better, or larger if the direction of the metric is unknown.
+    Bright cells are better, or larger if the direction of the metric is unknown. The colours leave out values that
+    are far worse than the rest.
 
     Args:
         runs: metrics by label.
@@ -241,30 +242,24 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
     for panel, metric in zip(out.subplots(1, len(metrics), squeeze=False)[0], metrics, strict=True):
         mean = final(runs, grid, metric)[0]
         divisor, unit = _scale(mean, metric)
-        image = _draw_cells(panel, mean / divisor, direction(metric) != "min")
-        bar = out.colorbar(image, ax=panel, shrink=0.8)
-        bar.set_label(literal(f"final {axis_label(metric, unit)}"))
+        shown = GoodRange.of(mean / divisor, direction(metric))
+        image = _draw_cells(panel, mean / divisor, shown)
+        shown.add_colour_bar(image, panel, literal(f"final {axis_label(metric, unit)}"), shrink=0.8)
     return out
 
 
-def _draw_cells(panel: Any, mean: pd.DataFrame, high: bool) -> Any:
+def _draw_cells(panel: Any, mean: pd.DataFrame, shown: GoodRange) -> Any:
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
-    low, top = (float(values.min()), float(values.max())) if values.count() else (0.0, 1.0)
-    from matplotlib.colors import LogNorm
-
-    norm = LogNorm(low, top) if low > 0 and top / low > 100 else None
     panel.set_facecolor("0.85")
-    image = panel.imshow(values, cmap="viridis" if high else "viridis_r", norm=norm, aspect="auto")
+    image = panel.imshow(values, aspect="auto", **shown.colours())
     panel.set_xticks(
         range(mean.shape[1]), map(literal, mean.columns), rotation=40, ha="right", rotation_mode="anchor"
     )
     panel.set_yticks(range(mean.shape[0]), map(literal, mean.index))
     panel.tick_params(length=0)
-    decimals = _decimals(mean)
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
-        bright = sum(image.cmap(image.norm(value))[:3]) > 1.4 if math.isfinite(value) else True
-        text = f"{value:.{decimals}f}" if math.isfinite(value) else "diverged"
-        look = {"color": "black" if bright else "white", "size": 8 if math.isfinite(value) else 6}
+        text = shown.cell_text(value) if math.isfinite(value) else "diverged"
+        look = {"color": ink_on(image, value), "size": 8 if math.isfinite(value) else 6}
         panel.text(j, i, text, ha="center", va="center", **look)
     return image
 
@@ -273,15 +268,18 @@ def _scale(mean: pd.DataFrame, metric: str) -> tuple[float, str]:
     return scale(metric, _largest(mean))
 
 
-def _decimals(mean: pd.DataFrame) -> int:
-    """The decimals that show three digits of the largest value."""
-    largest = _largest(mean)
+def _decimals(mean: pd.DataFrame, metric: str) -> int:
+    """The decimals that show three digits of the largest value, unless that is far worse than the rest."""
+    largest = GoodRange.of(mean, direction(metric), ON_AN_AXIS).largest
+    if _scale(mean, metric)[1] == "%":  # shares cannot explode
+        largest = _largest(mean)
     return min(6, max(0, 2 - math.floor(math.log10(largest)))) if largest else 0
 
 
 def _text(mean: float, sd: float, decimals: int) -> str:
-    spread = f" ± {sd:.{decimals}f}" if math.isfinite(sd) else ""
-    return f"{mean:.{decimals}f}{spread}" if math.isfinite(mean) else "–"
+    style = f".{decimals}f" if abs(mean) < 1e7 else ".2e"
+    spread = f" ± {sd:{style}}" if math.isfinite(sd) else ""
+    return f"{mean:{style}}{spread}" if math.isfinite(mean) else "–"
 
 
 def _largest(mean: pd.DataFrame) -> float:

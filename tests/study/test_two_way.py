@@ -96,9 +96,18 @@ def test_a_heat_map_has_a_panel_for_each_metric_and_brighter_is_better():
 
 
 def test_losses_over_many_decades_are_on_a_logarithmic_scale():
-    found = runs(**{"b, flood": [metrics(1e6), metrics(1e6)]})
+    found = {name: [metrics(10.0**i)] for i, (name, _, _) in enumerate(GRID.cells(), 1)}
     norm = heat_maps(found, GRID, ["loss"]).axes[0].images[0].norm
-    assert norm(1e3) == pytest.approx(0.5)
+    assert norm(10**3.5) == pytest.approx(0.5)
+
+
+def test_one_bad_cell_leaves_the_others_their_colours_and_their_digits():
+    found = runs(**{"b, flood": [metrics(1e9), metrics(1e9)]})
+    panel = heat_maps(found, GRID, ["loss"]).axes[0]
+    assert (panel.images[0].norm.vmin, panel.images[0].norm.vmax) == pytest.approx((1, 5))
+    assert panel.images[0].colorbar.extend == "max"
+    assert [cell.get_text() for cell in panel.texts] == ["1.00", "2.00", "3.00", "4.00", "5.00", "1.0e+09"]
+    assert tables(found, GRID, ["loss"], "t")[0].rows[2] == ("flood", "5.00 ± 0.14", "1.00e+09 ± 0.00e+00")
 
 
 def test_a_column_that_no_run_has_is_refused():

@@ -54,7 +54,7 @@ def test_each_line_crosses_the_axes_at_its_values():
     )  # logarithmic, as the space is
     assert worst[1] < middle[1] < best[1]
     assert worst[2] < middle[2] - 0.5
-    assert [text.get_text() for text in panel.get_xticklabels()] == ["lr", "steps", "rule"]
+    assert [text.get_text() for text in panel.get_xticklabels()] == ["learning rate", "local steps", "rule"]
     words = [
         [text.get_text() for text in axis.get_yticklabels()]
         for axis in panel.figure.axes
@@ -69,7 +69,7 @@ def test_better_ones_lie_over_worse_ones_in_their_colours_and_the_best_is_named(
     panel, lines = drawn(values, [0.5, 0.1, 0.9])
     assert sound(lines).get_array().tolist() == [0.9, 0.5, 0.1]
     assert sound(lines).get_colors()[-1] == pytest.approx(colormaps["viridis"](1.0))
-    assert panel.lines[0].get_label() == f"best: lr=0.2, steps=1, rule={PROX}, 0.1000"
+    assert panel.lines[0].get_label() == f"best: learning rate = 0.2, local steps = 1, rule = {PROX}, 0.1000"
     top = panel.lines[-1]
     assert top.get_ydata().tolist() == heights(sound(lines))[-1].tolist()
     assert top.get_zorder() >= sound(lines).get_zorder()

@@ -246,8 +246,8 @@ def test_the_line_shows_every_value_and_marks_what_diverged():
     runs = [run_of(1, [2, 0.5]), run_of(2, [2, 0.25]), run_of(3, [2, math.nan], "diverged")]
     panel = figures.figure(runs, definition).axes[0]
     assert panel.lines[0].get_xydata().tolist() == [[1, 0.5], [2, 0.25]]
-    assert [t.get_text() for t in panel.texts] == ["diverged", "best: lr=2, 0.2500"]
-    assert panel.get_xlabel() == LR
+    assert [t.get_text() for t in panel.texts] == ["diverged", "best: learning rate = 2, 0.2500"]
+    assert panel.get_xlabel() == "learning rate"
 
 
 @pytest.mark.parametrize("field", ["cpus_per_actor", "timeout", "wait"])

@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import json
 import math
-from typing import TYPE_CHECKING, Any
+import textwrap
+from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 import pandas as pd
 from matplotlib.collections import LineCollection
-from matplotlib.colors import LogNorm
-from matplotlib.ticker import LogLocator
+from matplotlib.patheffects import withStroke
 
 from raysim.report import plots
+from raysim.report.field_labels import field_labels
+from raysim.report.figures.good_range import ON_AN_AXIS, GoodRange, ink_on
+from raysim.report.figures.legends import add_legend
 from raysim.report.notebook_figure import Figure
 from raysim.report.plots import literal
-from raysim.report.units import axis_label, scale, with_unit
+from raysim.report.units import axis_label, is_loss, scale, with_unit
 from raysim.spec.fields import value_text
 
-from ..spaces import Listed, label, names
+from ..spaces import Listed
 from . import table as tables
 
 if TYPE_CHECKING:
@@ -26,10 +29,6 @@ if TYPE_CHECKING:
 
     from ..records import Run
     from ..sweep_outline import AnySweep
-
-
-def _title(best: pd.Series) -> str:
-    return "tied for best" if bool(best["tied"]) else "best"
 
 
 class Drawing:
@@ -46,8 +45,9 @@ class Drawing:
         for field in definition.spaces:
             if not self.numeric(field):  # pandas would leave null out of groups
                 self.table[field] = [value_text(value) for value in self.table[field]]
-        finite = [abs(v) for v in self.table[self.metric] if math.isfinite(v)]
-        self.divisor, unit = scale(self.metric, max(finite, default=1.0))
+        self.names = {field: literal(words) for field, words in field_labels(definition.spaces).items()}
+        means, mode = self.table[self.metric], definition.mode
+        self.divisor, unit = scale(self.metric, GoodRange.of(means, mode, ON_AN_AXIS).largest)
         at = definition.block.which
         self.label = f"{at} {axis_label(self.metric, unit)}"
         values: dict[int, list[float]] = {}
@@ -55,20 +55,45 @@ class Drawing:
             values.setdefault(run.trial, []).append(self.value(run))
         for trial, trial_values in values.items():  # seeds that missed the target are not drawn
             values[trial] = [value for value in trial_values if math.isfinite(value)] or trial_values
-        self.cap = self._cap() / self.divisor
-        self.off = self.table[self.metric] / self.divisor > self.cap
-        self.table["_mean"] = np.minimum(self.table[self.metric] / self.divisor, self.cap)
+        self.table["_mean"] = means / self.divisor
         for name, end in (("_low", min), ("_high", max)):
-            self.table[name] = [min(end(values[trial]), self.cap) for trial in self.table["trial"]]
+            self.table[name] = [end(values[trial]) for trial in self.table["trial"]]
+        cap = self._cap() / self.divisor
+        self.in_colours = GoodRange.of(self.table["_mean"], mode, cap=cap)
+        self.on_axis = GoodRange.of(self.table["_mean"], mode, ON_AN_AXIS, cap)
+        self.ends = self._ends()
+        self.table["_height"] = self.table["_mean"].clip(*self.ends)
+        self.off = (self.table["_mean"] < self.ends[0]) | (self.table["_mean"] > self.ends[1])
         self.missed = self.table.get("missed", 0) == self.table["runs"]
         self.lost = self.table[self.metric].isna()
         self.unmeasured = self.lost & ~self.missed & (self.table["diverged"] + self.table["failed"] == 0)
 
     def _cap(self) -> float:
-        """The largest value to draw: twice that before training."""
+        """The largest loss to draw: twice that before training."""
         start = [run.rows[0].get(self.metric, math.nan) for run in self.runs if run.rows]
         start = [value for value in start if math.isfinite(value) and value > 0]
-        return 2 * max(start) if start and self.definition.mode == "min" else math.inf
+        return (
+            2 * max(start) if start and is_loss(self.metric) and self.definition.mode == "min" else math.inf
+        )
+
+    def _ends(self) -> tuple[float, float]:
+        """The heights at which worse values are drawn: a little beyond the good configurations and their seeds."""
+        shown = self.on_axis
+        if not (shown.below or shown.above):
+            return -math.inf, math.inf
+        good = self.table[self.table["_mean"].between(shown.low, shown.high)]
+        low, high = float(good["_low"].min()), float(good["_high"].max())
+        room = 0.2 * (high - low or abs(high) or 1.0)
+        if shown.below:
+            return low - room, math.inf
+        return -math.inf, high * (shown.high / shown.low) ** 0.2 if shown.log else high + room
+
+    def describe_best(self, best: Any) -> str:
+        """Return the values and the result of the best configuration."""
+        labels = field_labels(self.definition.spaces)
+        values = ", ".join(f"{words} = {value_text(best[field])}" for field, words in labels.items())
+        title = "tied for best" if bool(best["tied"]) else "best"
+        return literal(f"{title}: {values}, {with_unit(self.metric, best[self.metric])}", 300)
 
     def value(self, run: Run) -> float:
         """Return the value of a run in the figure's unit."""
@@ -77,18 +102,6 @@ class Drawing:
     def numeric(self, field: str) -> bool:
         """Return whether the values of a field are numbers."""
         return pd.api.types.is_numeric_dtype(self.table[field]) and self.table[field].dtype != bool
-
-    @property
-    def colours(self) -> str:
-        """A colour map in which bright is good."""
-        return "viridis" if self.definition.mode == "max" else "viridis_r"
-
-    @property
-    def norm(self) -> LogNorm | None:
-        """Logarithmic colours if values span more than a decade."""
-        values = self.table.loc[~self.lost, "_mean"].dropna()
-        wide = len(values) > 0 and values.min() > 0 and values.max() / values.min() > 10
-        return LogNorm(values.min(), values.max()) if wide else None
 
     def to_axis(self, field: str) -> Any:
         """Return a function from values of a field to positions on its axis."""
@@ -101,36 +114,41 @@ class Drawing:
         """Draw a line with its band; hollow points were stopped by the scheduler, crosses have no value."""
         place, colour = self.to_axis(field), plots.COLOURS[i % len(plots.COLOURS)]
         table = table.iloc[np.argsort(place(table[field]), kind="stable")]
-        gone = self.lost.loc[table.index]
-        sound, lost = table[~gone & np.isfinite(table["_mean"])], table[gone]
-        xs = place(sound[field])
+        sound = table[np.isfinite(table["_mean"])]
+        xs, lows, highs = place(sound[field]), sound["_low"].clip(*self.ends), sound["_high"].clip(*self.ends)
         style = "o-" if self.numeric(field) else "o"
-        panel.plot(
-            xs, sound["_mean"], style, color=colour, markersize=4, linewidth=1.9, label=literal(name) or None
-        )
+        panel.plot(xs, sound["_height"], style, color=colour, markersize=4, linewidth=1.9, label=name or None)
         if sound["runs"].max() > 1 and self.numeric(field):
-            panel.fill_between(xs, sound["_low"], sound["_high"], color=colour, alpha=0.15, linewidth=0)
+            panel.fill_between(xs, lows, highs, color=colour, alpha=0.15, linewidth=0)
         elif sound["runs"].max() > 1:
-            panel.vlines(xs, sound["_low"], sound["_high"], color=colour, alpha=0.4)
-        off = sound[self.off.loc[sound.index]]
-        panel.plot(place(off[field]), off["_mean"], "^", color=colour, markersize=8)
+            panel.vlines(xs, lows, highs, color=colour, alpha=0.4)
         early = sound[sound["stopped"] > 0]
         panel.plot(
             place(early[field]),
-            early["_mean"],
+            early["_height"],
             "o",
             color=colour,
             markerfacecolor="white",
             markersize=4,
             zorder=3,
         )
-        if len(lost):  # at the bad end of the axis
+        self.mark_bad(panel, table, field, colour)
+
+    def mark_bad(self, panel: Any, table: pd.DataFrame, field: str, colour: str) -> None:
+        """Draw at the bad end of the axis: triangles for values beyond it, and crosses where there is no value."""
+        place = self.to_axis(field)
+        off, lost = table[self.off.loc[table.index]], table[self.lost.loc[table.index]]
+        tip = "^" if self.definition.mode == "min" else "v"
+        panel.plot(place(off[field]), off["_height"], tip, color=colour, markersize=8)
+        if len(lost):
             y = [0.97 if self.definition.mode == "min" else 0.03] * len(lost)
             at = panel.get_xaxis_transform()
             panel.plot(place(lost[field]), y, "X", color=colour, markersize=7, transform=at, clip_on=False)
+            first = place(lost[field]).min()
+            is_leftmost = first == place(self.table[field]).min()
             panel.annotate(
-                self.fate(lost),
-                (place(lost[field])[0], y[0]), (-8, 0), xycoords=at, textcoords="offset points", ha="right",
+                self.fate(lost), (first, y[0]), (8 if is_leftmost else -8, 0), xycoords=at,
+                textcoords="offset points", ha="left" if is_leftmost else "right",
                 va="center", fontsize="small", color="0.3",
             )  # fmt: skip
 
@@ -146,18 +164,32 @@ class Drawing:
 
     def format_axes(self, panel: Any, field: str) -> None:
         """Set labels, scales and grid."""
-        panel.set(xlabel=literal(field), ylabel=literal(self.label))
-        values = self.table.loc[~self.lost, "_mean"].dropna()
-        if len(values) and values.min() > 0 and values.max() / values.min() > 10:
-            plots.make_logarithmic(panel, float(np.log10(values.max() / values.min())))
+        panel.set(xlabel=self.names[field], ylabel=literal(self.label))
+        if self.on_axis.log:
+            plots.make_logarithmic(panel, math.log10(self.on_axis.high) - math.log10(self.on_axis.low))
+        if self.off.any():
+            beyond = self.table.loc[self.off, "_mean"]
+            note = f"▲ up to {beyond.max():.3g}" if self.on_axis.above else f"▼ down to {beyond.min():.3g}"
+            panel.set_title(f"{note}, beyond the axis", loc="right", fontsize="small", color="0.4")
         if not self.numeric(field):
             order = list(dict.fromkeys(self.table.sort_values("trial")[field].astype(str)))
             words = [literal(value, 40) for value in order]
             panel.set_xticks(range(len(order)), words, rotation=25, ha="right", rotation_mode="anchor")
-        elif self.definition.spaces[field].log:
-            xs = self.table[field]
-            plots.make_logarithmic(panel, float(np.log10(xs.max() / xs.min())), axis="x")
+        self.scale_axis(panel, field, "x")
         quiet(panel)
+
+    def scale_axis(self, panel: Any, field: str, axis: Literal["x", "y"]) -> None:
+        """Make the axis of a field logarithmic if its space is, or if it lists 0 beside numbers of several decades."""
+        if not self.numeric(field):
+            return
+        values, space = self.table[field].to_numpy(np.float64), self.definition.spaces[field]
+        positive = values[values > 0]
+        if not len(positive) or values.min() < 0 or not np.isfinite(values).all():
+            return
+        if space.log or (
+            isinstance(space, Listed) and values.min() == 0 and values.max() >= 100 * positive.min()
+        ):
+            plots.make_logarithmic_with_zero(panel, values, axis)
 
     def mark_best(self, panel: Any, field: str, worded: bool = True) -> None:
         """Mark the best configuration with a ring, and with ``worded`` describe it."""
@@ -165,16 +197,20 @@ class Drawing:
         if not math.isfinite(best["_mean"]):
             return
         x = self.to_axis(field)([best[field]])[0]
-        panel.plot([x], [best["_mean"]], "o", color="black", markersize=10, markerfacecolor="none", zorder=4)
+        panel.plot(
+            [x], [best["_height"]], "o", color="black", markersize=10, markerfacecolor="none", zorder=4
+        )
         if worded and self.numeric(field):
             panel.margins(y=0.15)
-            words = literal(
-                f"{_title(best)}: {label({field: best[field]})}, {with_unit(self.metric, best[self.metric])}"
-            )
+            panel.autoscale_view()
+            share = (panel.transScale + panel.transLimits).transform((x, best["_height"]))[0]
+            side = (
+                "left" if share < 0.25 else "right" if share > 0.75 else "center"
+            )  # the words stay in the panel
             up = self.definition.mode == "max"
             panel.annotate(
-                words, (x, best["_mean"]), (0, 14 if up else -14), textcoords="offset points", ha="center",
-                va="bottom" if up else "top", fontsize="small",
+                self.describe_best(best), (x, best["_height"]), (0, 10 if up else -10), textcoords="offset points",
+                ha=side, va="bottom" if up else "top", fontsize="small",
             )  # fmt: skip
 
     def add_title(self, out: Figure) -> Figure:
@@ -234,13 +270,12 @@ def _line(drawing: Drawing, field: str) -> Figure:
 
 def _lines(drawing: Drawing, field: str, by: str) -> Figure:
     """A line over one field for each value of another."""
-    out = Figure(figsize=(6.8, 4.6), layout="constrained")
+    out = Figure(figsize=(6.8, 4.2), layout="constrained")
     panel = out.subplots()
-    short = names(list(drawing.definition.spaces))[by]
     for i, (value, part) in enumerate(drawing.table.groupby(by, sort=True)):
-        drawing.draw_series(panel, part, field, i, f"{short}={value_text(value)}")
+        drawing.draw_series(panel, part, field, i, f"{drawing.names[by]} = {literal(value_text(value))}")
     drawing.format_axes(panel, field)
-    panel.legend(frameon=False, fontsize="small")
+    add_legend(out, *panel.get_legend_handles_labels())
     return drawing.add_title(out)
 
 
@@ -251,8 +286,9 @@ def _multiples(drawing: Drawing, fields: list[str]) -> Figure:
     for panel, field in zip(panels, fields, strict=True):
         place = drawing.to_axis(field)
         sound = drawing.table[~drawing.lost & np.isfinite(drawing.table["_mean"])]
-        panel.plot(place(sound[field]), sound["_mean"], "o", color="0.75", markersize=4)
-        best = sound.groupby(field)["_mean"].agg("min" if drawing.definition.mode == "min" else "max")
+        panel.plot(place(sound[field]), sound["_height"], "o", color="0.75", markersize=4)
+        drawing.mark_bad(panel, drawing.table, field, "0.6")
+        best = sound.groupby(field)["_height"].agg("min" if drawing.definition.mode == "min" else "max")
         # Otherwise the line would go through every point.
         if drawing.table[field].nunique() < len(drawing.table):
             panel.plot(place(best.index.to_series()), best.to_numpy(), "o-", color=plots.COLOURS[0])
@@ -284,11 +320,11 @@ def _map(drawing: Drawing, fields: list[str]) -> Figure:
     out = Figure(figsize=(max(width, 5.0), max(height, 3.4)), layout="constrained")
     panel = out.subplots()
     image = _draw_cells(drawing, panel, mean, lost)
-    panel.set(xlabel=x, ylabel=y)
+    panel.set(xlabel=drawing.names[x], ylabel=drawing.names[y])
     panel.set_xticks(range(mean.shape[1]), [literal(value_text(v), 40) for v in mean.columns])
     panel.set_yticks(range(mean.shape[0]), [literal(value_text(v), 40) for v in mean.index])
     panel.tick_params(length=0)
-    out.colorbar(image, ax=panel).set_label(literal(drawing.label))
+    drawing.in_colours.add_colour_bar(image, panel, literal(drawing.label))
     return drawing.add_title(out)
 
 
@@ -296,21 +332,16 @@ def _draw_cells(drawing: Drawing, panel: Any, mean: pd.DataFrame, lost: pd.DataF
     """Draw the cells of a heat map, with their numbers if there are few."""
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
     panel.set_facecolor("0.85")
-    image = panel.imshow(values, cmap=drawing.colours, norm=drawing.norm, aspect="auto", origin="lower")
+    image = panel.imshow(values, aspect="auto", origin="lower", **drawing.in_colours.colours())
     if max(mean.shape) > _CELLS:
         return image
-    largest = float(np.abs(values).max()) if values.count() else 1.0
-    written = lambda value: _digits(value, value if drawing.norm else largest)
-    best = drawing.table["_mean"].iloc[
-        0
-    ]  # a stopped configuration may have a better number, of an earlier round
+    # A stopped configuration may have a better number, of an earlier round.
+    best = drawing.table["_mean"].iloc[0]
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
         fate = int(np.nan_to_num(lost.to_numpy(np.float64)[i, j]))
-        text = written(value) if math.isfinite(value) else _FATES[fate]
-        text = f"> {text}" if value >= drawing.cap else text
+        text = drawing.in_colours.cell_text(value) if math.isfinite(value) else _FATES[fate]
         text += "\nstopped" if _FATES[fate] == "stopped" else ""
-        bright = not math.isfinite(value) or sum(image.cmap(image.norm(value))[:3]) > 1.4
-        look = {"color": "black" if bright else "white", "size": 8 if math.isfinite(value) else 6}
+        look = {"color": ink_on(image, value), "size": 8 if math.isfinite(value) else 6}
         panel.text(j, i, text, ha="center", va="center", weight="bold" if value == best else "normal", **look)
     return image
 
@@ -319,25 +350,18 @@ def _cloud(drawing: Drawing, fields: list[str]) -> Figure:
     """Each configuration as a point in two fields, with its mean as colour."""
     out = Figure(figsize=(6.4, 4.6), layout="constrained")
     panel, (x, y) = out.subplots(), fields
-    sound = drawing.table[~drawing.lost]
-    look = {
-        "c": sound["_mean"],
-        "cmap": drawing.colours,
-        "norm": drawing.norm,
-        "edgecolors": "0.3",
-        "linewidths": 0.5,
-    }
+    sound = drawing.table[~drawing.lost].iloc[::-1]  # the best on top
+    look = {"c": sound["_mean"], "edgecolors": "0.3", "linewidths": 0.5, **drawing.in_colours.colours()}
     points = panel.scatter(sound[x], sound[y], s=60, **look)
     gone = drawing.table[drawing.lost]
     if len(gone):
         panel.plot(gone[x], gone[y], "X", color="0.5", markersize=8, label=drawing.fate(gone))
-        panel.legend(frameon=False, fontsize="small")
-    panel.set(xlabel=x, ylabel=y)
-    for field, axis in ((x, "x"), (y, "y")):
-        if drawing.definition.spaces[field].log:
-            getattr(panel, f"set_{axis}scale")("log")
+        add_legend(out, *panel.get_legend_handles_labels())
+    panel.set(xlabel=drawing.names[x], ylabel=drawing.names[y])
+    drawing.scale_axis(panel, x, "x")
+    drawing.scale_axis(panel, y, "y")
     quiet(panel)
-    out.colorbar(points, ax=panel).set_label(literal(drawing.label))
+    drawing.in_colours.add_colour_bar(points, panel, literal(drawing.label))
     return drawing.add_title(out)
 
 
@@ -351,12 +375,6 @@ def _order(drawing: Drawing, field: str) -> list[Any]:
     drawn = {json.dumps(run.values[field]): there[run.trial] for run in drawing.runs}
     listed = map(json.dumps, drawing.definition.spaces[field].every())  # type: ignore[union-attr]
     return [drawn[value] for value in listed if value in drawn]
-
-
-def _digits(value: float, like: float) -> str:
-    """Format a value with enough decimals to show three digits of another."""
-    decimals = max(0, 2 - math.floor(math.log10(abs(like)))) if like else 2
-    return f"{value:.{decimals}f}" if decimals <= 5 and abs(like) < 1e4 else f"{value:.1e}"
 
 
 _MARGIN = 0.07  # margin above and below the values of an axis
@@ -377,7 +395,7 @@ def parallel_coordinates(runs: list[Run], definition: AnySweep) -> Figure:
         A figure without a window.
     """
     drawing, fields = Drawing(runs, definition), list(definition.spaces)
-    out = Figure(figsize=(2.4 + 1.7 * len(fields), 4.8), layout="constrained")
+    out = Figure(figsize=(2.4 + 1.7 * len(fields), 4.5), layout="constrained")
     panel = out.subplots()
     panel.set(xlim=(-0.1, len(fields) - 0.9), ylim=(0, 1), yticks=[])
     axes = [_axis(drawing, panel, field) for field in fields]
@@ -391,42 +409,41 @@ def parallel_coordinates(runs: list[Run], definition: AnySweep) -> Figure:
         panel.add_collection(lost)
     if sound.any():
         _draw_sound(drawing, panel, lines, np.flatnonzero(sound))
-    short = names(fields)
-    panel.set_xticks(range(len(fields)), [short[field] for field in fields])
+    panel.set_xticks(range(len(fields)), [textwrap.fill(drawing.names[field], _LETTERS) for field in fields])
     panel.tick_params(length=0, labeltop=True, labelbottom=False)
     panel.spines[:].set_visible(False)
-    out.legend(loc="outside lower center", ncols=2, frameon=False, fontsize="small")
+    add_legend(out, *panel.get_legend_handles_labels())
     return drawing.add_title(out)
 
 
 def _draw_sound(drawing: Drawing, panel: Axes, lines: np.ndarray, order: np.ndarray) -> None:
     """Draw the configurations that have a mean; ``order`` lists the best first."""
     values, best = drawing.table["_mean"].to_numpy(np.float64), drawing.table.iloc[order[0]]
-    look: dict[str, Any] = {"cmap": drawing.colours, "norm": drawing.norm, "linewidths": 1.3}
+    look: dict[str, Any] = {"linewidths": 1.3, **drawing.in_colours.colours()}
     drawn = LineCollection(list(lines[order[::-1]]), array=values[order[::-1]], **look)
     panel.add_collection(drawn)
-    words = label({field: best[field] for field in drawing.definition.spaces})
-    words = f"{_title(best)}: {words}, {with_unit(drawing.metric, best[drawing.metric])}"
-    panel.plot(*lines[order[0]].T, color="black", linewidth=4.5, label=literal(words, 300))
-    panel.plot(*lines[order[0]].T, color=drawn.to_rgba(values[order[0]]), linewidth=2.5)  # type: ignore[arg-type]
-    ticks = LogLocator(subs=(1, 2, 5)) if drawing.norm else None
-    bar = panel.figure.colorbar(drawn, ax=panel, pad=0.02, format="%g", ticks=ticks)
-    bar.minorticks_off()
-    bar.set_label(literal(drawing.label))
+    colour, rim = drawn.to_rgba(values[order[:1]])[0], [withStroke(linewidth=4.5, foreground="black")]
+    panel.plot(
+        *lines[order[0]].T, color=colour, linewidth=2.5, path_effects=rim, label=drawing.describe_best(best)
+    )
+    drawing.in_colours.add_colour_bar(drawn, panel, literal(drawing.label), pad=0.02)
 
 
 def _axis(drawing: Drawing, panel: Axes, field: str) -> Axes:
     fields, axis, place = list(drawing.definition.spaces), panel.twinx(), drawing.to_axis(field)
     values = place(drawing.table[field])
     low, high = float(np.nanmin(values)), float(np.nanmax(values))
-    if drawing.numeric(field) and drawing.definition.spaces[field].log and 0 < low < high:
-        plots.make_logarithmic(axis, math.log10(high / low))
-        axis.set_ylim(low / (high / low) ** _MARGIN, high * (high / low) ** _MARGIN)
-    else:
-        edge = _MARGIN * (high - low) or 1.0
-        axis.set_ylim(low - edge, high + edge)
+    if low < high:
+        drawing.scale_axis(axis, field, "y")
+    to_scale = axis.yaxis.get_transform()
+    ends = to_scale.transform(np.array([low, high]))
+    edge = _MARGIN * (ends[1] - ends[0]) or 1.0
+    axis.set_ylim(*to_scale.inverted().transform(ends + np.array([-edge, edge])))
     different = drawing.table[field].drop_duplicates()
-    if len(different) <= _TICKS or not drawing.numeric(field):
+    is_listed = isinstance(
+        drawing.definition.spaces[field], Listed
+    )  # drawn values may lie too close for ticks
+    if len(different) <= (_TICKS if is_listed else 2) or not drawing.numeric(field):
         axis.set_yticks(
             place(different),
             [f"{v:g}" if drawing.numeric(field) else literal(_short(str(v))) for v in different],
