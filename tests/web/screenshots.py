@@ -15,7 +15,7 @@ ROOT = Path(__file__).parents[2]
 VIEWS = {
     "examples/page.png": "#folder=rules&group=1&sort=best&charts=accuracy&charts=loss&logx=1",
     "docs/figures/page_sweep.png": (
-        "#folder=step-sizes&group=1&sort=best&charts=accuracy&charts=loss&colour=local.steps"
+        "#folder=step-sizes&group=1&charts=accuracy&charts=loss&colour=local.steps"
     ),
 }
 

@@ -66,8 +66,8 @@ def test_the_table_shows_status_results_and_differing_fields(tmp_path, served):
         "last",
         "bits up",
         "seconds",
-        "rule",
         "lr",
+        "rule",
     ]
     assert cells(page, "fast")[1:] == [
         "fast",
@@ -78,8 +78,8 @@ def test_the_table_shows_status_results_and_differing_fields(tmp_path, served):
         "91.5 %",
         "12.5 MB",
         "5 s",
-        "Averaging",
         "0.5",
+        "Averaging",
     ]
     assert cells(page, "slow")[1:5] == ["slow", "running", "50 / 100", "3 s"]  # as long as it took so far
 

@@ -7,7 +7,7 @@ const DEFAULTS = {
   filter: "",
   folder: "", // to show; "" for all
   metric: "", // "" for accuracy if measured, else loss
-  sort: "", // a column's name; "" for the latest first
+  sort: "", // a column's name; "" for the latest first, and the best of a sweep
   up: false, // ascending
   page: 0,
   group: false, // merge runs that differ only in their seed

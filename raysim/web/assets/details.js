@@ -3,11 +3,15 @@
 import {show} from "./address.js";
 import {get, post} from "./asking.js";
 import {again} from "./compare.js";
+import {worded} from "./fields.js";
+import {titled} from "./folders.js";
 import {metric, server} from "./runs.js";
 import {shown} from "./numbers.js";
 import {Copied, html, useEffect, useState} from "./view.js";
 
-export function Details({run, runs}) {
+/** A run; `runs` are its seeds, and `fields` those in which the runs of its folder differ. */
+export function Details({run, runs, fields}) {
+  const own = fields.filter((field) => field in run.config);
   const metrics = Object.entries(run.metrics);
   return html`
     <section class="details" aria-label=${`details of ${run.name}`}>
@@ -24,6 +28,9 @@ export function Details({run, runs}) {
         </p>
       `}
       ${run.message && html`<pre class="said">${run.message}</pre>`}
+      ${own.length > 0 && html`
+        <p class="differs"><span class="quiet">differs in </span>${own.map((field) => `${field}: ${worded(run.config[field])}`).join(", ")}</p>
+      `}
       <div class="columns">
         <div class="scrolled some" tabindex="0"><table>
           <thead><tr><th>metric</th><th class="number">last</th><th class="number">best</th></tr></thead>
@@ -117,7 +124,7 @@ export function Folder({path, changed}) {
   const [head, ...rows] = found.table;
   return html`
     <section class="folder" aria-label=${path}>
-      <h2>${path}</h2>
+      <h2>${titled(path)}</h2>
       ${found.text && html`<pre class="said">${found.text}</pre>`}
       <div class="columns">
         <${Pictures} first ...${{path, changed}} />

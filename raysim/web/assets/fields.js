@@ -1,19 +1,27 @@
 // Fields of experiments: differences between runs, groups of seeds, and the filter.
 
+import {titled, variantOf} from "./folders.js";
 import {metric, server} from "./runs.js";
 
 // Fields that do not affect results: runs that differ only in these are repetitions.
 const FREE = /^(seed$|name$|placement\.|loggers|checkpoint_(every|seconds)$|keep_checkpoints$|record$)/;
 
-/** Fields that differ between runs, those with fewer values first. */
+/**
+ * Fields that differ between runs, the most telling first: those that have several values before those that some runs
+ * merely lack, and those that affect results before the others. Then come those that more runs have, with fewer values.
+ */
 export function differing(runs) {
-  const values = new Map();
+  const fields = new Map();
   for (const run of runs) {
-    for (const field in run.config) if (!values.has(field)) values.set(field, new Set());
+    for (const field in run.config) {
+      if (!fields.has(field)) fields.set(field, {field, values: new Set(), runs: 0});
+      fields.get(field).values.add(run.config[field]);
+      fields.get(field).runs++;
+    }
   }
-  for (const [field, seen] of values) for (const run of runs) seen.add(run.config[field]);
-  const found = [...values].filter(([, seen]) => seen.size > 1);
-  return found.sort(([, a], [, b]) => a.size - b.size).map(([field]) => field);
+  const found = [...fields.values()].filter((each) => each.values.size > 1 || each.runs < runs.length);
+  const kind = ({field, values}) => (values.size === 1 ? 2 : FREE.test(field) ? 1 : 0);
+  return found.sort((a, b) => kind(a) - kind(b) || b.runs - a.runs || a.values.size - b.values.size).map(({field}) => field);
 }
 
 const NO_RESULT = ["failed", "lost", "damaged"]; // excluded from means
@@ -23,7 +31,7 @@ export function grouped(runs) {
   const differ = differing(runs).filter((field) => !FREE.test(field));
   const groups = new Map();
   for (const run of [...runs].sort((a, b) => b.changed - a.changed)) {
-    const own = [run.folder, NO_RESULT.includes(run.status), ...differ.map((field) => run.config[field] ?? null)];
+    const own = [run.folder, run.label, NO_RESULT.includes(run.status), ...differ.map((field) => run.config[field] ?? null)];
     let again = 0;
     const place = () => JSON.stringify([again, ...own]);
     while (groups.get(place())?.some((other) => other.config.seed === run.config.seed)) again++;
@@ -47,7 +55,8 @@ export function linesOf(runs, group, folder) {
 /** The path from a folder to a run's folder. */
 function within(run, folder) {
   if (run.folder === folder) return "";
-  return `${run.folder.startsWith(`${folder}/`) ? run.folder.slice(folder.length + 1) : run.folder}/`;
+  const path = run.folder.startsWith(`${folder}/`) ? run.folder.slice(folder.length + 1) : run.folder;
+  return variantOf(run.folder) === undefined ? `${path}/` : `${titled(run.folder, path)}: `;
 }
 
 /** The common beginning of names, without digits of the seed and separators: "a" for a-10 and a-11, or "a, seed 10" and so on. */
@@ -109,7 +118,8 @@ function test(word, runs) {
     return (run) => fields[0] in run.config && compared(run.config[fields[0]], sign, wanted);
   }
   const low = word.toLowerCase();
-  return (run) => `${run.path} ${run.name}`.toLowerCase().includes(low) || run.status.includes(low) || fieldsWith(run, low);
+  const names = (run) => `${run.path} ${run.name} ${variantOf(run.folder) ?? ""}`;
+  return (run) => names(run).toLowerCase().includes(low) || run.status.includes(low) || fieldsWith(run, low);
 }
 
 const FACTS = ["status", "round", "rounds", "folder", "name"]; // of a run, besides its fields

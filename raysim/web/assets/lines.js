@@ -8,7 +8,7 @@ import {mean} from "./numbers.js";
 const COLOURS = [
   "#3f90da", "#ffa90e", "#bd1f01", "#94a4a2", "#832db6", "#a96b59", "#e76300", "#b9ac70", "#717581", "#92dadd",
 ];
-const DASHES = [[], [8, 4], [2, 3], [10, 3, 2, 3]];
+const DASHES = [[], [8, 4], [2, 3], [10, 3, 2, 3], [4, 7], [6, 2, 2, 2, 2, 2]]; // for the 60 lines that a chart may have
 
 /**
  * The styles of lines in charts and table: by the value of a field, or a different one for each.

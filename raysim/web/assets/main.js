@@ -6,7 +6,8 @@ import {Cluster} from "./cluster.js";
 import {Compare} from "./compare.js";
 import {onCurves} from "./curves.js";
 import {Details, Folder} from "./details.js";
-import {filter, linesOf} from "./fields.js";
+import {differing, filter, linesOf} from "./fields.js";
+import {foldersOf, rankedBy, runsIn, titled} from "./folders.js";
 import {whole} from "./numbers.js";
 import {follow, metric, runs, server} from "./runs.js";
 import {Start} from "./start.js";
@@ -16,13 +17,15 @@ import {html, isDark, render, settled, useEffect, useState} from "./view.js";
 function App() {
   const [lit, light] = useState(null);
   const all = [...runs.values()].filter((run) => run.kind !== "regimes");
-  const folders = [...new Set([...runs.values()].map((run) => (run.kind === "regimes" ? run.path : run.folder)))].filter(Boolean).sort();
-  const here = all.filter((run) => !view.folder || run.folder === view.folder || run.folder.startsWith(`${view.folder}/`));
+  const folders = foldersOf([...runs.values()]);
+  const {here, tuning} = runsIn(all, view.folder);
   const {passes, unclear} = filter(view.filter, here);
   const found = here.filter(passes);
   const names = [...new Set(here.flatMap((run) => Object.keys(run.metrics)))].sort();
   const usual = usualOf(here, names);
-  const chosen = names.includes(view.metric) ? view.metric : (usual[0] ?? "loss");
+  const ranked = rankedBy(here);
+  const first = names.includes(ranked) && metric(ranked).mode ? ranked : usual[0]; // costs have their own columns
+  const chosen = names.includes(view.metric) ? view.metric : (first ?? "loss");
   const heads = columns(found, chosen);
   const ticked = new Set(view.ticked);
   const tickedRuns = all.filter((run) => ticked.has(run.path));
@@ -39,8 +42,9 @@ function App() {
       <main>
         <${Search} ...${{folders, names, chosen, unclear}} found=${found.length} all=${here.length} />
         ${here.length > 0 && html`<${Table} ...${{lines, lit, light}} columns=${heads} looks=${drawing.looks} />`}
+        ${[...tuning].map(([folder, trials]) => html`<${Tuning} key=${folder} ...${{folder, trials}} />`)}
         ${!here.length && !collection && html`<${Nothing} />`}
-        ${open && html`<${Details} key=${open.path} run=${open} runs=${groupOf(open, lines)} />`}
+        ${open && html`<${Details} key=${open.path} run=${open} runs=${groupOf(open, lines)} fields=${differing(besides(open, all))} />`}
         ${collection > 0 && html`<${Folder} key=${view.folder} path=${view.folder} changed=${collection} />`}
         ${here.length > 0 && html`<${Charts} ...${{drawing, names, usual, lit, light}} />`}
         <${Compare} lines=${tickedLines} />
@@ -51,6 +55,22 @@ function App() {
 
 /** All runs in the same line of the table. */
 const groupOf = (run, lines) => lines.find((line) => line.runs.includes(run))?.runs ?? [run];
+
+/** The runs in a run's folder, such as those of its study. */
+const besides = (run, all) => all.filter((other) => other.folder === run.folder);
+
+/** A link to the trials that tuned a study, which the table leaves out. */
+function Tuning({folder, trials}) {
+  const open = (event) => {
+    event.preventDefault();
+    show({folder, page: 0}, true);
+  };
+  return html`
+    <p class="quiet tuning">
+      ${whole(trials)} tuning run${trials === 1 ? " is" : "s are"} in <a href=${`#folder=${encodeURIComponent(folder)}`} onClick=${open}>${folder}</a>
+    </p>
+  `;
+}
 
 /** When a sweep or probe of regimes in a folder last changed; 0 if there is none. */
 function collectionOf(folder) {
@@ -90,7 +110,7 @@ function Search({folders, names, chosen, unclear, found, all}) {
       ${folders.length > 0 && html`
         <label>in <select name="folder" onChange=${choose("folder")}>
           <option value="" selected=${!view.folder}>all folders</option>
-          ${folders.map((name) => html`<option value=${name} selected=${name === view.folder}>${name}</option>`)}
+          ${folders.map((name) => html`<option value=${name} selected=${name === view.folder}>${titled(name)}</option>`)}
         </select></label>
       `}
       <label>by <select name="metric" onChange=${choose("metric")}>

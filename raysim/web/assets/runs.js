@@ -13,6 +13,7 @@ export const server = {
   connected: true,
   ahead: 0, // seconds by which its clock is ahead
   metrics: {}, // label, direction and units by name
+  folders: {}, // by the path of a sweep: the order of its trials, or its variants
   report: null, // content of a report, which has no server
 };
 
@@ -66,11 +67,15 @@ function connected(now) {
 }
 
 function take(message) {
-  if (message.all) runs.clear();
+  if (message.all) {
+    runs.clear();
+    server.folders = {};
+  }
   if (message.base) base = message.base;
   for (const name of ["root", "cluster", "looked", "trouble"]) if (name in message) server[name] = message[name];
   if (message.clock) server.ahead = message.clock - Date.now() / 1000;
   Object.assign(server.metrics, message.metrics);
+  Object.assign(server.folders, message.folders);
   for (const path of message.gone ?? []) runs.delete(path);
   for (const row of message.rows ?? []) runs.set(row.path, completed(row));
   if (Object.keys(message).length) listener();

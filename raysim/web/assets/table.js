@@ -2,6 +2,7 @@
 
 import {show, view} from "./address.js";
 import {differing, short, worded} from "./fields.js";
+import {placeOf, rankedBy, sweepOf} from "./folders.js";
 import {deviation, duration, mean, shown, whole, withSpread} from "./numbers.js";
 import {metric as described, silence, timeLeft} from "./runs.js";
 import {Component, html} from "./view.js";
@@ -20,7 +21,11 @@ export function columns(runs, chosen) {
   const has = (name) => runs.some((run) => run.metrics[name]);
   const ofMetric = (which) => (line) => line.runs.map((run) => run.metrics[chosen]?.[which]);
   const cost = (name, title) => has(name) && {name, title, number: true, metric: name, ...summed(name)};
-  const fields = differing(runs).filter((field) => field !== "rule" && !(view.group && field === "seed"));
+  const differ = differing(runs);
+  const fields = differ.filter((field) => field !== "rule" && !(view.group && field === "seed"));
+  const rule = {name: "rule", title: "rule", value: (line) => worded(line.runs[0].config.rule)};
+  const ranked = rankedBy(runs);
+  const rank = {name: "rank", title: "rank", number: true, value: (line) => placeOf(line.runs[0]).rank};
   const names = short(fields);
   const left = {name: "left", title: "time left", number: true, value: longest, cell: (line) => duration(longest(line))};
   const others = fields.slice(FIELDS);
@@ -28,6 +33,7 @@ export function columns(runs, chosen) {
   const own = {number: true, best: metric.mode, metric: chosen};
   return [
     {name: "name", title: "run", value: (line) => line.name, cell: named},
+    ranked && {...rank, field: `in its sweep, by ${described(ranked).label}`},
     {name: "status", title: "status", value: (line) => line.runs[0].status, cell: status},
     {name: "round", title: "round", number: true, value: (line) => least(line, "round"), cell: rounds},
     runs.some((run) => run.status === "running") && left,
@@ -37,9 +43,10 @@ export function columns(runs, chosen) {
     cost("bits_up", "bits up"),
     cost("seconds", "seconds"),
     cost("sim_seconds", "simulated"),
-    {name: "rule", title: "rule", value: (line) => worded(line.runs[0].config.rule)},
+    differ.includes("rule") && rule,
     ...fields.slice(0, FIELDS).map((field) => ({name: field, title: names[field], field, value: ofField(field)})),
     others.length > 0 && more,
+    !differ.includes("rule") && rule,
   ].filter(Boolean);
 }
 
@@ -91,10 +98,31 @@ function rounds(line) {
 /** When a line last changed. Running ones count as equal, so that they keep their places. */
 const latest = (line) => Math.max(...line.runs.map((run) => (run.status === "running" ? Infinity : run.changed)));
 
-/** Sort lines as chosen in the view; by default the latest come first. */
+/**
+ * The default order: the latest first, but the trials of a sweep together, with the best first. In a sweep with
+ * variants, the winners of all variants come first, then all that are second, and so on.
+ */
+function inUsualOrder(lines) {
+  const home = (line) => (line.runs[0].kind === "trial" ? `sweep ${sweepOf(line.runs[0])}` : `run ${line.id}`);
+  const homes = new Map();
+  for (const line of lines) {
+    if (!homes.has(home(line))) homes.set(home(line), {changed: -Infinity, lines: []});
+    const own = homes.get(home(line));
+    own.changed = Math.max(own.changed, latest(line));
+    own.lines.push({line, ...placeOf(line.runs[0]), run: line.runs[0]});
+  }
+  const ascending = (a, b) => (a ?? Infinity) - (b ?? Infinity) || 0;
+  const better = (a, b) =>
+    ascending(a.rank, b.rank) || ascending(a.score, b.score) || a.run.folder.localeCompare(b.run.folder) ||
+    ascending(a.run.trial, b.run.trial) || ascending(a.run.config.seed, b.run.config.seed);
+  const latestFirst = [...homes.values()].sort((a, b) => ascending(b.changed, a.changed));
+  return latestFirst.flatMap((own) => own.lines.sort(better).map(({line}) => line));
+}
+
+/** Sort lines as chosen in the view. */
 export function sorted(lines, columns) {
   const column = columns.find(({name}) => name === view.sort);
-  const key = column ? column.value : latest;
+  if (!column) return inUsualOrder(lines);
   const direction = view.up ? 1 : -1;
   const known = (value) => value !== undefined && value !== null && !Number.isNaN(value);
   const order = (a, b) => {
@@ -102,7 +130,7 @@ export function sorted(lines, columns) {
     if (typeof a.key === "number" && typeof b.key === "number") return direction * (a.key - b.key);
     return direction * String(a.key).localeCompare(String(b.key), "en", {numeric: true});
   };
-  return lines.map((line) => ({line, key: key(line)})).sort(order).map(({line}) => line);
+  return lines.map((line) => ({line, key: column.value(line)})).sort(order).map(({line}) => line);
 }
 
 /** The table. `lit` is the line below the pointer, here or in a chart; `light` sets it. */
@@ -118,7 +146,7 @@ export function Table({lines, columns, looks, lit, light}) {
     const colour = line.runs.map((run) => looks.get(run.path)?.colour).find(Boolean);
     const own = {lit: lit === line.id, ticked: line.runs.every((run) => ticked.has(run.path)), colour};
     const time = line.runs[0].status === "running" && minute;
-    return {...own, told: [own.lit, own.ticked, colour, line.name, line.runs.length, time, view.run, heads].join()};
+    return {...own, told: [own.lit, own.ticked, colour, line.name, line.runs.length, placeOf(line.runs[0]).rank, time, view.run, heads].join()};
   };
   const allTicked = some.length > 0 && some.every((line) => line.runs.every((run) => ticked.has(run.path)));
   return html`

@@ -16,11 +16,13 @@ from typing import Literal, Protocol
 from raysim.core.plugin import ConfigError
 from raysim.stored.storage import Storage, is_url
 
-Kind = Literal["run", "sweep", "regimes"]
+Kind = Literal["run", "sweep", "regimes", "variants"]
+VARIANT, VARIANTS = "study_variant.json", "variants.json"
 FILES = {
-    "run": ("run.json", "experiment.yaml", "metrics.jsonl", "owner.json"),
+    "run": ("run.json", "experiment.yaml", "metrics.jsonl", "owner.json", VARIANT),
     "sweep": ("sweep.yaml", "trials.jsonl"),
     "regimes": ("regimes.csv",),
+    "variants": (VARIANTS,),
 }
 """Files to read in each kind of folder."""
 
@@ -35,7 +37,7 @@ Stamp = tuple[int, int, int]
 
 @dataclass(frozen=True)
 class Found:
-    """A folder with a run, a sweep or a probe of regimes.
+    """A folder with a run, a sweep or a probe of regimes, or with the sweeps of several variants.
 
     Args:
         kind: the type of folder.
@@ -89,6 +91,11 @@ def folder_type(names: Collection[str]) -> Kind | None:
     return "regimes" if "regimes.csv" in names else None
 
 
+def _is_skipped(name: str, beside: Collection[str]) -> bool:
+    """Return whether a subfolder holds nothing to show; that of a variant may have any name."""
+    return name.startswith(".") or (name in _SKIPPED and VARIANTS not in beside)
+
+
 class DiskFolders:
     """Folders on a disk; see ``Scan``."""
 
@@ -113,10 +120,12 @@ class DiskFolders:
             if kind := folder_type(inside):
                 yield path, _stat_folder(kind, inside)
                 return
+            if VARIANTS in inside:
+                yield path, _stat_folder("variants", inside)
         except OSError:  # removed in the meantime, or not readable
             return
         for name, entry in inside.items():
-            skipped = name in _SKIPPED or name.startswith(".") or depth == DEPTH or self._left <= 0
+            skipped = _is_skipped(name, inside) or depth == DEPTH or self._left <= 0
             if skipped or not entry.is_dir(follow_symlinks=False):
                 continue
             if any("\ud800" <= letter <= "\udfff" for letter in name):
@@ -159,13 +168,19 @@ class StoredFolders:
     def _below(self, path: str, depth: int) -> Iterator[tuple[str, Found]]:
         inside = self.storage.entries(path)
         if kind := folder_type(inside):
-            files = {name: entry for name in FILES[kind] if (entry := inside.get(name))}
-            stamps = {name: (0, size, self._file_version(name, tag)) for name, (size, tag) in files.items()}
-            yield path, Found(kind, stamps)
+            yield path, self._found(kind, inside)
             return
+        if VARIANTS in inside:
+            yield path, self._found("variants", inside)
         for name, entry in inside.items():
-            if entry is None and name not in _SKIPPED and not name.startswith(".") and depth < DEPTH:
+            if entry is None and not _is_skipped(name, inside) and depth < DEPTH:
                 yield from self._below(f"{path}/{name}" if path else name, depth + 1)
+
+    def _found(self, kind: Kind, inside: Mapping[str, tuple[int, str] | None]) -> Found:
+        files = {name: entry for name in FILES[kind] if (entry := inside.get(name))}
+        return Found(
+            kind, {name: (0, size, self._file_version(name, tag)) for name, (size, tag) in files.items()}
+        )
 
     def _file_version(self, name: str, tag: str) -> int:
         """A number that changes with the file. If the storage reports no changes, run.json always counts as changed."""

@@ -15,8 +15,9 @@ from raysim.spec.yaml_text import read_yaml
 from raysim.stored import manifest
 from raysim.stored.owner import gone
 from raysim.stored.storage import is_url
-from raysim.web.index.folder_scan import Found, Scan
+from raysim.web.index.folder_scan import VARIANT, VARIANTS, Found, Scan
 from raysim.web.index.metrics_log import MetricsLog
+from raysim.web.index.sweep_order import SweepOrder
 
 Config = dict[str, Any]
 """An experiment by dotted path: ``rule`` is the name of its rule, ``rule.server.lr`` a field."""
@@ -39,6 +40,8 @@ class Entry:
         self.written: int | None = None  # rows of metrics according to run.json, once the run has ended
         self.number = 0  # see run_index.py
         self.name = ""  # for a trial: its values of the swept fields
+        self.trial = 0  # for a trial: the number of its configuration
+        self.label = ""  # for a run of a study: its variant's
         self.personal = False  # whether it is judged by the clients' own models
 
     @property
@@ -52,6 +55,8 @@ class Entry:
         """Read status and experiment. Return False if run.json belongs to another program."""
         text = scan.read(self.path, "run.json").decode(errors="replace")
         self.config = configuration(scan.read(self.path, "experiment.yaml").decode(errors="replace"))
+        variant = _json_object(scan.read(self.path, VARIANT)) if VARIANT in found.stamps else {}
+        self.label = variant["label"] if isinstance(variant.get("label"), str) else ""
         if not text and "run.json" not in found.stamps:  # it has just started, or was killed while starting
             self.facts, self.written = {"status": "running", "round": 0}, None
             return True
@@ -112,6 +117,8 @@ class Entry:
         if self.kind == "trial":
             folder, _, number = self.path.rpartition("#")
             name = self.name or f"trial {number}"
+        elif self.label:
+            name = f"{self.label}, seed {self.config.get('seed', 0)}"
         summary = self.log.summary
         latest = summary["round"][0] if "round" in summary else 0.0
         facts = ("status", "message", "rounds", "seconds")
@@ -122,6 +129,8 @@ class Entry:
             "kind": self.kind,
             "round": max(int(latest) if math.isfinite(latest) else 0, self.facts.get("round", 0)),
             **{key: self.facts[key] for key in facts if self.facts.get(key) is not None},
+            **({"trial": self.trial} if self.kind == "trial" else {}),
+            **({"label": self.label} if self.label else {}),
             **({"personal": True} if self.personal else {}),
             "changed": round(self.changed, 1),
             "version": self.log.version,
@@ -146,6 +155,7 @@ class Trials:
         self._base: Config = {}
         self._seeds = False  # whether each configuration has several seeds
         self._personal = False
+        self._order: SweepOrder | None = None
 
     def read_on(self, scan: Scan) -> Iterator[Entry]:
         """Yield new trials. Lines that were changed are skipped, as in the terminal."""
@@ -154,19 +164,27 @@ class Trials:
             self._base = configuration(text, "sweep")
             self._seeds = configuration(text).get("sweep.seeds", 1) != 1
             self._personal = ranks_clients(text)
+            self._order = SweepOrder(text)
         while complete := _complete_lines(scan.read(self.path, "trials.jsonl", self.bytes)):
             self.bytes += len(complete)
             for line in complete.decode(errors="replace").splitlines():
                 try:
                     yield self._entry(manifest.parse_json(line))
+                    if self._order:
+                        self._order.add(line)
                 except (manifest.Damaged, KeyError, TypeError, ValueError, AttributeError):
                     continue
+
+    def facts(self) -> dict[str, Any]:
+        """Return the order of the trials that were read; see ``SweepOrder.facts``."""
+        return self._order.facts() if self._order else {}
 
     def _entry(self, run: dict[str, Any]) -> Entry:
         has_digest = run["status"] != "failed" and ("digest" in run or "sweep" in run)
         if has_digest and run.get("digest") != manifest.trial_digest(run):
             raise manifest.Damaged("it was changed after it was written")
         entry = Entry(f"{self.path}#{int(run['trial'])}-{int(run['seed'])}", "trial")
+        entry.trial = int(run["trial"])
         entry.name = label(run["values"]) + f", seed {run['seed']}" * self._seeds
         values = {path.removesuffix(".name"): value for path, value in run["values"].items()}
         under = tuple(f"{path}." for path in values)
@@ -177,6 +195,20 @@ class Trials:
         message = str(run.get("error") or "").strip().rpartition("\n")[2]
         entry.facts = {"status": str(run["status"]), "message": message or None}
         return entry
+
+
+def read_variants(scan: Scan, path: str) -> dict[str, Any]:
+    """Return ``variants`` of a sweep with variants: [label, subfolder] of each; {} if the file is another program's."""
+    variants = _json_object(scan.read(path, VARIANTS)).get("variants")
+    if isinstance(variants, dict) and all(isinstance(name, str) for name in variants.values()):
+        return {"variants": list(variants.items())}
+    return {}
+
+
+def _json_object(content: bytes) -> dict[str, Any]:
+    with contextlib.suppress(manifest.Damaged):
+        return manifest.parse_json(content)
+    return {}
 
 
 def _complete_lines(content: bytes) -> bytes:

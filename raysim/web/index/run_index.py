@@ -17,7 +17,7 @@ from typing import Any
 
 from raysim.web.index import folder_scan
 from raysim.web.index.folder_scan import Found, Stamp
-from raysim.web.index.run_entry import Config, Entry, Trials, configuration
+from raysim.web.index.run_entry import Config, Entry, Trials, configuration, read_variants
 
 SHARE = 0.1  # fraction of the thread's time spent scanning
 IDLE_SHARE = 0.025  # the same after a scan that found no change
@@ -46,6 +46,8 @@ class RunIndex:
         self.gone: dict[str, int] = {}
         self.base: Config = {}
         """The first experiment that was found; others are sent as differences from it."""
+        self.folders: dict[str, dict[str, Any]] = {}
+        """Facts about sweeps by their path: the order of their trials, or their variants. Replaced, never changed."""
         self._stamps: dict[str, dict[str, Any]] = {}
         self._trials: dict[str, Trials] = {}
         self._requested: dict[str, float] = {}
@@ -112,6 +114,9 @@ class RunIndex:
         queued = {path: facts for path, facts in self.queued().items() if path not in folders}
         for path in [p for p, e in self.entries.items() if e.home not in folders and p not in queued]:
             self._remove(path)
+        for path in self.folders.keys() - folders.keys():
+            self._stamps.pop(path, None)
+        self.folders = {path: facts for path, facts in self.folders.items() if path in folders}
         changed = {path: f for path, f in folders.items() if self._stamps.get(path) != f.stamps}
         latest = sorted(changed, key=lambda path: -changed[path].changed)
         for read in (self._read, self._read_metrics):
@@ -141,7 +146,9 @@ class RunIndex:
             self._publish(entry)
 
     def _read(self, path: str, found: Found) -> None:
-        if found.kind == "sweep":
+        if found.kind == "variants":
+            self.folders = self.folders | {path: read_variants(self.scan, path)}
+        if found.kind in ("sweep", "variants"):
             return
         entry = self.entries.get(path)
         if entry is None or entry.kind != found.kind:
@@ -167,10 +174,12 @@ class RunIndex:
             self._publish(entry)
 
     def _read_trials(self, path: str, found: Found, before: Mapping[str, Stamp]) -> None:
-        """Read new trials of a sweep, or all of them if the sweep was started again."""
+        """Read new trials of a sweep, or all of them if the sweep was started again or changed."""
         number, size, _ = found.stamps["trials.jsonl"]
         trials = self._trials.setdefault(path, Trials(path))
-        if size < trials.bytes or (before and before["trials.jsonl"][0] != number):
+        is_new_file = "trials.jsonl" in before and before["trials.jsonl"][0] != number
+        is_changed = "sweep.yaml" in before and before["sweep.yaml"] != found.stamps["sweep.yaml"]
+        if size < trials.bytes or is_new_file or is_changed:
             for old in [p for p, e in self.entries.items() if e.kind == "trial" and e.home == path]:
                 self._remove(old)
             self._stamps[path] = found.stamps
@@ -178,6 +187,10 @@ class RunIndex:
         for entry in trials.read_on(self.scan):
             entry.changed = found.changed
             self._publish(entry)
+        with contextlib.suppress(
+            KeyError
+        ):  # trials of other fields than sweep.yaml has are listed without an order
+            self.folders = self.folders | {path: trials.facts()}
 
     def _add_queued(self, path: str, facts: dict[str, Any]) -> None:
         entry = self.entries.get(path) or Entry(path, "queued")
