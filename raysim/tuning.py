@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from raysim.files.installed import tuning_folder
 
-__all__ = ["Regimes", "Sweep", "sweep"]
+__all__ = ["Regimes", "Sweep", "VariantSweep", "sweep"]
 __path__ = [str(tuning_folder())]
 
 if TYPE_CHECKING:  # type checkers know the files by their folder only
@@ -19,14 +19,20 @@ if TYPE_CHECKING:  # type checkers know the files by their folder only
     from tuning.earlier import released_fields  # noqa: F401
     from tuning.regimes import Regimes
     from tuning.results import figures, table, verdict  # noqa: F401
-    from tuning.sweep import Sweep, sweep
+    from tuning.sweep import Sweep, sweep, sweep_in
+    from tuning.variants import for_study, variant_sweep  # noqa: F401
+    from tuning.variants.variant_sweep import VariantSweep
 else:
     Regimes = import_module(".regimes", __name__).Regimes
     Sweep = import_module(".sweep", __name__).Sweep
+    VariantSweep = import_module(".variants.variant_sweep", __name__).VariantSweep
+    sweep_in = import_module(".sweep", __name__).sweep_in
     sweep = import_module(".sweep", __name__).sweep
+    _FOLDERS = {"released_fields": "earlier", "for_study": "variants", "variant_sweep": "variants"}
+    _FOLDERS |= dict.fromkeys(("figures", "table", "verdict"), "results")
 
     def __getattr__(name: str) -> object:
         """Import the modules above that are in sub-folders; type checkers cannot follow those under this name."""
-        if name not in ("figures", "released_fields", "table", "verdict"):
+        if name not in _FOLDERS:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module(f".{'earlier' if name == 'released_fields' else 'results'}.{name}", __name__)
+        return import_module(f".{_FOLDERS[name]}.{name}", __name__)

@@ -18,8 +18,9 @@ import raysim.tuning
 if TYPE_CHECKING:
     from .regimes import Regimes
     from .sweep import Sweep, sweep
+    from .variants.variant_sweep import VariantSweep
 
-__all__ = ["Regimes", "Sweep", "sweep"]
+__all__ = ["Regimes", "Sweep", "VariantSweep", "sweep"]
 
 _ALIAS = """
 import importlib, runpy, sys

@@ -25,6 +25,8 @@ from raysim.runtime.measuring.guessed_loss import is_guessed
 from raysim.runtime.processes import on_workers
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
+from raysim.spec.fields import field_at
+from raysim.spec.sweep_overrides import read_tree as read_tree
 from raysim.stopping import why_over
 from raysim.stored import origin
 from raysim.stored.digests import Digests
@@ -38,13 +40,24 @@ from . import spaces
 from .field_spaces import read_spaces, with_changes
 from .records import Run, by_validation
 from .results import comparable, ranking
+from .search.adaptive import AdaptiveSearch
+from .search.declared import AUTO, declared_spaces, with_starting_values
 from .spaces import Listed, Range, label
-from .sweep_block import SweepConfig as SweepConfig, read_block as read_block, read_tree as read_tree
+from .sweep_block import (
+    FINALISTS,
+    SAMPLES as SAMPLES,
+    SweepConfig as SweepConfig,
+    read_block as read_block,
+    require_varied,
+)
 from .sweep_folder import DATA, IN_DATA_LINE, OWNERS
 from .tune import schedulers
+from .tune.given_objects import OfRayTune
 from .tune.schedulers import PBT, Scheduler
 
-SAMPLES = 16  # default number of draws
+Key = tuple[int, int]
+"""Number of a configuration, and a seed."""
+
 _RECENT = 32  # kinds of runs that another is compared with; a repeated kind only costs time
 _FIXED = {
     "seed": "Every configuration runs with the same seeds: set their number with sweep.seeds.",
@@ -54,12 +67,17 @@ _FIXED = {
 }
 
 
-def _base_experiment(tree: dict[str, Any], block: SweepConfig) -> Simulation:
-    """Build the experiment, using the first value of any varied field that it lacks."""
+def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: bool) -> Simulation:
+    """Build the experiment, using the first value of any varied field that it lacks, or a usual one if it is tuned."""
+    is_automatic = lambda written: written is None or (isinstance(written, str) and written == AUTO)
+    if is_adaptive or any(map(is_automatic, over.values())):
+        tree = with_starting_values(tree)
     try:
         return _build_experiment(tree)
     except ConfigError as first:
-        for path, written in block.over.items():
+        for path, written in over.items():
+            if is_automatic(written):
+                continue
             value = spaces.read(path, written, lambda ends: ends).first
             with contextlib.suppress(ConfigError):  # an invalid path is reported when its space is read
                 tree = merge_changes(tree, {path: _plain(value)})
@@ -95,6 +113,33 @@ def _is_in_python_only(value: Any, path: str) -> bool:
     return not (value is None or isinstance(spec.to_plain(value), (bool, int, float, str)))
 
 
+def fields_to_tune(experiment: Simulation) -> dict[str, Any]:
+    """Return ``over`` for the learning rate and the fields that an experiment's parts declare.
+
+    Raises:
+        ConfigError: there is none.
+    """
+    if over := declared_spaces(experiment):
+        return over
+    raise ConfigError(
+        "There is nothing to tune: only your own code knows the learning rate. Give your training function or "
+        "optimiser a parameter lr, or name fields in over, such as over: [local.train.step]."
+    )
+
+
+def drawn_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[dict[str, Any]]:
+    """Return the configurations of a sweep that knows all of them in advance; [] for a search."""
+    if block.search not in ("random", "quasi"):
+        return []
+    return spaces.points(varied, block.samples or SAMPLES, block.seed, block.search == "quasi")
+
+
+def most_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> int:
+    """Return the number of configurations that a search tries. An adaptive one may leave a range, but no list."""
+    is_open = block.search == "adaptive" and any(isinstance(space, Range) for space in varied.values())
+    return int(min(block.samples or SAMPLES, math.inf if is_open else spaces.size(varied)))
+
+
 # ---- the sweep -------------------------------------------------------------------------------------------------
 
 
@@ -106,6 +151,10 @@ class SweepDefinition:
         block: the ``sweep`` block.
         name: name of the sweep and its folder.
         folder: folder of the sweep's file, against which relative paths are resolved.
+
+    Attributes:
+        points: the configurations that are known. An adaptive search adds to them (``search/stages.py``).
+        finalists: the numbers of those that it runs with further seeds.
 
     Raises:
         ConfigError: the message names the field, the value given and the values allowed.
@@ -120,16 +169,44 @@ class SweepDefinition:
     ) -> None:
         self.name = name or base.name or "sweep"
         self.base = absolute(base.replaced(name=self.name))
+        if block.search == "adaptive" and not block.over:
+            block = replace(block, over=fields_to_tune(base))
         self.block = block
         self.spaces = read_spaces(base, block.over, folder)
         self.scheduler: Scheduler | None = schedulers.read(block.scheduler)
         self._require_few()
-        self.points = spaces.points(self.spaces, self.samples, block.seed) if block.search == "random" else []
+        self.search = self._adaptive_search() if block.search == "adaptive" else None
+        self.points = drawn_points(block, self.spaces)
+        self.restart()
         self.how = self._route()
         self._check()
         self._kinds = self._distinct_runs()
         self._shared_metric = self._find_shared_metric()
         self.block = self.resolve_metrics(block)
+
+    def restart(self) -> None:
+        """Forget the stages that an adaptive search has added."""
+        self.finalists: list[int] = []
+        self.most_points = most_points(self.block, self.spaces)
+        if self.search:
+            self.points = self.search.first_stage()[: self.most_points]
+
+    def _adaptive_search(self) -> AdaptiveSearch:
+        start = {}
+        for path, space in self.spaces.items():
+            with contextlib.suppress(ConfigError):  # only another varied part has the field
+                start[path] = space.encode_value(field_at(self.base, path)[1])
+        search = AdaptiveSearch(self.spaces, start, self.block.seed, self._admits)
+        if not search.first_stage():
+            self.simulation({path: space.encode_value(space.first) for path, space in self.spaces.items()})
+        return search
+
+    def _admits(self, point: dict[str, Any]) -> bool:
+        try:
+            self.simulation(point)
+        except ConfigError:
+            return False
+        return True
 
     def _distinct_runs(self) -> list[Simulation]:
         """Build every known configuration, and return one for each way in which their models are measured."""
@@ -206,8 +283,10 @@ class SweepDefinition:
     def cautions(self) -> list[str]:
         """Return warnings of a metric that judges the wrong model, or whose meaning a varied field changes."""
         by_function = self.base.evaluation.function is not None
-        texts = [caution("The sweep", column, self._kinds) for column in self.block.columns]
-        texts += [comparable.caution(column, self.spaces, by_function) for column in self.block.columns]
+        texts = [caution("The sweep", column, self._kinds) for column in self.block.deciding_columns]
+        texts += [
+            comparable.caution(column, self.spaces, by_function) for column in self.block.deciding_columns
+        ]
         return list(filter(None, texts))
 
     def substitution(self) -> str:
@@ -223,7 +302,12 @@ class SweepDefinition:
 
     @classmethod
     def from_yaml(
-        cls, text: str, overrides: list[str] | None = None, name: str = "", folder: Path | None = None
+        cls,
+        text: str,
+        overrides: list[str] | None = None,
+        name: str = "",
+        folder: Path | None = None,
+        is_stored: bool = False,
     ) -> SweepDefinition:
         """Read a sweep from YAML.
 
@@ -232,6 +316,7 @@ class SweepDefinition:
             overrides: changes to either, as ``dotted.path=value``.
             name: name if the text has none.
             folder: folder of the text's file, against which relative paths are resolved.
+            is_stored: a sweep wrote the text. That of a variant may vary nothing.
         """
         tree = read_tree(text, overrides or [])
         if "sweep" not in tree:
@@ -240,15 +325,19 @@ class SweepDefinition:
                 "{log_uniform: [1e-3, 1]}}}, or run it alone with: raysim run"
             )
         block = read_block(tree.pop("sweep"))
+        if not is_stored:
+            require_varied(block)
+        if block.variants:
+            raise ConfigError("This sweep has variants. Read it with raysim.tuning.sweep, or: raysim sweep")
         spec.name_it(tree, name, "sweep")
         with looked_for_in(*([] if folder is None else [folder]), *code_folders(text)):
-            base = _base_experiment(tree, block)
+            base = base_experiment(tree, block.over, block.search == "adaptive")
             return cls(base if folder is None else anchor_paths(base, folder), block, folder=folder)
 
     @classmethod
     def read_stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:
         """Read the sweep.yaml of the folder ``place``, with the new places of files and code that have moved."""
-        definition = with_moved_code(lambda text: cls.from_yaml(text, overrides), text, place)
+        definition = with_moved_code(lambda text: cls.from_yaml(text, overrides, is_stored=True), text, place)
         definition.base = with_moved_paths(definition.base, place)
         if any(path.startswith(origin.READERS) for path in definition.spaces):
             definition._stored_in = place.absolute() if isinstance(place, Path) else place
@@ -266,6 +355,12 @@ class SweepDefinition:
             values["seed"] = seed
         return self.with_values(values)
 
+    def with_point(self, experiment: Simulation, point: dict[str, Any]) -> Simulation:
+        """Return another experiment with the values of a configuration."""
+        return with_changes(
+            experiment, {path: self.spaces[path].decode_value(v) for path, v in point.items()}
+        )
+
     def with_values(self, values: dict[str, Any]) -> Simulation:
         """Return the experiment with values by dotted path."""
         changed = with_changes(self.base, values)
@@ -278,10 +373,14 @@ class SweepDefinition:
             ConfigError: the message lists a run's columns, or says how to set the direction.
         """
         columns = [name for name in columns if name != "round"]
-        if "loss" not in columns and is_guessed(self.base) and not set(self.block.columns) <= set(columns):
+        if (
+            "loss" not in columns
+            and is_guessed(self.base)
+            and not set(self.block.deciding_columns) <= set(columns)
+        ):
             raise ConfigError(
-                f"The sweep ranks by {' at '.join(self.block.columns)}, but raysim cannot tell which loss fits the "
-                f"function in Local.train. Set Simulation.loss, or rank by one of {', '.join(columns)}."
+                f"The sweep ranks by {' at '.join(self.block.deciding_columns)}, but raysim cannot tell which loss "
+                f"fits the function in Local.train. Set Simulation.loss, or rank by one of {', '.join(columns)}."
             )
         if self.block.metric not in columns:
             raise ConfigError(
@@ -325,8 +424,16 @@ class SweepDefinition:
 
     @functools.cached_property
     def seeds(self) -> tuple[int, ...]:
-        """Seeds of each configuration's runs."""
-        return tuple(range(self.base.seed, self.base.seed + self.block.seeds))
+        """Seeds of each configuration's runs, and then those that only finalists get."""
+        return tuple(range(self.base.seed, self.base.seed + self.block.seeds + self.block.rechecks))
+
+    @property
+    def due(self) -> list[Key]:
+        """The runs of the known configurations, seed by seed."""
+        every, usual = range(len(self.points)), self.block.seeds
+        return [
+            (i, seed) for n, seed in enumerate(self.seeds) for i in (every if n < usual else self.finalists)
+        ]
 
     @property
     def samples(self) -> int:
@@ -336,7 +443,9 @@ class SweepDefinition:
     @property
     def total(self) -> int:
         """Number of runs in the whole sweep."""
-        return (len(self.points) or int(min(self.samples, spaces.size(self.spaces)))) * len(self.seeds)
+        is_drawn = self.block.search in ("random", "quasi")
+        planned = self.block.count_runs(len(self.points) if is_drawn else self.most_points)
+        return planned + max(0, len(self.finalists) - FINALISTS) * self.block.rechecks
 
     def without_effect(self, on_gpus: bool = False) -> list[str]:
         """Return a sentence for each field of the placement that is set, and that this sweep cannot use.
@@ -359,7 +468,7 @@ class SweepDefinition:
     @property
     def apart(self) -> bool:
         """True if each seed is a separate Ray Tune trial; schedulers and searches need the mean over seeds."""
-        return self.scheduler is None and self.block.search == "random"
+        return self.scheduler is None and not self.block.is_proposed
 
     @property
     def revives(self) -> bool:
@@ -392,7 +501,7 @@ class SweepDefinition:
         if not hidden:
             return origin.own_code(self.base) + self.to_yaml()
         over = {path: space.as_mapping() for path, space in self.spaces.items()}
-        block = {f.name: getattr(self.block, f.name) for f in fields(SweepConfig)} | {"over": over}
+        block = self._block_fields() | {"over": over}
         head = f"# Not complete: {', '.join(hidden)} exists in Python only.\n"
         return head + origin.comparable_yaml(self.base) + origin.comparable_yaml({"sweep": block})
 
@@ -402,18 +511,36 @@ class SweepDefinition:
         Raises:
             ConfigError: a part exists only in Python.
         """
-        block = {f.name: getattr(self.block, f.name) for f in fields(SweepConfig)}
+        block = self._block_fields()
         block["over"] = {path: _plain(space.as_mapping()) for path, space in self.spaces.items()}
         mode = self.block.mode or direction(self.block.metric)
         block |= {"mode": mode, "scheduler": schedulers.as_yaml(self.scheduler)}
         return spec.write_yaml(spec.picture(self.base) | {"sweep": block})
+
+    def _block_fields(self) -> dict[str, Any]:
+        """The block's fields. Newer ones are left out until they are set, so stored sweeps stay as they are."""
+        given = {f.name: getattr(self.block, f.name) for f in fields(SweepConfig)}
+        given |= {"columns": list(self.block.columns)}
+        given = {name: v.as_mapping() if isinstance(v, OfRayTune) else v for name, v in given.items()}
+        unset = {"variants": {}, "columns": [], "recheck": None}
+        return {name: value for name, value in given.items() if name not in unset or value != unset[name]}
+
+    def require_runnable(self) -> None:
+        """Refuse to run a sweep whose folder has only the class of its searcher or scheduler."""
+        for given in (self.block.search, self.scheduler):
+            if isinstance(given, OfRayTune) and given.thing is None:
+                raise ConfigError(
+                    f"This sweep has a {given.kind}, which exists in Python only. Resume it from there: "
+                    "raysim.tuning.sweep(experiment, over, folder=..., resume=True), with that object."
+                )
 
     # ---- checks ------------------------------------------------------------------------------------------------
 
     def _require_few(self) -> None:
         """Refuse grids and draws with too many combinations before they are made."""
         listed = [s for s in self.spaces.values() if isinstance(s, Listed) and not s.drawn]
-        drawn = len(listed) < len(self.spaces) or self.block.search == "optuna"
+        listed = [] if self.block.search == "adaptive" else listed  # it draws from them
+        drawn = len(listed) < len(self.spaces) or self.block.is_proposed
         number = math.prod(len(s.values) for s in listed) * (self.samples if drawn else 1)
         require_few("This sweep", number, self.block.seeds)
 
@@ -428,6 +555,7 @@ class SweepDefinition:
         # Earlier releases wrote gpus: 0 into every folder, and gave each stack a whole GPU.
         as_released = place.device == "cuda" and self.block.gpus == 0
         on_ray = self.block.gpus or (place.address is not None and not as_released)
+        on_ray = on_ray and self.search is None  # Ray Tune would start again for every stage
         return (
             "tune"
             if needs or self.block.how == "tune" or (self.block.how == "auto" and on_ray)
@@ -436,9 +564,9 @@ class SweepDefinition:
 
     def _needs_tune(self) -> str:
         if self.scheduler is not None:
-            return f"the scheduler {type(self.scheduler).__name__.lower()}"
-        if self.block.search == "optuna":
-            return "the search optuna"
+            return f"the scheduler {getattr(self.scheduler, 'kind', type(self.scheduler).__name__.lower())}"
+        if self.block.is_proposed:
+            return f"the search {getattr(self.block.search, 'kind', self.block.search)}"
         actors = self.base.placement.actors
         return f"an experiment with placement.actors={actors}" if actors else ""
 
@@ -479,13 +607,13 @@ class SweepDefinition:
             raise ConfigError(
                 f"sweep.gpus is {block.gpus:g}, but this sweep has actors: see gpus_per_actor. Leave it out."
             )
-        if block.samples is not None and block.search == "random" and listed:
+        if block.samples is not None and block.search in ("random", "quasi") and listed:
             raise ConfigError(
                 f"sweep.samples is {block.samples}, but nothing is drawn: every value of a grid is run. Leave it out."
             )
 
     def _check_pbt(self) -> None:
-        if self.block.search == "optuna":
+        if self.block.is_proposed:
             raise ConfigError("sweep.scheduler pbt changes values itself: use it with search: random.")
         if len(self.points) < 2:
             raise ConfigError("sweep.scheduler pbt needs at least two configurations. Raise sweep.samples.")

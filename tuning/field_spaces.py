@@ -17,6 +17,7 @@ from raysim.spec.fields import field_at
 from raysim.stored.effects import field_of
 
 from . import spaces
+from .search.declared import AUTO, number_inside, range_around
 from .spaces import Listed, Range, Space, label
 
 _DECLARED = ("local.steps", "local.epochs", "local.batch_size")
@@ -44,6 +45,12 @@ def read_spaces(base: Simulation, over: dict[str, Any], folder: Path | None) -> 
     Raises:
         ConfigError: a space is malformed, or one of the experiments has no such field.
     """
+    automatic = [path for path, written in over.items() if isinstance(written, str) and written == AUTO]
+    inner = {path: number_inside(base, path) for path in automatic}
+    over = {
+        inner.get(path, path): range_around(base, inner[path]) if path in inner else written
+        for path, written in over.items()
+    }
     untyped = {path: spaces.read(path, written, lambda ends: ends) for path, written in over.items()}
     return {path: _read_space(path, over[path], _find_fields(base, path, untyped), folder) for path in over}
 

@@ -3,27 +3,26 @@
 from __future__ import annotations
 
 import functools
-import itertools
 import time
 import traceback
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.preparation.reuse import Reuse
-from raysim.runtime.processes import AS_PLACED, HERE, Hardware, on_workers, processes
+from raysim.runtime.processes import AS_PLACED, HERE, Hardware, Processes, on_workers, processes
 
-from .definition import SweepDefinition
+from .definition import Key, SweepDefinition
 from .earlier.runs import warn_of_earlier
 from .population import population
 from .population.limits import divide_stacks
 from .records import Run, rows_of, status_of
 from .results.progress import Watch
 from .results.ranking import budget_of
-from .sweep_work import Key, stacks_of
+from .sweep_work import OpenSweep, stacks_of
 
 _USUAL = (
     "loss",
@@ -62,43 +61,53 @@ def try_metric(definition: SweepDefinition) -> None:
     definition.require_direction()
 
 
-def run(
-    definition: SweepDefinition,
-    kept: list[Run],
-    keep: Callable[[Run], None],
-    watch: Watch,
-    hardware: Hardware = AS_PLACED,
-) -> None:
-    """Run the remaining runs of a sweep.
-
-    Args:
-        definition: the sweep.
-        kept: runs that ended earlier.
-        keep: called with each run that ends.
-        watch: the progress display.
-        hardware: what the runs train on.
+def run(sweeps: Sequence[OpenSweep], hardware: Hardware = AS_PLACED) -> None:
+    """Run the remaining runs of sweeps that are placed alike, stage by stage.
 
     Raises:
         ConfigError: no run measures the metric.
         KeyboardInterrupt: on Ctrl-C.
     """
-    warn_of_earlier(definition, kept)
-    stacks = stacks_of(definition, {run.key for run in kept if run.status != "failed"}, watch.once)
+    for sweep in sweeps:
+        warn_of_earlier(sweep.definition, sweep.runs)
+    tried = {sweep: {run.key for run in sweep.runs if run.status != "failed"} for sweep in sweeps}
+    watch = sweeps[0].watch
     with (
-        processes(definition.base.placement, watch.say, hardware) as there,
+        processes(sweeps[0].definition.base.placement, watch.say, hardware) as there,
         Reuse().active(),
         each_warning_once(watch.warn if watch.has_output else None),
     ):
-        if there is HERE:
-            results = (_ran(definition, stack, hardware, watch) for stack in stacks)
-        else:
-            stacks = divide_stacks(stacks, there.room) if hardware.share else stacks
-            calls = [functools.partial(_ran_elsewhere, definition, stack, hardware) for stack in stacks]
-            results = (_show_notes(runs, notes, watch) for _, (runs, notes) in there.each(calls))
-        for finished in itertools.chain.from_iterable(results):
-            if finished.status == "finished":
-                definition.require_metric(_columns(finished.rows))
-            keep(finished)
+        while sweeps:
+            stacks = [
+                (sweep, stack)
+                for sweep in sweeps
+                for stack in stacks_of(sweep.definition, tried[sweep], watch.once)
+            ]
+            for sweep, finished in _run_stacks(stacks, there, hardware):
+                if finished.status == "finished":
+                    sweep.definition.require_metric(_columns(finished.rows))
+                sweep.keep(finished)
+            sweeps = [sweep for sweep in sweeps if sweep.add_stage()]
+            tried = {sweep: {run.key for run in sweep.runs} for sweep in sweeps}
+
+
+def _run_stacks(
+    stacks: list[tuple[OpenSweep, Sequence[Key]]], there: Processes, hardware: Hardware
+) -> Iterator[tuple[OpenSweep, Run]]:
+    """Yield each run with its sweep as it ends."""
+    if there is HERE:
+        for sweep, stack in stacks:
+            yield from ((sweep, run) for run in _ran(sweep.definition, stack, hardware, sweep.watch))
+        return
+    if hardware.share:
+        pieces = divide_stacks(([(sweep, key) for key in stack] for sweep, stack in stacks), there.room)
+        stacks = [(piece[0][0], [key for _, key in piece]) for piece in pieces]
+    calls = [functools.partial(_ran_elsewhere, sweep.definition, stack, hardware) for sweep, stack in stacks]
+    for i, (runs, notes) in there.each(calls):
+        sweep = stacks[i][0]
+        for line in notes:
+            sweep.watch.once(line)
+        yield from ((sweep, run) for run in runs)
 
 
 def _ran_elsewhere(
@@ -109,13 +118,6 @@ def _ran_elsewhere(
     return list(_ran(definition, jobs, hardware, Watch(definition, [], tell=notes.append))), notes
 
 
-def _show_notes(runs: list[Run], notes: list[str], watch: Watch) -> list[Run]:
-    """Show the notes of runs, and return the runs."""
-    for line in notes:
-        watch.once(line)
-    return runs
-
-
 def _ran(definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware, watch: Watch) -> Iterator[Run]:
     """Yield the runs of a stack as they end."""
     name, waiting = ",".join(f"{i}/{seed}" for i, seed in jobs), iter(jobs)
@@ -124,7 +126,10 @@ def _ran(definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware, w
     # Those that have ended are counted by the display itself.
     progress = lambda share: watch.report_progress(name, 1 - (1 - share) * len(jobs) / left, left)
     progress(0.0)
-    for outcomes in population.run_group(simulations, watch.once, progress):
+    # An adaptive search has a stack in every stage, which is no news.
+    usual = population.describe_stack(simulations) if definition.search else ""
+    tell = lambda line: line != usual and watch.once(line)
+    for outcomes in population.run_group(simulations, tell, progress):
         watch.gone(name)
         left -= len(outcomes)
         seconds = (time.monotonic() - begin) / len(outcomes)

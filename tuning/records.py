@@ -217,6 +217,8 @@ def selection_bias_note(runs: list[Run], metric: str, at: At, mode: Mode, evalua
     by_trial = group_by_trial(runs)
     whole = {t: group for t, group in by_trial.items() if all(run.status != "stopped" for run in group)}
     by_trial = whole or by_trial  # as in the table, where the stopped ones rank below
+    most = max(map(len, by_trial.values()))
+    by_trial = {t: group for t, group in by_trial.items() if len(group) == most}  # and those that lack seeds
     mean = lambda group, of: float(np.mean([of(run) for run in group]))
     sign = 1 if mode == "max" else -1
     best = lambda values: max((v for v in values.items() if math.isfinite(v[1])), key=lambda v: sign * v[1])

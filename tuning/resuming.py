@@ -21,6 +21,7 @@ from . import spaces
 from .definition import SweepDefinition
 from .earlier import sweeps as earlier_sweeps
 from .records import Run, ended_together, group_by_trial
+from .search import stages
 from .stored_sweep import StoredSweep
 from .sweep_folder import SHORTER
 
@@ -97,7 +98,10 @@ def match_stored_runs(
         return None
     is_reranked = earlier_sweeps.warn_of_other_metric(stored)
     ended = earlier_sweeps.with_records(ended, stored, changes, records.digests)
-    placed = _place(ended, records, stored.ranks_alike() and not is_reranked)
+    ranks_alike = stored.ranks_alike() and not is_reranked
+    placed = _place(ended, records, ranks_alike)
+    while stages.extend(definition, placed):  # an adaptive search takes the steps that it took before
+        placed = _place(ended, records, ranks_alike)
     if longer:
         warnings.warn(
             f"In {folder}, {longer}: finished runs start again, because a sweep keeps no models. {SHORTER} has their "
@@ -165,7 +169,7 @@ def _require_same_population(
     """Refuse any change of a sweep whose trials continue from each other's models."""
     for run in () if changes else runs:
         record = records.of_run(run)
-        if run.record and record and _key(run) != record.key:
+        if run.record and record and key_of(run) != record.key:
             changes = changes or _why_other(run, records.definition.points[run.trial], records)
     if changes:
         change = "the values in over differ" if changes[0].path == "over" else changes[0]
@@ -178,7 +182,8 @@ def _require_same_population(
 # ---- runs ----------------------------------------------------------------------------------------------------------
 
 
-def _key(run: Run) -> str | None:
+def key_of(run: Run) -> str | None:
+    """Return the key of a run's record; None if it has none."""
     return ExperimentRecord(**run.record).key if run.record else None
 
 
@@ -201,7 +206,7 @@ def _numbers_by_key(points: list[Point], runs: list[Run], records: Records) -> d
         for number, record in enumerate(map(current.of_point, points)):
             if record is not None and number not in numbers.setdefault(record.key, []):
                 numbers[record.key].append(number)
-        return [run for run in runs if run.record and _key(run) not in numbers]
+        return [run for run in runs if run.record and key_of(run) not in numbers]
 
     parts = (part for each in records.definition.known_experiments() for part in spec.own_parts(each))
     but_for_module_names(find_others, (part.thing for part in parts))
@@ -213,13 +218,15 @@ def _place(runs: list[Run], records: Records, ranks_alike: bool) -> list[Run]:
     definition = records.definition
     points = _points_for(runs, definition)
     numbers = _numbers_by_key(points, runs, records)
+    due = set(definition.due) if definition.search else None
     placed: dict[tuple[int, int], Run] = {}
     aside: dict[tuple[str, int], Run] = {}
     for run in sorted(runs, key=lambda run: run.trial < 0):
         if run.status == "stopped" and not ranks_alike:
             continue
-        key = _key(run)
+        key = key_of(run)
         free = [number for number in numbers.get(key or "", ()) if (number, run.seed) not in placed]
+        free = [number for number in free if due is None or (number, run.seed) in due]
         if free and run.seed in definition.seeds:
             number = next((number for number in free if points[number] == run.values), free[0])
             placed[number, run.seed] = replace(run, trial=number, values=points[number])
@@ -257,6 +264,9 @@ def _warn_of_repeated(before: list[Run], placed: list[Run], records: Records, fo
     counted_before = [run for run in before if run.trial >= 0 and run.status != "stopped"]
     lost = [run for run in counted_before if name(run)[0] in wanted and run.seed in definition.seeds]
     lost = [run for run in lost if name(run) not in kept]
+    if definition.search:  # runs that are not due yet are kept
+        keys = {key_of(run) for run in placed if run.trial >= 0}
+        lost = [run for run in lost if key_of(run) not in keys and _why_other(run, run.values, records)]
     if lost:
         why = next(map(str, _why_other(lost[0], lost[0].values, records)), "its experiment has changed")
         warnings.warn(

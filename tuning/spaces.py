@@ -2,6 +2,7 @@
 
     local.optimizer.lr: {log_uniform: [1e-3, 1]}      # drawn, uniform in the logarithm
     local.optimizer.momentum: {uniform: [0, 0.99]}    # drawn
+    local.optimizer.beta2: {log_complement: [0.9, 0.999]}        # drawn, uniform in the logarithm of 1 - x
     local.batch_size: {grid: [8, 16, 32]}             # all of them; a plain list [8, 16, 32] is the same
     local.steps: {log_grid: [1, 64, 7]}               # 7 values from 1 to 64 with a constant ratio
     rule: {choice: [Averaging, {name: FedProx, mu: 0.1}]}        # drawn
@@ -17,7 +18,7 @@ import json
 import math
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -28,6 +29,8 @@ from raysim.core.plugin import ConfigError, Plugin, rebuilt_by_name, shown
 from raysim.spec.fields import label as label, names as names
 from raysim.study.variants import EXPERIMENTS
 from raysim.user_code.fingerprint import fingerprint
+
+from .search.quasi_random import halton_draws
 
 DIGITS = 4  # significant digits of a drawn number: enough for a step size, and easy to read in a table
 
@@ -95,12 +98,16 @@ class Range(Plugin):
         high: largest value.
         log: uniform in the logarithm.
         whole: draw whole numbers only.
+        complement: uniform in the logarithm of 1 - x, which suits momentum.
+        step: draw multiples of this number only.
     """
 
     low: float
     high: float
     log: bool = False
     whole: bool = False
+    complement: bool = False
+    step: float | None = None
     drawn = True
 
     @property
@@ -111,7 +118,10 @@ class Range(Plugin):
     @property
     def size(self) -> float:
         """The number of values; infinite for real numbers."""
-        return self.high - self.low + 1 if self.whole else math.inf
+        step = self.step or (1 if self.whole else 0)
+        return (
+            math.floor(self.high / step + 1e-9) - math.ceil(self.low / step - 1e-9) + 1 if step else math.inf
+        )
 
     def holds(self, coded: Any) -> bool:
         """Return whether a value is in the range."""
@@ -119,19 +129,27 @@ class Range(Plugin):
 
     def draw(self, u: float) -> float:
         """Return the number at position ``u`` of the range, 0 <= u < 1."""
-        if self.whole and not self.log:
+        if self.whole and not (self.log or self.step):
             return min(int(self.low + u * (self.high - self.low + 1)), int(self.high))
         value = self._at(u)
         return self.round_value(value)
 
     def _at(self, u: float) -> float:
+        if self.complement:
+            return 1 - (1 - self.low) * ((1 - self.high) / (1 - self.low)) ** u
         if self.log:
             return math.exp(math.log(self.low) + u * (math.log(self.high) - math.log(self.low)))
         return self.low + u * (self.high - self.low)
 
     def round_value(self, value: float) -> float:
         """Return the nearest number with few digits in the range; narrow ranges need more digits."""
+        if self.step:
+            ends = math.ceil(self.low / self.step - 1e-9), math.floor(self.high / self.step + 1e-9)
+            value = float(f"{min(max(round(value / self.step), ends[0]), ends[1]) * self.step:.12g}")
+            return round(value) if self.whole else value
         narrow = max(abs(self.low), abs(self.high)) / (self.high - self.low)
+        if self.complement:
+            narrow = max(narrow, 1 / (1 - self.high))
         digits = DIGITS + int(math.log10(max(narrow, 1.0)))
         value = round(value) if self.whole else float(f"{value:.{digits}g}")
         low, high = (int(self.low), int(self.high)) if self.whole else (self.low, self.high)
@@ -147,7 +165,9 @@ class Range(Plugin):
 
     def as_mapping(self) -> dict[str, Any]:
         """Return the space as in YAML."""
-        ends = [int(v) if self.whole else v for v in (self.low, self.high)]
+        ends = [int(v) if self.whole else v for v in (self.low, self.high, self.step) if v is not None]
+        if self.complement:
+            return {"log_complement": ends}
         return {"log_uniform" if self.log else "uniform": ends}
 
 
@@ -197,7 +217,7 @@ def _as_python(values: Sequence[Any] | np.ndarray) -> tuple[Any, ...]:
 def _space_syntax() -> str:
     return (
         "{grid: [...]}, {log_grid: [low, high, number]}, {choice: [...]}, {uniform: [low, high]}, "
-        "{log_uniform: [low, high]}"
+        "{log_uniform: [low, high]}, {log_complement: [low, high]}"
     )
 
 
@@ -214,8 +234,16 @@ def _listed_space(values: tuple[Any, ...], drawn: bool) -> Listed:
 
 
 def _range(values: tuple[Any, ...], whole: Callable[[bool], bool], log: bool) -> Range:
-    low, high = _ends(values, 2, "two numbers, [low, high]", log)
-    return _between(low, high, whole, log)
+    has_step = len(values) == 3 and all(map(_number, values)) and 0 < values[2] <= values[1] - values[0]
+    low, high = _ends(values, 2 + has_step, "two numbers, [low, high]", log)
+    return replace(_between(low, high, whole, log), step=values[2] if has_step else None)
+
+
+def _range_below_one(values: tuple[Any, ...]) -> Range:
+    low, high = _ends(values, 2, "two numbers, [low, high]", log=False)
+    if high >= 1:
+        raise ConfigError(f"needs a high end below 1, got {shown(high)}.")
+    return Range(float(low), float(high), complement=True)
 
 
 def _between(low: float, high: float, whole: Callable[[bool], bool], log: bool) -> Range:
@@ -264,6 +292,7 @@ KINDS: dict[str, Callable[[tuple[Any, ...], Callable[[bool], bool]], Space]] = {
     "uniform": lambda values, whole: _range(values, whole, log=False),
     "log_uniform": lambda values, whole: _range(values, whole, log=True),
     "log_grid": _log_grid,
+    "log_complement": lambda values, _: _range_below_one(values),
 }
 
 
@@ -284,23 +313,28 @@ def _words(value: Any) -> str:
 # ---- configurations --------------------------------------------------------------------------------------------
 
 
-def points(spaces: dict[str, Space], samples: int, seed: int) -> list[dict[str, Any]]:
+def points(spaces: dict[str, Space], samples: int, seed: int, evenly: bool = False) -> list[dict[str, Any]]:
     """Return the configurations of a sweep without repetition, as coded values by field.
 
     Args:
         spaces: spaces by field.
         samples: draws for each combination of the grids; one if nothing is drawn.
         seed: seed of the draws.
+        evenly: take quasi-random draws.
     """
     listed = {
         path: space.every() for path, space in spaces.items() if isinstance(space, Listed) and not space.drawn
     }
     drawn = {path: space for path, space in spaces.items() if path not in listed}
+    if evenly and drawn:
+        draws = halton_draws(list(drawn), samples, seed).tolist()
+    else:
+        draws = [[share(seed, path, i) for path in drawn] for i in range(samples if drawn else 1)]
     unique: dict[str, dict[str, Any]] = {}
     for values in itertools.product(*listed.values()):
-        for i in range(samples if drawn else 1):
+        for shares in draws:
             point = dict(zip(listed, values, strict=True))
-            point |= {path: space.draw(share(seed, path, i)) for path, space in drawn.items()}
+            point |= {path: space.draw(u) for (path, space), u in zip(drawn.items(), shares, strict=True)}
             point = {path: point[path] for path in spaces}
             unique.setdefault(json.dumps(point), point)
     return list(unique.values())

@@ -13,23 +13,25 @@ The block ``sweep`` of an experiment's YAML:
       seeds: 3                # runs of every configuration
       samples: 16             # draws for each combination of the grids
       scheduler: asha         # none, asha, median, pbt, or a mapping: {name: asha, grace: 5}
-      search: random          # or optuna
+      search: random          # or quasi, adaptive, optuna
       how: auto               # population (in this process), tune (Ray Tune)
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from raysim import spec
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
-from raysim.spec.dotted_paths import change, is_number, require_apart
 
 from .results import ranking
-from .spaces import KINDS
+from .search.declared import AUTO
+from .tune.given_objects import OfRayTune, with_own_terms
 
-_OVER = "sweep.over."
+SAMPLES = 16  # default number of draws
+FINALISTS = 3  # configurations of an adaptive search that run with further seeds
+RECHECK = 2  # default number of these seeds
 
 
 @dataclass(frozen=True)
@@ -37,7 +39,8 @@ class SweepConfig(Plugin):
     """The block ``sweep`` of a file, which names the fields to vary and how to rank the runs.
 
     Args:
-        over: search spaces by dotted field path.
+        over: search spaces by dotted field path; "auto" is a range around the experiment's value, as is each path of a
+            list. If it is left out, an adaptive search takes the fields that the experiment's parts declare.
         metric: column of the metrics to rank by. If ``evaluation.validation`` holds examples out, metrics such as loss
             and accuracy are measured on them (``val_loss``), and the test set is kept for the end. Where clients use
             models of their own, they are measured on those (``client_loss``). If the sweep varies the loss, a metric
@@ -47,11 +50,13 @@ class SweepConfig(Plugin):
             as {bits_up: 1e9}, {rounds: 50} or {epsilon: 2}, for the last measurement within it; or a target such as
             {accuracy: 0.9}, for the value when a run first reaches it.
         seeds: runs of each configuration, with seeds that count up from the experiment's.
-        samples: draws for each combination of the grids, or configurations that Optuna tries; 16 if not given.
+        samples: draws for each combination of the grids, or configurations that a search tries; 16 if not given. It
+            may also be written ``trials``.
         seed: seed of the draws.
         scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
             such a ``name`` and the scheduler's fields.
-        search: values are drawn at "random", or chosen by "optuna" from the results so far.
+        search: values are drawn at "random", or "quasi"-randomly, which covers ranges evenly. "adaptive" begins so, and
+            then widens and narrows the ranges. "optuna" chooses from the results so far, as do Ray Tune's searchers.
         concurrent: maximum concurrent trials in Ray Tune; by default as many as fit.
         how: "population" as stacks of trials without Ray Tune, "tune" through it. "auto" takes Ray Tune for schedulers,
             searches and actors, on a cluster, and for several GPUs.
@@ -59,9 +64,13 @@ class SweepConfig(Plugin):
         reports: maximum number of reports from a trial to Ray Tune.
         gpus: GPUs, or a fraction of one, for each Ray Tune trial that computes in its own process; 0 for CPUs. If not
             given, a sweep with enough work takes all GPUs, and fractions of them where several trials fit.
+        variants: for each label, changes to the experiment as in a study, and under ``over`` spaces of its own; null
+            takes a field out. Each variant is swept, and has its own table and winner.
+        columns: more columns of the metrics for the table, such as bits_up.
+        recheck: further seeds for the three best configurations of an adaptive search; 2 if not given.
     """
 
-    over: dict[str, Any]
+    over: dict[str, Any] = field(default_factory=dict)
     metric: str = "loss"
     mode: Literal["min", "max"] | None = None
     at: Literal["last", "best"] | dict[str, float] = "last"
@@ -69,12 +78,31 @@ class SweepConfig(Plugin):
     samples: Count | None = None
     seed: CountOrZero = 0
     scheduler: Any = "none"
-    search: Literal["random", "optuna"] = "random"
+    search: Literal["random", "quasi", "adaptive", "optuna"] | OfRayTune = "random"
     concurrent: Count | None = None
     how: Literal["auto", "population", "tune"] = "auto"
     chunk: Count = 32
     reports: Count = 20
     gpus: NonNegative | None = None
+    variants: dict[str, Any] = field(default_factory=dict)
+    columns: tuple[str, ...] = ()
+    recheck: CountOrZero | None = None
+
+    @property
+    def is_proposed(self) -> bool:
+        """True if a searcher of Ray Tune proposes the configurations one by one."""
+        return self.search == "optuna" or isinstance(self.search, OfRayTune)
+
+    @property
+    def rechecks(self) -> int:
+        """The number of further seeds for the best configurations."""
+        if self.search != "adaptive":
+            return 0
+        return RECHECK if self.recheck is None else self.recheck
+
+    def count_runs(self, configurations: int) -> int:
+        """Return the number of runs for so many configurations."""
+        return configurations * self.seeds + min(configurations, FINALISTS) * self.rechecks
 
     @property
     def which(self) -> str:
@@ -82,17 +110,19 @@ class SweepConfig(Plugin):
         return ranking.qualifier(self.at)
 
     @property
-    def columns(self) -> tuple[str, ...]:
+    def deciding_columns(self) -> tuple[str, ...]:
         """The metric, and that of the target or the budget if there is one."""
         budget = ranking.budget_of(self.at)
         return (self.metric, *(ranking.target_of(self.at) or ()), *(budget[:1] if budget else ()))
 
     def check(self) -> None:
-        """Refuse a block that varies nothing, and targets and budgets with a scheduler."""
-        if not self.over:
+        """Refuse fields that do not go together."""
+        if self.search == "adaptive" and self.scheduler not in ("none", None):
             raise ConfigError(
-                "over is empty. Name a field: over: {local.optimizer.lr: {log_uniform: [1e-3, 1]}}."
+                "sweep.search is adaptive, which compares whole runs, so it takes no scheduler. Write search: quasi."
             )
+        if self.search != "adaptive" and self.recheck is not None:
+            raise ConfigError("sweep.recheck belongs to search: adaptive. Leave it out.")
         if not isinstance(self.at, dict):
             return
         ranking.require_at(self.at)
@@ -104,54 +134,36 @@ class SweepConfig(Plugin):
             )
 
 
+def read_over(over: Any) -> Any:
+    """Return ``over`` as a mapping, if it is a path or a list of paths."""
+    paths = [over] if isinstance(over, str) else over
+    is_list = isinstance(paths, (list, tuple)) and all(isinstance(path, str) for path in paths)
+    return dict.fromkeys(paths, AUTO) if is_list else over
+
+
+def require_varied(block: SweepConfig) -> None:
+    """Refuse a sweep that varies nothing."""
+    if not (block.over or block.variants or block.search == "adaptive"):
+        raise ConfigError(
+            "sweep: over is empty. Name a field: over: {local.optimizer.lr: {log_uniform: [1e-3, 1]}}. Or write "
+            "search: adaptive, which tunes the learning rate and what the rule declares."
+        )
+
+
 def read_block(tree: Any) -> SweepConfig:
-    """Build the block ``sweep`` from YAML's data."""
+    """Build the block ``sweep`` from YAML's data, or from the arguments of ``sweep``."""
     if not isinstance(tree, dict):
         raise ConfigError(f"sweep must be a mapping with over, got {shown(tree)}.")
+    tree = with_own_terms(tree)
+    if "trials" in tree and "samples" in tree:
+        raise ConfigError("sweep.trials is another name of sweep.samples. Give one of them.")
+    tree = {"samples" if name == "trials" else name: value for name, value in tree.items()}
+    tree["over"] = read_over(tree.get("over") or {})
+    if isinstance(tree.get("variants"), dict):
+        tree["variants"] = {str(label): {} if c is None else c for label, c in tree["variants"].items()}
     try:
         built = spec.build(SweepConfig, tree, "sweep", named=False)
     except ConfigError as error:
         raise ConfigError(str(error).replace("sweep: SweepConfig", "sweep")) from None
     assert isinstance(built, SweepConfig)
     return built
-
-
-def read_tree(text: str, overrides: list[str]) -> dict[str, Any]:
-    """Read YAML and apply overrides ``dotted.path=value``; in ``sweep.over`` a whole path is one key.
-
-    Raises:
-        ConfigError: the text is not YAML, or an override has an invalid path.
-    """
-    tree = spec.read(text, [])
-    require_apart(overrides)
-    for override in overrides:
-        path, equals, value = override.partition("=")
-        over = _spaces_in(tree) if path.strip().startswith(_OVER) else None
-        if not isinstance(over, dict):
-            change(tree, override)
-            continue
-        field = path.strip().removeprefix(_OVER)
-        key = next((key for key in map(str, over) if _inside(key, field)), field)
-        name = key.replace(".", "/")
-        holder = {name: over.get(key)}
-        change(holder, f"{name}{field[len(key) :]}{equals}{value}")
-        over[key] = holder[name]
-    return tree
-
-
-def _spaces_in(tree: dict[str, Any]) -> Any:
-    """Return what a file has under ``sweep.over``, which is added if it is missing."""
-    node: Any = tree
-    for name in ("sweep", "over"):
-        if not isinstance(node, dict):
-            return None
-        if node.get(name) is None:
-            node[name] = {}
-        node = node[name]
-    return node
-
-
-def _inside(key: str, field: str) -> bool:
-    """Return True if a path points inside a field's space, such as ``local.optimizer.lr.log_uniform.0``."""
-    first = field.removeprefix(f"{key}.").partition(".")[0]
-    return field.startswith(f"{key}.") and (first in KINDS or is_number(first))

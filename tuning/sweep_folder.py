@@ -44,6 +44,8 @@ OWNERS = "# owners "
 """Prefix of the line before it, with a digest of the examples' owners. Releases up to format 4 wrote none."""
 NEXT = "sweep.yaml.next"
 """The new sweep.yaml, while the folder is being switched to another sweep."""
+VARIANTS = "variants.json"
+"""Marks the folder of a sweep with variants, which holds such a folder for each."""
 LOG = "trials.jsonl"
 SHORTER = "shorter.jsonl"
 """Finished runs that no longer count, because the sweep was given more rounds."""
@@ -272,6 +274,11 @@ class Folder:
         Raises:
             ConfigError: the folder holds no sweep.
         """
+        if not self.exists and VARIANTS in storage.entries(self.place):
+            raise ConfigError(
+                f"{self.place} holds a sweep with variants, each in a folder of its own. Give one of these; in Python, "
+                "raysim.tuning.VariantSweep.read reads all."
+            )
         if not self.exists:
             lacks = LOG if "sweep.yaml" in storage.entries(self.place) else "sweep.yaml"
             there = isinstance(self.place, str) or self.place.exists()
@@ -312,6 +319,10 @@ class Folder:
             ConfigError: they cannot be read, or belong to another sweep than sweep.yaml.
         """
         return [run for run in self._every_run() if run.trial >= 0]
+
+    def spare_runs(self) -> list[Run]:
+        """Return the runs that the sweep has kept although it does not need them at present."""
+        return [run for run in self._every_run() if run.trial < 0]
 
     def _every_run(self) -> list[Run]:
         """Return all runs, including those that the sweep does not currently need.

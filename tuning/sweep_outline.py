@@ -18,7 +18,7 @@ from raysim.report.units import Mode, direction
 from raysim.user_code.import_paths import imports_refused
 
 from . import spaces
-from .definition import SAMPLES, SweepConfig, SweepDefinition, read_block
+from .definition import SweepConfig, SweepDefinition, drawn_points, most_points, read_block
 from .records import Run, selection_bias_note
 from .results import comparable
 from .spaces import Listed, Space
@@ -63,20 +63,15 @@ class SweepOutline:
                 path: spaces.read(path, written, lambda ends: ends) for path, written in block.over.items()
             },
             mode=block.mode or direction(block.metric) or "min",
-            seeds=tuple(range(block.seeds)),
+            seeds=tuple(range(block.seeds + block.rechecks)),
             evaluation=_evaluation(tree.get("evaluation")),
         )
 
     @property
     def total(self) -> int:
         """Number of runs in the whole sweep."""
-        samples = self.block.samples or SAMPLES
-        searched = self.block.search == "optuna"
-        return len(self.seeds) * (
-            int(min(samples, spaces.size(self.spaces)))
-            if searched
-            else len(spaces.points(self.spaces, samples, self.block.seed))
-        )
+        points = drawn_points(self.block, self.spaces)
+        return self.block.count_runs(len(points) or most_points(self.block, self.spaces))
 
     def choice(self, runs: list[Run]) -> str:
         """Compare the best configuration's test metric with a choice on the test set; see ``selection_bias_note``."""
@@ -104,8 +99,8 @@ class WithoutExperiment(SweepDefinition):
         self.block = outline.block
         self.spaces = outline.spaces
         self.seeds = outline.seeds
-        known = self.block.search == "random"
-        self.points = spaces.points(self.spaces, self.samples, self.block.seed) if known else []
+        self.points, self.finalists, self.search = drawn_points(self.block, self.spaces), [], None
+        self.most_points = most_points(self.block, self.spaces)
         self._why = why
 
     @property
@@ -132,7 +127,9 @@ class WithoutExperiment(SweepDefinition):
         """Return those that do not depend on the experiment."""
         by_function = self.outline.evaluation is None
         return list(
-            filter(None, (comparable.caution(c, self.spaces, by_function) for c in self.block.columns))
+            filter(
+                None, (comparable.caution(c, self.spaces, by_function) for c in self.block.deciding_columns)
+            )
         )
 
 

@@ -1,9 +1,12 @@
-"""The work of a sweep: its runs in stacks, and the hardware for them."""
+"""The work of a sweep: its state while it runs, its runs in stacks, and the hardware for them."""
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
 
 from raysim.core.plugin import ConfigError
 from raysim.runtime.job_hardware import MOST_KINDS, ManyRuns, choose_hardware
@@ -12,12 +15,78 @@ from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 from raysim.simulation import Simulation
 
 from . import spaces
-from .definition import SweepDefinition
+from .definition import Key, SweepDefinition
 from .population import stackable_groups
 from .records import Run
+from .results.progress import Watch
+from .resuming import Records, key_of
+from .search import stages
+from .sweep_folder import Folder
 
-Key = tuple[int, int]
-"""Number of a configuration, and a seed."""
+
+class OpenSweep:
+    """A sweep while it runs.
+
+    Args:
+        definition: the sweep.
+        runs: those that have ended; ``store`` adds to them.
+        folder: its folder, or a temporary one.
+        records: those of its configurations; None if it stores nothing.
+        watch: the progress display.
+
+    Attributes:
+        keep: to be called with each run that ends: ``store``, and the loggers if there are any.
+        device: what its runs record as their device.
+    """
+
+    def __init__(
+        self,
+        definition: SweepDefinition,
+        runs: list[Run],
+        folder: Folder,
+        records: Records | None,
+        watch: Watch,
+    ) -> None:
+        self.definition, self.runs, self.folder, self.watch = definition, runs, folder, watch
+        self.keep: Callable[[Run], None] = self.store
+        self.device = ""
+        self._records = records
+        spare = folder.spare_runs() if records and definition.search else []
+        self._spare = {(key_of(run), run.seed): run for run in spare}
+
+    @property
+    def place(self) -> Path | str | None:
+        """The sweep's folder; None if it has none."""
+        return self.folder.place if self._records else None
+
+    def digest(self) -> str:
+        """Return a digest of the runs that are due, to tell Ray Tune's snapshot of another sweep or stage."""
+        digest = self._records.digest() if self._records else ""
+        return f"{digest} {len(self.definition.due)}" if self.definition.search else digest
+
+    def store(self, run: Run) -> None:
+        """Add a run that has ended, and write it to the folder."""
+        self._add(replace(run, device=self.device))
+
+    def _add(self, run: Run) -> None:
+        self.runs[:] = [other for other in self.runs if other.key != run.key] + [run]
+        if self._records is not None:
+            record = self._records.of_run(run)
+            run.record = record and record.to_json()
+            self.folder.append(run)
+        self.watch.report_end(run)
+
+    def add_stage(self) -> bool:
+        """Let an adaptive search choose further runs, and take those that the folder has; return whether it goes on."""
+        if not stages.extend(self.definition, self.runs):
+            return False
+        ended = {run.key for run in self.runs}
+        for trial, seed in (key for key in self.definition.due if key not in ended):
+            point = self.definition.points[trial]
+            record = self._records and self._records.of_point(point)
+            if record and (run := self._spare.get((record.key, seed))):
+                self._add(replace(run, trial=trial, values=point))
+        return True
 
 
 def stacks_of(
@@ -25,8 +94,9 @@ def stacks_of(
 ) -> Iterator[Sequence[Key]]:
     """Yield the runs that have not ended, in stacks of at most ``chunk``, so that results are stored between them."""
     size = definition.block.chunk
-    for seed in definition.seeds:
-        keys = [(i, seed) for i in range(len(definition.points)) if (i, seed) not in ended]
+    left = (key for key in definition.due if key not in ended)
+    for seed, of_seed in itertools.groupby(left, lambda key: key[1]):
+        keys = list(of_seed)
         for group, reason in stackable_groups(
             [definition.simulation(definition.points[i], seed) for i, _ in keys]
         ):
@@ -35,12 +105,15 @@ def stacks_of(
             yield from ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
 
 
-def hardware_of(definition: SweepDefinition, kept: list[Run], tell: Callable[[str], object]) -> Hardware:
-    """Return the hardware for the remaining runs of a sweep, and say what it is if there are GPUs."""
+def hardware_of(sweeps: Sequence[OpenSweep]) -> Hardware:
+    """Return the hardware for the remaining runs of sweeps that are placed alike; say so if there are GPUs."""
+    definition, tell = sweeps[0].definition, sweeps[0].watch.say
+    kept = [run for sweep in sweeps for run in sweep.runs]
+    total = sum(sweep.definition.total for sweep in sweeps)
     block, place = definition.block, definition.base.placement
     ended = [run for run in kept if run.status != "failed"]
     is_asked = bool(block.gpus) or place.device == "cuda"
-    is_complete = bool(definition.points) and len(ended) >= definition.total
+    is_complete = bool(definition.points) and len(ended) >= total
     if is_complete or (is_released(kept) and not is_asked):
         return AS_PLACED
     if block.gpus == 0 and not is_asked and not place.actors:
@@ -53,11 +126,13 @@ def hardware_of(definition: SweepDefinition, kept: list[Run], tell: Callable[[st
     elif block.how == "population" or block.gpus == 0:
         route = "process"
     seeds = 1 if definition.apart else len(definition.seeds)
-    runs = min(max(1, (definition.total - len(ended)) // seeds), block.concurrent or definition.total)
-    began_on = ended[-1].device if ended else ""
-    return choose_hardware(
-        ManyRuns(place, _all_stacks(definition), runs, route, block.gpus, began_on, seeds), tell
+    at_once = (
+        sum(len(sweep.definition.points) * block.seeds for sweep in sweeps) if definition.search else total
     )
+    runs = min(max(1, (total - len(ended)) // seeds), block.concurrent or at_once)
+    stacks = itertools.chain.from_iterable(_all_stacks(sweep.definition) for sweep in sweeps)
+    began_on = ended[-1].device if ended else ""
+    return choose_hardware(ManyRuns(place, stacks, runs, route, block.gpus, began_on, seeds), tell)
 
 
 def is_released(kept: list[Run]) -> bool:

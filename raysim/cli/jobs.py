@@ -64,10 +64,10 @@ def submit(
 ) -> None:
     """Submit an experiment, study, sweep or probe to a cluster.
 
-    Prints the id of each job. --resume continues one.
+    Prints the id of each job; a tuned study is one job, and any other has one for each run. --resume continues one.
     """
-    from raysim import spec
     from raysim.service import job_kinds, submitting
+    from raysim.spec.sweep_overrides import read_tree
 
     given, code = overrides or [], code and expand_home(code)
     if resume is not None:
@@ -77,7 +77,10 @@ def submit(
         done = submitting.resume(cluster, resume, [experiment, *given] if experiment else given, code)
     elif experiment is None:
         raise config_error("Give an experiment to submit, or a run to resume: --resume ID")
-    elif "study" in (tree := spec.read(text(Path(experiment)), [])):
+    elif (
+        job_kinds.of_tree(tree := read_tree(text(Path(experiment)), _of_study(given))) is job_kinds.RUN
+        and "study" in tree
+    ):
         if again or watch:
             raise config_error(
                 "A study has many runs: omit --again and --watch. Follow the runs with: raysim runs"
@@ -98,6 +101,11 @@ def submit(
     if watch:
         _follow(cluster, done.id, False)
         raise typer.Exit(_code(cluster, done.id))
+
+
+def _of_study(overrides: list[str]) -> list[str]:
+    """The overrides that may decide whether a study is tuned, and so is one job."""
+    return [each for each in overrides if each.startswith("study.tune")]
 
 
 def _warn(simulation: Simulation, cluster: Cluster, done: Submitted) -> None:

@@ -231,8 +231,9 @@ def _of_sweep(folder: str) -> dict[str, list[DataFrame]]:
     from raysim.tuning import sweep_folder
 
     sweep = sweep_folder.Folder(expand_home(Path(folder)))
-    if not sweep.exists:
+    if not sweep.exists and not (sweep.path / sweep_folder.VARIANTS).exists():
         return {}
+    sweep.text()  # for a sweep with variants, this says which folders to give
     runs = [
         run for run in sorted(sweep.runs(), key=lambda run: run.key) if run.rows and run.status != "failed"
     ]
@@ -345,6 +346,7 @@ def compare(
     """Compare runs, or run and compare a study.
 
     Prints a table and draws a figure. In a study, a line is the mean over seeds, in a band from minimum to maximum.
+    With `tune`, every variant is tuned first, and a second figure shows its result against the number of trials.
     """
     from rich.console import Console
 
@@ -365,6 +367,8 @@ def compare(
     Console(highlight=False).print(study.printed(panels))
     with _style_for_width(width) as fit:
         save(fit(study.figure(panels, **options)), file)
+        if study.tuning is not None:
+            save(fit(study.tuning.figure()), figure_file(file.with_stem(f"{file.stem}-tuning"), study.name))
 
 
 def _mode(mode: str | None) -> Mode | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -14,7 +15,7 @@ from raysim.files.folder_names import command
 from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
-    from raysim.tuning import Sweep
+    from raysim.tuning import Sweep, VariantSweep
 
 _ROWS = 40  # configurations to print
 
@@ -52,13 +53,11 @@ def sweep(
 ) -> None:
     """Try many values of an experiment's fields, and save the best."""
     preload("raysim.tuning")
-    from raysim.tuning import sweep_folder
-
     if continue_ and fresh:
         raise config_error("--continue keeps a sweep and --fresh removes it: leave one of them out.")
     opened = _open_sweep(source, list(overrides or []), folder, resume or continue_)
-    if continue_ and opened.folder is not None:
-        resume = sweep_folder.Folder(opened.folder).exists
+    if continue_:
+        resume = opened.exists
     try:
         opened.run(resume=resume, fresh=fresh, progress=not quiet)
     except KeyboardInterrupt:
@@ -122,35 +121,40 @@ def regimes(
     save(probe.figure(), file)
 
 
-def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep:
-    from raysim.stored.storage import as_place
-    from raysim.tuning import Sweep, definition
+def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep | VariantSweep:
+    from raysim.stored.storage import as_place, entries
+    from raysim.tuning import Sweep, VariantSweep, sweep_folder, sweep_in
 
     source = as_place(given)
     if isinstance(source, Path) and not source.is_dir():
-        plan = definition.SweepDefinition.from_yaml(text(source), overrides, source.stem, source.parent)
-        return Sweep(plan, "auto" if folder is None else as_place(folder))
+        return sweep_in(text(source), overrides, "auto" if folder is None else as_place(folder), source)
     if not resume:
         raise config_error(
             f"{source} is a folder. Resume the sweep in it with: {command('sweep', '--resume', source)}"
         )
     if folder:
         raise config_error("A sweep is resumed in its own folder: leave out --folder.")
-    return Sweep.read(source, overrides)
+    return (VariantSweep if sweep_folder.VARIANTS in entries(source) else Sweep).read(source, overrides)
 
 
-def _close(found: Sweep, quiet: bool) -> None:
+def _name_rest(sweeps: Iterable[Sweep]) -> None:
+    for each in sweeps:
+        if each.runs and (more := len(each.table()) - _ROWS) > 0:
+            typer.echo(f"and {more} more in {each.folder}/trials.parquet")
+
+
+def _close(found: Sweep | VariantSweep, quiet: bool) -> None:
     """Print the table and the files. Exit with an error if there is no best configuration."""
     from rich.console import Console
 
     from raysim.stored.storage import content
+    from raysim.tuning import Sweep
 
     if quiet:
         typer.echo(str(found.folder))
     else:
         Console(highlight=False).print(found.printed(_ROWS))
-        more = len(found.table()) - _ROWS
-        typer.echo(f"and {more} more in {found.folder}/trials.parquet") if more > 0 else None
+        _name_rest([found] if isinstance(found, Sweep) else found.variants.values())
         if comparison := found.choice():
             typer.echo(comparison)
         typer.echo(f"figure  {found.folder}/sweep.png")

@@ -180,6 +180,9 @@ class Data(Plugin):
     defines_loss: ClassVar[bool] = False
     """Its loss belongs to the problem, and is no guess from the targets."""
 
+    tests_training_data: ClassVar[bool] = False
+    """Its test set is its training set, so tuning need not hold examples out."""
+
     has_standard_labels: ClassVar[bool] = False
     """Everyone numbers its classes alike, so that as a test set it fits data whose classes have no names."""
 

@@ -63,6 +63,10 @@ class Plugin:
     example_fields: ClassVar[tuple[Mapping[str, Any], ...]] = ({},)
     """Fields of small instances, as in YAML, for the tests of its kind. The first one is the typical use."""
 
+    tuned_fields: ClassVar[dict[str, Any]] = {}
+    """The fields that a tuned study tunes, each with its scale: "log", "linear", or "complement" for the logarithm of
+    1 - x; or with a space as in a sweep. An optimiser's ``lr`` needs no entry."""
+
     def __post_init__(self) -> None:
         """Check every field against its annotation, then call ``check`` for conditions on several fields."""
         for name, (adapter, opaque) in _adapters(type(self)).items():

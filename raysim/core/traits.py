@@ -11,6 +11,7 @@ from typing import Any, Literal
 Trait = Literal[
     # all parts
     "conflicts_in",
+    "tuned_fields",
     "unused_fields",
     "warnings_in",
     # rules
@@ -41,6 +42,7 @@ Trait = Literal[
     "has_standard_labels",
     "reads_all_labels",
     "reads_table",
+    "tests_training_data",
     "vocabulary_from_path",
     # models, compressors and topologies
     "adapts_model",

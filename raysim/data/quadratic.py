@@ -44,6 +44,7 @@ class Quadratic(Data):
     """
 
     defines_loss: ClassVar[bool] = True
+    tests_training_data: ClassVar[bool] = True
 
     clients: Count = 10
     dimension: Count = 10

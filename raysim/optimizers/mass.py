@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Any, ClassVar
 
 import torch
 from pydantic import Field
@@ -50,6 +50,12 @@ class MaSS(Optimizer):
         weight_decay: multiple of x added to the gradient, at least 0.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {
+        "momentum": "complement",
+        "secondary": "linear",
+        "alpha": "log",
+        "kappa": "log",
+    }
     example_fields = (
         {"lr": {"name": "Step", "lr": 0.05, "every": 2, "factor": 0.5}, "momentum": 0.9, "secondary": 0.5},
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import torch
 from pydantic import Field
@@ -49,6 +49,7 @@ class PolyakStep(Optimizer):
         growth: largest η relative to the last one, at least 1, or None for the limit ``lr`` in all steps.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"c": "log"}
     clippable: ClassVar[bool] = False
     reported: ClassVar[tuple[str, ...]] = ("step",)
     example_fields = ({"lr": 0.5, "growth": 1.5},)

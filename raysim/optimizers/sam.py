@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -36,6 +36,7 @@ class SAM(SGD):
         rho: length of ε, above 0.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"momentum": "complement", "rho": "log"}
     gradients: ClassVar[int] = 2
     example_fields = ({"lr": 0.05}, {"lr": 0.05, "momentum": 0.9, "rho": 0.1})
 

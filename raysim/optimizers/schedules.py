@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Any, ClassVar
 
 from pydantic import Field
 
@@ -194,6 +194,7 @@ class WarmUp(_OfLength):
         steps: number of local steps with a rising step size, at least 1, instead of ``rounds``.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"then": "log"}
     example_fields = ({"rounds": 5, "then": 0.1}, {"steps": 50, "then": 0.1})
 
     rounds: Count | None = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -34,6 +35,7 @@ class SGD(Optimizer):
         weight_decay: multiple of x added to the gradient, at least 0.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"momentum": "complement"}
     example_fields = ({"lr": 0.05, "momentum": 0.9, "nesterov": True},)
 
     lr: Rate

@@ -32,7 +32,10 @@ def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]
     """Return the mean of value - baseline over the n seeds that both have, ± t(0.975, n - 1) sd / √n.
 
     The interval is NaN for one seed. The mean is NaN too if a value is not finite, since the other seeds would flatter.
+    Without any common seed, it is the difference of the means with Welch's interval, and 0 seeds.
     """
+    if values and baseline and not values.keys() & baseline.keys():
+        return _unpaired_difference(np.array(list(values.values())), np.array(list(baseline.values())))
     pairs = [(value, baseline[seed]) for seed, value in values.items() if seed in baseline]
     n = len(pairs)
     if not n or not np.isfinite(pairs).all():
@@ -45,3 +48,17 @@ def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]
 
     half = float(stdtrit(n - 1, 0.975) * difference_n.std(ddof=1) / math.sqrt(n))
     return MeanDifference(mean, mean - half, mean + half, n)
+
+
+def _unpaired_difference(a_n: np.ndarray, b_m: np.ndarray) -> MeanDifference:
+    if not (np.isfinite(a_n).all() and np.isfinite(b_m).all()):
+        return MeanDifference(math.nan, math.nan, math.nan, 0)
+    mean = float(a_n.mean() - b_m.mean())
+    if min(len(a_n), len(b_m)) == 1:
+        return MeanDifference(mean, math.nan, math.nan, 0)
+    from scipy.special import stdtrit
+
+    a, b = a_n.var(ddof=1) / len(a_n), b_m.var(ddof=1) / len(b_m)  # the variances of the means
+    freedom = (a + b) ** 2 / (a**2 / (len(a_n) - 1) + b**2 / (len(b_m) - 1)) if a + b else 1
+    half = float(stdtrit(freedom, 0.975) * math.sqrt(a + b))
+    return MeanDifference(mean, mean - half, mean + half, 0)

@@ -72,6 +72,7 @@ class GradAlign(_Aligning):
         weighting: w_i proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"beta": "log"}
     averages: ClassVar[bool] = False
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
@@ -129,6 +130,7 @@ class FedGA(_Aligning):
         weighting: w_i of both means: proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"beta": "log"}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     example_fields = ({"beta": 0.1}, {"beta": "neutral"})
@@ -172,6 +174,7 @@ class SequentialGradAlign(_Aligning):
         weighting: w_i of both means: proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"beta": "log"}
     example_fields = ({"beta": 0.1},)
 
     beta: NonNegative

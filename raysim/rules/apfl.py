@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -44,6 +44,7 @@ class APFL(Weighted):
         weighting: p_i proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"alpha": "linear"}
     personal: ClassVar[bool] = True
     gradients_per_step: ClassVar[int] = 2
     averages: ClassVar[bool] = False

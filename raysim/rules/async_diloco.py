@@ -50,6 +50,7 @@ class AsyncDiLoCo(Asynchronous):
         round_is: what a round is, one "arrival" or a full "buffer". None is "arrival", with a warning if N is above 1.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
     example_fields = (
         {"lr": 0.3, "momentum": 0.5},
         {

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import torch
 from pydantic import Field
@@ -38,6 +38,7 @@ class AsyncEASGD(Asynchronous):
         alpha: α, fraction of their distance that both move, in [0, 1); None for β / p.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"beta": "log", "alpha": "log"}
     averages: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
     whole_models: ClassVar[bool] = True

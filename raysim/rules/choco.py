@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import numpy as np
 import torch
@@ -46,6 +46,7 @@ class ChocoSGD(Rule):
         consensus: γ, in (0, 1]. Strong compression needs a small γ; 0.9 is the default of the authors' code.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"consensus": "log"}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 6
     own_models: ClassVar[bool] = True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -48,6 +48,7 @@ class DiLoCo(Rule):
         momentum: decay of the outer velocity v, in [0, 1).
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -42,6 +42,7 @@ class Ditto(Weighted):
         weighting: p_k proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lam": "log"}
     personal: ClassVar[bool] = True
     gradients_per_step: ClassVar[int] = 2
     stacks: ClassVar[bool] = True

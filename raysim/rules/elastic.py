@@ -40,6 +40,7 @@ class EASGD(Rule):
         alpha: α, fraction of the distance to the centre that a worker moves, in [0, 1); None for β / p.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"beta": "complement", "alpha": "log"}
     stacks: ClassVar[bool] = True
 
     beta: Share = 0.9

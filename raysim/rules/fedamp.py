@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -46,6 +46,7 @@ class FedAMP(Rule):
         alpha: α; None for σ over the number of models, with which no weight is negative.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"mu": "log", "sigma": "log"}
     personal: ClassVar[bool] = True
     several_models: ClassVar[bool] = True
     whole_models: ClassVar[bool] = True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal
 
 import torch
 from pydantic import Field
@@ -42,6 +42,7 @@ class FedAsync(Asynchronous):
         rho: ρ, strength of the pull towards x'; ρ times the clients' step size must be below 1.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"mixing": "log"}
     averages: ClassVar[bool] = True
     example_fields = ({}, {"weighting": "hinge", "rho": 0.1}, {"weighting": "constant", "mixing": 1.0})
     kept_rows: ClassVar[int] = 0

@@ -56,6 +56,7 @@ class FedDF(Rule):
         eps: Adam's ε. If the student equals the ensemble already, a small one amplifies rounding errors.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log"}
     needs_public: ClassVar[bool] = True
     trains_at_server: ClassVar[bool] = True
     several_models: ClassVar[bool] = True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar, Literal
+from typing import Any, ClassVar, Literal
 
 import torch
 from torch import Tensor
@@ -40,6 +40,7 @@ class FedDyn(Rule):
             clients, as in the authors' code; "uniform" for α_i = alpha.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"alpha": "log"}
     stacks: ClassVar[bool] = True
     example_fields = ({"alpha": 0.1}, {"alpha": 0.1, "weighting": "uniform"})
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -43,6 +43,7 @@ class FedExP(Weighted):
         weighting: w_i proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"eps": "log"}
     gathers: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     example_fields = ({}, {"eps": 1e-5, "average": False, "weighting": "uniform"})

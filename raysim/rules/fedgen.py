@@ -59,6 +59,7 @@ class FedGen(Rule):
         weighting: of the mean update: by the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"alpha": "log", "beta": "log"}
     trains_at_server: ClassVar[bool] = True
     several_models: ClassVar[bool] = True
     gathers: ClassVar[bool] = True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -46,6 +46,7 @@ class FedLC(Weighted):
         weighting: w_i proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"tau": "log"}
     kept_rows: ClassVar[int] = 0
     takes_plain_mean: ClassVar[bool] = True
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -51,6 +52,7 @@ class FedNova(Weighted):
         weighting: p_i proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"mu": "log"}
     example_fields = ({}, {"mu": 0.1, "server": {"name": "SGD", "lr": 0.5, "momentum": 0.9}})
 
     mu: NonNegative = 0.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Literal
+from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 import torch
 from torch import Tensor
@@ -50,6 +50,7 @@ class FedProto(Rule):
         predicts: by the nearest "prototype", or by the client's own "head".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lam": "log"}
     personal: ClassVar[bool] = True
     own_models: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 2  # x_i and its classes

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -37,6 +37,7 @@ class FedProx(Weighted):
         weighting: w_i proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"mu": "log"}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     takes_plain_mean: ClassVar[bool] = True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -48,6 +48,7 @@ class FedRoD(Weighted):
         weighting: weights of the mean, by the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"gamma": "linear"}
     personal: ClassVar[bool] = True
     example_fields = ({},)
 

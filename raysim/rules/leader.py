@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal
 
 import numpy as np
 import torch
@@ -62,6 +62,7 @@ class Leader(Rule):
         window: rounds in the running mean.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"pull": "log", "global_pull": "log"}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 2
     example_fields = (

@@ -73,6 +73,7 @@ class MajorityVote(Rule):
         zeros: "abstain" or "vote" if a gradient is exactly zero; None for the default of the vote, see above.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log"}
     averages: ClassVar[bool] = False
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -43,6 +43,7 @@ class MimeLite(Weighted):
         weighting: w_i proportional to the number of "examples" (as in fedjax), or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"momentum": "complement"}
     stacks: ClassVar[bool] = True
     rows_sent: ClassVar[int] = 2
     kept_rows: ClassVar[int] = 0

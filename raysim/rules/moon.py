@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 from torch.nn import functional as F
@@ -38,6 +38,7 @@ class MOON(Weighted):
         weighting: w_i proportional to the number of "examples", or "uniform".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"mu": "log"}
     takes_plain_mean: ClassVar[bool] = True
 
     mu: NonNegative = 1.0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, ClassVar
+from typing import Annotated, Any, ClassVar
 
 import numpy as np
 import torch
@@ -50,6 +50,7 @@ class NoLoCo(Rule):
         compressor: C, which must send every number and have no memory, such as ``Cast``; None sends 32 bits a number.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 5
     fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer", "model", "velocity")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -37,6 +37,7 @@ class PerFedAvg(Weighted):
         weighting: of the clients: "uniform" as in the paper, or by their number of "examples".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"alpha": "log"}
     personal: ClassVar[bool] = True
     gradients_per_step: ClassVar[int] = 2
     kept_rows: ClassVar[int] = 0

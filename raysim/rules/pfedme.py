@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from torch import Tensor
 
@@ -43,6 +43,7 @@ class PFedMe(Weighted):
         weighting: p_i "uniform" as in the paper, or proportional to the number of "examples" as in the authors' code.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lam": "log", "lr": "log"}
     personal: ClassVar[bool] = True
     averages: ClassVar[bool] = False
     stacks: ClassVar[bool] = True

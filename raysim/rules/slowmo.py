@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -37,6 +37,7 @@ class SlowMo(Weighted):
         weighting: w_i "uniform", or proportional to the number of "examples".
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"alpha": "log", "beta": "complement"}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     needs_one_step_size: ClassVar[bool] = True

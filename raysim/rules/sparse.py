@@ -56,6 +56,7 @@ class SparseLoCo(Rule):
         mean: divide each number by its "senders", or by "all" workers of the round.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log"}
     compresses: ClassVar[bool] = True
     fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)
 

@@ -62,6 +62,7 @@ class StreamingDiLoCo(Rule):
         compressor: of each worker's x - y_i; None sends 32 bits a number.
     """
 
+    tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
     averages: ClassVar[bool] = False

@@ -174,15 +174,21 @@ def _make_room(kind: job_kinds.JobType, root: Path, to: Path) -> None:
         raise ConfigError(
             f"{to} holds a {kind.word} with results that the download lacks. Choose another folder with --to."
         )
-    if kind is job_kinds.SWEEP:  # neither need be in the download, and old ones would not fit it
+    if kind in (
+        job_kinds.SWEEP,
+        job_kinds.VARIANTS,
+    ):  # neither need be in the download, and old ones would not fit it
         (to / "best.yaml").unlink(missing_ok=True)
         if (root / "tune").exists() or storage.text(to, kind.file) != storage.text(root, kind.file):
             shutil.rmtree(to / "tune", ignore_errors=True)
 
 
 def _results(folder: Path) -> set[str]:
-    """Return a text for each run with a result in the folder of a sweep or probe."""
+    """Return a text for each run with a result in the folder of a sweep, study or probe."""
     results = set(storage.entries(folder / "tried"))
+    for inner in [*folder.glob("*/trials.jsonl"), *folder.glob("tuning/*/trials.jsonl")]:  # of variants
+        results |= _results(inner.parent)
+    results |= {run.parent.name for run in folder.glob("*/run.json")}
     for name in ("trials.jsonl", "shorter.jsonl"):
         for line in (storage.content(folder, name) or b"").splitlines():
             with contextlib.suppress(Damaged):

@@ -9,7 +9,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class JobType:
-    """The type of a job's work: a run, a sweep or a probe of regimes.
+    """The type of a job's work: a run, a sweep, a tuned study or a probe of regimes.
 
     Args:
         word: its name in messages.
@@ -27,11 +27,18 @@ class JobType:
 RUN = JobType("run", "", "experiment.yaml", ("run.json",))
 SWEEP = JobType("sweep", "sweep", "sweep.yaml", ("trials.jsonl",))
 REGIMES = JobType("probe", "regimes", "regimes.yaml", ("regimes.json", "tried"))
-KINDS = (RUN, SWEEP, REGIMES)
+VARIANTS = JobType("sweep", "sweep", "variants.yaml", ("variants.json",))
+STUDY = JobType("study", "study", "tuned_study.yaml", ("tuned_study.yaml",))
+KINDS = (RUN, SWEEP, REGIMES, VARIANTS, STUDY)
 
 
 def of_tree(tree: Mapping[str, Any]) -> JobType:
-    """Return the kind of a file's content."""
+    """Return the kind of a file's content. A study that is not tuned is no job of its own."""
+    sweep, study = tree.get("sweep"), tree.get("study")
+    if isinstance(study, dict) and study.get("tune") not in (None, False):
+        return STUDY
+    if isinstance(sweep, dict) and sweep.get("variants"):
+        return VARIANTS
     return next((kind for kind in (SWEEP, REGIMES) if kind.block in tree), RUN)
 
 

@@ -1,7 +1,8 @@
-"""Sweeps and probes of regimes as jobs. Their driver is the job itself; it asks for workers as it needs them."""
+"""Sweeps, tuned studies and probes of regimes as jobs. Their driver is the job itself; it asks for workers."""
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -10,16 +11,18 @@ from raysim import spec
 from raysim.service import job_kinds
 from raysim.simulation import Simulation
 from raysim.stored import storage
-from raysim.tuning import Regimes, Sweep, definition, sweep_folder, sweep_outline
+from raysim.study import Study, run_folders
+from raysim.tuning import Regimes, Sweep, definition, sweep_folder, sweep_in, sweep_outline, variant_sweep
 
 ROWS = 40  # configurations in the log's table
+STUDY_TABLE = "study.txt"  # written last, so it tells that a study has finished
 
 Log = Callable[..., None]
 """Writes a line of the job's log, from an event and further fields."""
 
 
 def check_file(text: str, overrides: list[str], name: str = "") -> tuple[str, str, list[Simulation]]:
-    """Check the file of a sweep or probe, without reading its data.
+    """Check the file of a sweep, tuned study or probe, without reading its data.
 
     Returns:
         The text to send, with the overrides and the name in it; the name; and its experiments.
@@ -29,23 +32,35 @@ def check_file(text: str, overrides: list[str], name: str = "") -> tuple[str, st
     spec.name_it(tree, name, kind.block)
     block = tree[kind.block]
     if kind is job_kinds.SWEEP and isinstance(block, dict) and block.get("how", "auto") == "auto":
-        block["how"] = "tune"
+        block["how"] = "auto" if block.get("search") == "adaptive" else "tune"
     if isinstance(tree.get("placement"), dict):
         tree["placement"].pop("address", None)  # the job's cluster counts
     text = spec.write_yaml(tree)
     if kind is job_kinds.REGIMES:
         probe = Regimes.from_yaml(text)
         return text, probe.name, list(probe.variants.values())
-    sweep = definition.SweepDefinition.from_yaml(text)
-    return text, sweep.name, [sweep.base, *map(sweep.simulation, sweep.points)]
+    if kind is job_kinds.STUDY:
+        study = Study.from_yaml(text)
+        return text, study.name, list(study.variants.values())
+    whole = sweep_in(text, None, None)
+    sweeps = [each.definition for each in ([whole] if isinstance(whole, Sweep) else whole.variants.values())]
+    experiments = [
+        experiment for each in sweeps for experiment in (each.base, *map(each.simulation, each.points))
+    ]
+    return text, sweeps[0].name if isinstance(whole, Sweep) else whole.name, experiments
 
 
 def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
-    """Run or resume a sweep or probe; return "finished", "stopped", "diverged" or "failed"."""
-    if job_kinds.of_tree(spec.read(text)) is job_kinds.SWEEP:
+    """Run or resume a sweep, tuned study or probe; return "finished", "stopped", "diverged" or "failed"."""
+    kind = job_kinds.of_tree(spec.read(text))
+    if kind is job_kinds.SWEEP:
         return _sweep(text, overrides, storage.as_place(folder), log)
     text, _, _ = check_file(text, overrides)
-    storage.folder(folder).write(job_kinds.REGIMES.file, text)  # to resume it on another cluster
+    storage.folder(folder).write(kind.file, text)  # to resume it on another cluster
+    if kind is job_kinds.VARIANTS:
+        return _sweep(text, [], storage.as_place(folder), log)
+    if kind is job_kinds.STUDY:
+        return _study(text, folder, log)
     try:
         probe = Regimes.from_yaml(text).run(lambda line: log(_event(line), text=line), folder)
     except KeyboardInterrupt:
@@ -57,17 +72,20 @@ def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
 
 
 def _sweep(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
-    sweep = Sweep(definition.SweepDefinition.from_yaml(text, overrides), place)
+    sweep = sweep_in(text, overrides, place)
 
     def say(event: str, **facts: Any) -> None:
-        log(event, progress=f"{len(sweep.runs) - len(sweep.failed)}/{sweep.definition.total} runs", **facts)
+        log(event, progress=f"{len(sweep.runs) - len(sweep.failed)}/{sweep.total} runs", **facts)
 
     try:
-        sweep.run(resume=sweep_folder.Folder(place).exists, tell=lambda line: say(_event(line), text=line))
+        sweep.run(resume=sweep.exists, tell=lambda line: say(_event(line), text=line))
     except KeyboardInterrupt:
         say("ended", status="stopped")
         return "stopped"
-    say("progress", text=sweep.printed(ROWS).text())
+    say(
+        "progress",
+        text=sweep.printed(ROWS).text() if isinstance(sweep, Sweep) else sweep.winners_table().text(),
+    )
     if sweep.failed:
         say("failed", text=f"{sweep.missing()} The first error:\n{sweep.failed[0].error}")
         return "failed"
@@ -79,18 +97,44 @@ def _sweep(text: str, overrides: list[str], place: Path | str, log: Log) -> str:
     return "finished"
 
 
+def _study(text: str, folder: str, log: Log) -> str:
+    study, place = Study.from_yaml(text), storage.folder(folder)
+    place.remove(STUDY_TABLE)  # until it has ended again
+
+    def say(line: str) -> None:
+        assert study.tuning is not None
+        log(_event(line), text=line, progress=f"{len(study.tuning.runs)}/{study.tuning.total} runs of tuning")
+
+    try:
+        study.run(folder, tell=say)
+    except KeyboardInterrupt:
+        log("ended", status="stopped")
+        return "stopped"
+    picture, table = io.BytesIO(), study.table("text")
+    study.figure().savefig(picture, format="png", dpi=150)
+    place.write("study.png", picture.getvalue())
+    place.write(STUDY_TABLE, f"{table}\n")
+    log("progress", text=table)
+    log("ended", status="finished")
+    return "finished"
+
+
 def _event(line: str) -> str:
     return "waiting" if line.startswith("waiting ") else "progress"
 
 
 def stored_status(url: str, kind: job_kinds.JobType) -> dict[str, Any]:
-    """Return what the folder of a sweep or probe says of its state, in the fields of a job's log."""
-    if kind is job_kinds.REGIMES:
-        finished = storage.content(url, "regimes.csv") is not None
+    """Return what the folder of a sweep, study or probe says of its state, in the fields of a job's log."""
+    if last_file := {job_kinds.REGIMES: "regimes.csv", job_kinds.STUDY: STUDY_TABLE}.get(kind):
+        finished = storage.content(url, last_file) is not None
         return {"status": "finished" if finished else "running", "work": kind.word}
-    folder = sweep_folder.Folder(url)
-    total = sweep_outline.SweepOutline.read(folder.text()).total
-    runs = folder.runs()
+    names = variant_sweep.read_variants(url)[1].values() if kind is job_kinds.VARIANTS else None
+    folders = [
+        sweep_folder.Folder(place)
+        for place in ([run_folders.inside(url, n) for n in names] if names else [url])
+    ]
+    total = sum(sweep_outline.SweepOutline.read(folder.text()).total for folder in folders)
+    runs = [run for folder in folders for run in folder.runs()]
     failed = [run.error for run in runs if run.status == "failed"]
     status = "running" if len(runs) < total else "failed" if failed else "finished"
     progress = f"{len(runs) - len(failed)}/{total} runs"

@@ -53,6 +53,12 @@ class Comparison:
         variants = [variant for variant, baseline in self.baselines.items() if variant != baseline]
         rows = tuple((variant, *(_cell(c, found[c][variant]) for c in shown)) for variant in variants)
         notes = [verdict(column, self._values(column)) for column in ranked]
+        if any(
+            not d.seeds and math.isfinite(d.low) for by_variant in found.values() for d in by_variant.values()
+        ):
+            notes.insert(
+                0, "Variants without a seed in common with the baseline are not paired (Welch's interval)."
+            )
         if any(cell.endswith("?") for row in rows for cell in row[1:]):
             notes.insert(0, "? These seeds cannot tell the variant from the baseline.")
         return WrittenTable(title, ("variant", *map(label, shown)), rows, notes=tuple(filter(None, notes)))
@@ -95,7 +101,7 @@ def _quote_names(variants: Sequence[str]) -> str:
 def _cell(column: str, found: MeanDifference) -> str:
     """Format a difference and its interval in one unit, with three digits of the largest number."""
     if not math.isfinite(found.difference):
-        return "–" if found.seeds else "no common seed"
+        return "–"
     numbers = [number for number in (found.difference, found.low, found.high) if math.isfinite(number)]
     largest = max(map(abs, numbers))
     if not largest:

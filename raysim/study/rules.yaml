@@ -30,6 +30,7 @@ evaluation: {test: 0.2, every: 10000}      # each client's own test, after the l
 devices: {step_seconds: 0.01, speed: LogNormal, up: 1.0e+7, latency: 0.01}
 
 study:
+  tune: true
   variants:
     Averaging: {local.optimizer.lr: 0.6}
     Averaging, Adam: {rule: {name: Averaging, server: {name: Adam, lr: 0.03}}, local.optimizer.lr: 0.6}

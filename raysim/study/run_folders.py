@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import warnings
 from pathlib import Path
@@ -25,6 +26,8 @@ from raysim.stored.owner import gone
 from raysim.user_code.header import missing_parts
 
 ENDED = ("finished", "diverged")
+TUNING = "tuning"
+"""The sub-folder with the sweep of a tuned study."""
 _CURE = (
     "Remove that folder to run this variant again, use --fresh (in Python fresh=True) to run all of them again, or "
     "another folder to keep both."
@@ -99,6 +102,16 @@ def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bo
         if has_run(place):
             return not identity.changed_fields(reading.read_experiment(place), simulation, place)
     return False
+
+
+def free_slug(root: Path | str, slug: str, first: Simulation) -> str:
+    """Return the first of slug, slug.2, slug.3, ... whose runs are those of a tuned variant, or have not begun.
+
+    So runs with values that an earlier, shorter tuning chose stay where they are.
+    """
+    names = itertools.chain([slug], (f"{slug}.{number}" for number in itertools.count(2)))
+    is_free = lambda name: not has_run(inside(root, name)) or fits(root, [("", name, first)])
+    return next(name for name in names if is_free(f"{name}-{first.seed}"))
 
 
 def read_ended_run(

@@ -8,15 +8,18 @@ from typing import Any, cast
 from raysim import spec
 from raysim.rule import Rule
 
-EARLIER = {
-    "rules": (
+EARLIER_RULES = (
+    ("study.tune=null",),
+    (
+        "study.tune=null",
         "evaluation={}",
         "devices=null",
         "study.plot={metric: loss, against: [round, bits_up]}",
         "study.columns=[]",
-    )
-}
-"""Settings of a study in format 1. Its folders resume with them, and with rules added since."""
+    ),
+)
+"""Settings of the study of all rules in formats 2 to 5, and in format 1. Their folders resume with them, and with rules
+added since."""
 
 
 def text(name: str) -> str:

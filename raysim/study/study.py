@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -22,15 +23,16 @@ from raysim.report.headline import caution, headline, headlines, intended_column
 from raysim.report.notebook import image
 from raysim.report.plots import literal
 from raysim.report.tables import all_tables, final_values, shown_columns, summarise_runs
-from raysim.report.units import is_cost, is_total
+from raysim.report.units import is_cost, is_total, time_left
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, WrittenTable, write
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.logged_runs import open_loggers
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.simulation import Simulation
-from raysim.stored.storage import as_place
-from raysim.study import colours, run_folders, shipped, study_runs, summary, variants as written
+from raysim.spec.sweep_overrides import read_tree
+from raysim.stored.storage import as_place, entries
+from raysim.study import budgets, colours, run_folders, shipped, study_runs, summary, variants as written
 from raysim.study.differences import Comparison
 from raysim.study.study_runs import StudyRun
 from raysim.study.summary import Grid
@@ -38,6 +40,7 @@ from raysim.study.variants import Panel
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
+    from raysim.tuning import VariantSweep
 
 
 class Study:
@@ -67,9 +70,13 @@ class Study:
         grid: the variants and conditions that make up the labels, if any.
         target: a metric and its value; the table then counts costs up to that target. None for whole runs.
         baseline: the variant from which the others' differences are taken; None for the first.
+        tune: True to tune every variant first, on validation examples and other seeds; or the fields of the block
+            ``sweep`` for that, such as ``{"trials": 32, "variants": {LABEL: {"over": {"rule.mu": [0, 1]}}}}``.
+        budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. None for whole runs.
 
     Attributes:
         runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
+        variants: the experiments by label; after tuning, with the chosen values.
 
     Raises:
         ConfigError: there is no variant or no such baseline, or a label or the name cannot name a folder.
@@ -85,15 +92,26 @@ class Study:
         grid: Grid | None = None,
         target: dict[str, float] | None = None,
         baseline: str | None = None,
+        tune: bool | Mapping[str, Any] | None = None,
+        budget: dict[str, float] | None = None,
     ) -> None:
         written.require_experiments(variants, seeds)
         if cost := next(filter(is_cost, target or ()), None):
             raise ConfigError(
-                f"study.target is {cost}, a cost, which every run is below before it starts. To compare at a budget, "
-                "end the runs there, with rounds or with stop: [{bits_up: 1e9}]."
+                f"study.target is {cost}, a cost, which every run is below before it starts. To compare at equal costs, "
+                "write budget: {bits_up: 1e9}."
             )
-        self.name, self.variants, self.seeds = name, dict(variants), seeds
-        self.panels, self.columns, self.grid, self.target = panels, columns, grid, target
+        require_folder_name("The study's name", name)
+        self._slugs = run_folders.slugs(list(variants))
+        self._given, self.tune = dict(variants), written.tuning_fields(tune)
+        self._tuning = None
+        if self.tune is not None:
+            from raysim.tuning import for_study
+
+            self._tuning = for_study.StudyTuning(name, variants, self.tune, target, budget)
+            target, budget = self._tuning.target, self._tuning.budget
+        self.name, self.variants, self.seeds = name, budgets.all_within(variants, budget), seeds
+        self.panels, self.columns, self.grid, self.target, self.budget = panels, columns, grid, target, budget
         labels = grid.variants if grid else tuple(variants)
         if baseline is not None and baseline not in labels:
             raise ConfigError(
@@ -101,9 +119,7 @@ class Study:
             )
         self.baseline = labels[0] if baseline is None else baseline
         self.runs: dict[str, list[pd.DataFrame]] = {}
-        self._earlier: Study | None = None  # with the settings of an earlier release
-        require_folder_name("The study's name", name)
-        run_folders.slugs(list(variants))
+        self._earlier: list[Study] = []  # with the settings of earlier releases
 
     def __repr__(self) -> str:
         count = lambda number, what: f"{number} {what}{'s' * (number != 1)}"
@@ -131,13 +147,14 @@ class Study:
         Raises:
             ConfigError: the message names the variant and field, the value given and the values allowed.
         """
-        tree = spec.read(text, overrides or [])
+        tree = read_tree(text, overrides or [])
         if "study" not in tree:
             raise ConfigError(
                 "This experiment has no block `study:` with variants to compare. Add one (`study: {variants: {...}}`), "
                 "or run it alone with: raysim run"
             )
-        block = written.block(tree.pop("study"))
+        given = tree.pop("study")
+        block = written.block(given)
         spec.name_it(tree, name, "study")
         written.require_few(
             "This study", len(block.variants) * max(1, len(block.conditions)), seeds or block.seeds
@@ -149,11 +166,15 @@ class Study:
                 label: (block.variants[variant], block.conditions[condition])
                 for label, condition, variant in grid.cells()
             }
-        made = {label: written.variant(tree, label, *both) for label, both in changes.items()}
-        seeds = seeds or block.seeds
-        return cls(
-            str(tree["name"]), made, seeds, block.plot, block.columns, grid, block.target, block.baseline
-        )
+        if "tune" not in given and (
+            label := next((k for k, v in block.variants.items() if v.get("over")), None)
+        ):
+            raise ConfigError(
+                f"Variant {label!r} has spaces in over, but the study is not tuned. Add tune: true."
+            )
+        made, tune = _build_variants(tree, changes, written.tuning_fields(block.tune))
+        shown = block.plot, block.columns, grid, block.target, block.baseline
+        return cls(str(tree["name"]), made, seeds or block.seeds, *shown, tune, block.budget)
 
     def anchored(self, folder: Path) -> Study:
         """Return the study with relative paths resolved against the folder of its file, where those files exist.
@@ -164,19 +185,18 @@ class Study:
         Raises:
             ConfigError: the current folder has another file of that name.
         """
-        made = {label: anchor_paths(simulation, folder) for label, simulation in self.variants.items()}
-        return Study(
-            self.name, made, self.seeds, self.panels, self.columns, self.grid, self.target, self.baseline
-        )
+        made = {label: anchor_paths(simulation, folder) for label, simulation in self._given.items()}
+        shown = self.panels, self.columns, self.grid, self.target, self.baseline
+        return Study(self.name, made, self.seeds, *shown, self.tune, self.budget)
 
     @classmethod
     def of_rules(cls, overrides: list[str] | None = None, seeds: int | None = None) -> Study:
         """Return raysim's study of all rules."""
         study = cls.from_yaml(shipped.rules(), overrides, "rules", seeds)
-        with contextlib.suppress(ConfigError):  # the overrides change the same fields
-            study._earlier = cls.from_yaml(
-                shipped.rules(), [*shipped.EARLIER["rules"], *(overrides or [])], "rules", seeds
-            )
+        for earlier in shipped.EARLIER_RULES:
+            with contextlib.suppress(ConfigError):  # the overrides change the same fields
+                given = [each for each in overrides or [] if each not in earlier]
+                study._earlier.append(cls.from_yaml(shipped.rules(), [*earlier, *given], "rules", seeds))
         return study
 
     @classmethod
@@ -192,7 +212,7 @@ class Study:
         fresh: bool = False,
         tell: Callable[[str], Any] | None = None,
     ) -> Study:
-        """Run every variant with every seed; finished runs in the folder are only read.
+        """Tune the variants if that is asked for, and run each with every seed; finished runs are only read.
 
         Args:
             folder: a path or a URL for the runs, each in ``<variant>-<seed>``; "auto" is ``runs/<name>``, None writes
@@ -210,6 +230,8 @@ class Study:
         root, say = self._root(folder), tell or (lambda _: None)
         if root is not None:
             self._go_on_as_begun(root, fresh, tell)
+        if self._tuning is not None:
+            self._tune(root, fresh, tell)
         named = {name: self._study_run(root, label, name, each) for label, name, each in self.experiments()}
         runs = list(named.values())
         hardware = study_runs.hardware_of(runs, root, fresh, say)
@@ -220,26 +242,59 @@ class Study:
             if not fresh:
                 run_folders.warn_of_earlier(root, self.experiments())
         self._warn_of_server()
+        is_tuned = self._tuning is not None
+        waiting = {i for i, run in enumerate(runs) if is_tuned and (fresh or not run.has_ended)}
+        began, new = time.monotonic(), len(waiting)
         configuration = {"study.variants": ", ".join(self.variants), "study.seeds": self.seeds}
         with (
             like_ctrl_c(),
             each_warning_once(),
             open_loggers(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers,
-            contextlib.closing(study_runs.run_each(runs, root, fresh, hardware, loggers, say)) as ending,
+            contextlib.closing(
+                study_runs.run_each(runs, root, fresh, hardware, loggers, say, is_tuned)
+            ) as ending,
         ):
             tables = {}
             for i, table in ending:
                 label, simulation, place = runs[i]
                 table.attrs["seed"], tables[i] = simulation.seed, table
                 if place:
-                    colours.record(place, self.name, list(self.variants).index(label))
-                say(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
+                    colours.record(place, self.name, list(self.variants).index(label), label)
+                waiting.discard(i)
+                left = time_left(time.monotonic() - began, new - len(waiting), len(waiting))
+                say(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}{left}")
             self.runs = {
                 label: [tables[i] for i, run in enumerate(runs) if run.label == label]
                 for label in self.variants
             }
             loggers.draw(self.name, self.figure)
         return self
+
+    def _tune(self, root: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None) -> None:
+        assert self._tuning is not None
+        try:
+            self._tuning.run(
+                root and run_folders.inside(root, run_folders.TUNING), fresh, tell, len(self.experiments())
+            )
+        except KeyboardInterrupt:
+            kept = " Its finished runs are kept; run the study again to continue." if root else ""
+            raise KeyboardInterrupt(f"The tuning was stopped.{kept}") from None
+        self._take_winners(None if fresh else root)
+
+    def _take_winners(self, root: Path | str | None) -> None:
+        """Give the variants their chosen values, and folders that hold no runs with other values."""
+        assert self._tuning is not None
+        self.variants, self._slugs = self._tuning.winners(), run_folders.slugs(list(self.variants))
+        if root is not None:
+            self._slugs = {
+                label: run_folders.free_slug(root, self._slugs[label], each)
+                for label, each in self.variants.items()
+            }
+
+    @property
+    def tuning(self) -> VariantSweep | None:
+        """The sweep that chose the values, with every trial and the figure of results against trials; or None."""
+        return self._tuning and self._tuning.sweep
 
     @staticmethod
     def _study_run(root: Path | str | None, label: str, name: str, simulation: Simulation) -> StudyRun:
@@ -263,6 +318,9 @@ class Study:
         root, runs, missing, known = self._root(folder), {}, 0, {}
         assert root is not None, "runs are read from a folder"
         self._go_on_as_begun(root, False, tell)
+        if self._tuning is not None:
+            self._tuning.read(run_folders.inside(root, run_folders.TUNING))
+            self._take_winners(root)
         run_folders.warn_of_earlier(root, self.experiments())
         self._warn_of_server()
         for label, name, simulation in self.experiments():
@@ -296,11 +354,15 @@ class Study:
 
     def _go_on_as_begun(self, root: Path | str, fresh: bool, tell: Callable[[str], Any] | None) -> None:
         """Use the settings of an earlier release if it began this folder."""
-        earlier = self._earlier
-        if earlier is None or fresh:
+        if fresh or not self._earlier or run_folders.TUNING in entries(root):
             return
-        if run_folders.fits(root, earlier.experiments()) and not run_folders.fits(root, self.experiments()):
+        if self._tuning is None and run_folders.fits(root, self.experiments()):
+            return
+        if earlier := next(
+            (each for each in self._earlier if run_folders.fits(root, each.experiments())), None
+        ):
             self.variants, self.panels, self.columns = earlier.variants, earlier.panels, earlier.columns
+            self.tune = self._tuning = None
             if tell:
                 tell(
                     f"An earlier release began the study in {root} with other settings, which are kept. For the "
@@ -309,7 +371,7 @@ class Study:
 
     def experiments(self) -> list[tuple[str, str, Simulation]]:
         """Return all runs: the variant's label, the name of the run's folder, and the experiment."""
-        slugs = run_folders.slugs(list(self.variants))
+        slugs = run_folders.slugs(list(self.variants)) | self._slugs
         return [
             (label, f"{slugs[label]}-{seed}", first.replaced(seed=seed))
             for label, first in self.variants.items()
@@ -341,12 +403,17 @@ class Study:
                 two-way table of each panel's metric. None for numbers.
 
         Returns:
-            Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``).
+            Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``). A tuned study
+            adds the chosen values by field, ``trials``, and the fields whose value is at an ``edge``.
         """
         if format == "latex":
             return write(self._final_values(self.panels), format)
         if format is not None:
             return write(self._written_tables(), format)
+        numbers = self._metric_table()
+        return numbers if self._tuning is None else numbers.join(self._tuning.numbers(), rsuffix="_chosen")
+
+    def _metric_table(self) -> pd.DataFrame:
         rounds = ("round",) if self.target else self._rounds
         return summarise_runs(self._require_runs(), (*rounds, *self.columns), self.target)
 
@@ -376,7 +443,7 @@ class Study:
     def _comparison(self, panels: tuple[Panel, ...]) -> Comparison:
         runs = self._require_runs()
         if self.grid is None:
-            columns = shown_columns(self.table(), all_tables(runs), self._named_columns(panels))
+            columns = shown_columns(self._metric_table(), all_tables(runs), self._named_columns(panels))
             columns = [name for name in columns if name != "seconds"]
             return Comparison(runs, dict.fromkeys(runs, self.baseline), columns, self.target)
         labels = {(condition, variant): label for label, condition, variant in self.grid.cells()}
@@ -424,17 +491,14 @@ class Study:
         return [*tables, replace(last, notes=(*last.notes, "One seed cannot tell a difference from chance."))]
 
     def _final_values(self, panels: tuple[Panel, ...]) -> list[WrittenTable]:
-        runs = all_tables(self._require_runs())
+        runs, named = all_tables(self._require_runs()), self._named_columns(panels)
         if self.grid is None:
-            return [
-                final_values(
-                    self.table(), self.name, self.target, tables=runs, named=self._named_columns(panels)
-                )
-            ]
-        *tables, last = summary.tables(
-            self.runs, self.grid, [*self._metrics(panels), *self._rounds], self.name
-        )
-        return [*tables, replace(last, notes=notes(runs))]
+            tables = [final_values(self._metric_table(), self.name, self.target, tables=runs, named=named)]
+        else:
+            tables = summary.tables(self.runs, self.grid, [*self._metrics(panels), *self._rounds], self.name)
+        said = [budgets.describe_budget(self.budget, self.runs, self.variants)] if self.budget else []
+        tables[-1] = replace(tables[-1], notes=(*notes(runs), *said))
+        return [*tables, self._tuning.chosen_values()] if self._tuning else tables
 
     def figure(self, panels: tuple[Panel, ...] | None = None, **options: Unpack[Options]) -> Figure:
         """Draw curves of all variants, each in a band from its lowest to its highest seed; with conditions, heat maps.
@@ -482,3 +546,20 @@ class Study:
         if not self.runs:
             raise ConfigError("This study has not run yet. Call its run() first.")
         return self.runs
+
+
+def _build_variants(
+    tree: dict[str, Any], changes: Mapping[str, tuple[dict[str, Any], ...]], tune: dict[str, Any] | None
+) -> tuple[dict[str, Simulation], dict[str, Any] | None]:
+    """Return the variants of a study's file, and the fields of its tuning with their spaces."""
+    split = {label: written.split_spaces(label, both) for label, both in changes.items()}
+    if tune is None:
+        return {label: written.variant(tree, label, *both) for label, (both, _) in split.items()}, None
+    from raysim.tuning import for_study
+
+    made = {
+        label: for_study.complete_variant(tree, label, both, tune, over)
+        for label, (both, over) in split.items()
+    }
+    own = {label: {"over": over} for label, (_, over) in split.items() if over}
+    return made, tune | {"variants": own} if own else tune

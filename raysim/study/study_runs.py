@@ -19,7 +19,7 @@ from raysim.runtime.folder import resuming
 from raysim.runtime.job_hardware import ManyRuns, choose_hardware
 from raysim.runtime.listeners.events import Watch
 from raysim.runtime.listeners.logged_runs import Loggers, configuration
-from raysim.runtime.processes import AS_PLACED, Hardware, processes
+from raysim.runtime.processes import AS_PLACED, Hardware, on_workers, processes
 from raysim.simulation import Simulation
 from raysim.stored import origin
 from raysim.study import run_folders
@@ -56,16 +56,21 @@ def run_each(
     hardware: Hardware,
     loggers: Loggers,
     tell: Tell,
+    shares_cluster: bool = False,
 ) -> Generator[tuple[int, pd.DataFrame], None, None]:
     """Yield the position and the metrics of each run as it ends; those that had ended are only read.
+
+    With ``shares_cluster``, runs on a cluster train side by side on CPUs too.
 
     Raises:
         ConfigError: the message names the variant.
     """
     known: resuming.FingerprintCache = {}
-    elsewhere = []
+    elsewhere, place = [], runs[0].simulation.placement
+    is_alike = all(run.simulation.placement == place for run in runs)
+    is_spread = hardware.share or (shares_cluster and is_alike and on_workers(place))
     for i, run in enumerate(runs):
-        if hardware.share and (fresh or not run.has_ended):
+        if is_spread and (fresh or not run.has_ended):
             elsewhere.append(i)
         else:
             yield i, _metrics(run, fresh, known, loggers, hardware)
@@ -74,7 +79,7 @@ def run_each(
     for i in elsewhere:
         loggers.start(runs[i].simulation.loggers)  # a missing package shows before the work
     calls = [functools.partial(_metrics_on_worker, runs[i], fresh, hardware) for i in elsewhere]
-    with processes(runs[0].simulation.placement, tell, hardware, root) as there:
+    with processes(place, tell, hardware, root) as there:
         for k, table in there.each(calls):
             _log(runs[elsewhere[k]], table, loggers)
             yield elsewhere[k], table

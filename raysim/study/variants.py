@@ -11,6 +11,8 @@ A study is an experiment's YAML with one more block:
       plot: {metric: loss, against: [round, bits_up]}     # panels of the figure, or a list of them
       columns: [consensus]                                # more columns of the table, such as those of probes
       target: {accuracy: 0.9}                             # compare costs up to a target instead of whole runs
+      budget: {bits_up: 1e9}                              # or compare results at equal costs
+      tune: {trials: 16}                                  # tune each variant first; a variant may have its own `over`
 
 With ``conditions``, changes of the same form, every variant runs under every condition. The final values of the panels'
 metrics then form a two-way table and a heat map.
@@ -22,8 +24,9 @@ metrics then form a two-way table and a heat map.
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -98,6 +101,10 @@ class StudyConfig(Plugin):
         target: a metric and its value, such as ``{accuracy: 0.9}``; the table then counts costs until a run first
             reaches it. None counts those of whole runs.
         baseline: label of the variant from which the others' differences are taken; None for the first.
+        tune: true to tune every variant first, on validation examples and other seeds; or the fields of the block
+            ``sweep`` for that, such as ``{trials: 32}``. A variant or condition may add spaces under ``over``.
+        budget: a cost and its limit, such as ``{bits_up: 1e9}``, at which every run ends: rounds, bits_up, sim_seconds,
+            epsilon, or another budget of ``Stop``.
     """
 
     variants: dict[str, Any]
@@ -107,6 +114,8 @@ class StudyConfig(Plugin):
     columns: tuple[str, ...] = ()
     target: dict[str, float] | None = None
     baseline: str | None = None
+    tune: bool | dict[str, Any] | None = None
+    budget: dict[str, float] | None = None
 
     def check(self) -> None:
         """Refuse a study without variants, and variants or conditions that are not mappings."""
@@ -147,19 +156,50 @@ def block(tree: Any) -> StudyConfig:
     return built
 
 
+def tuning_fields(tune: Any) -> dict[str, Any] | None:
+    """Return the fields of the block ``sweep`` that a study's ``tune`` stands for; None if it is not tuned."""
+    if not (tune is None or isinstance(tune, (bool, Mapping))):
+        raise ConfigError(f"Study.tune must be True, or fields such as {{'trials': 32}}, got {shown(tune)}.")
+    if isinstance(tune, Mapping):
+        return dict(tune)
+    return {} if tune else None
+
+
+def split_spaces(
+    label: str, changes: tuple[dict[str, Any], ...]
+) -> tuple[list[dict[str, Any]], dict[str, Any]]:
+    """Return the changes of a variant and its condition without their ``over``, and those spaces by field."""
+    spaces: dict[str, Any] = {}
+    for over in (each["over"] for each in changes if each.get("over")):
+        paths = [over] if isinstance(over, str) else over
+        if not isinstance(paths, (dict, list)) or not all(isinstance(path, str) for path in paths):
+            raise ConfigError(
+                f"Variant {label!r}: over must be spaces by field, or a list of fields, got {shown(over)}."
+            )
+        spaces |= paths if isinstance(paths, dict) else dict.fromkeys(paths, "auto")
+    return [{path: value for path, value in each.items() if path != "over"} for each in changes], spaces
+
+
+@contextlib.contextmanager
+def naming_variant(label: str) -> Iterator[None]:
+    """Put a variant's label before the message of a ConfigError."""
+    try:
+        yield
+    except ConfigError as error:
+        raise ConfigError(f"Variant {label!r}: {error}") from None
+    except RecursionError:
+        raise ConfigError(f"Variant {shown(label)}: its changes are nested too deeply.") from None
+
+
 def variant(tree: dict[str, Any], label: str, *changes: dict[str, Any]) -> Simulation:
     """Return the experiment with changes, applied in order.
 
     Raises:
         ConfigError: the message names the variant and field, the value given and the values allowed.
     """
-    try:
+    with naming_variant(label):
         simulation = spec.build(
             Simulation, functools.reduce(merge_changes, changes, tree), "experiment", named=False
         )
-    except ConfigError as error:
-        raise ConfigError(f"Variant {label!r}: {error}") from None
-    except RecursionError:
-        raise ConfigError(f"Variant {shown(label)}: its changes are nested too deeply.") from None
     assert isinstance(simulation, Simulation)
     return simulation

@@ -167,13 +167,14 @@ def warn_of_other_metric(stored: StoredSweep) -> bool:
     """Return whether the stored block now means another column than it did, and warn if so."""
     written = stored.stored_block
     now = written and (stored.old or stored.new).resolve_metrics(written)
-    if written is None or now is None or now.columns == written.columns:
+    if written is None or now is None or now.deciding_columns == written.deciding_columns:
         return False
     is_of_loss = comparable.fields_changing(written.metric, stored.new.spaces)
     why = "which differs between its configurations" if is_of_loss else "of the server's model"
+    before, after = (" at ".join(block.deciding_columns) for block in (written, now))
     warnings.warn(
-        f"An earlier release of raysim ranked the sweep in {stored.folder} by {' at '.join(written.columns)}, {why}. "
-        f"It now ranks by {' at '.join(now.columns)}, so the best may change. Trials that a scheduler stopped run "
+        f"An earlier release of raysim ranked the sweep in {stored.folder} by {before}, {why}. "
+        f"It now ranks by {after}, so the best may change. Trials that a scheduler stopped run "
         "again. What a search has drawn stays, unless you use --fresh (in Python: fresh=True).",
         stacklevel=2,
     )

@@ -55,7 +55,7 @@ class Best:
         """Return its values and its result in one line."""
         block, seeds, runs = self._definition.block, len(self._definition.seeds), len(self._runs)
         mean, sd = self._row[block.metric], self._row[f"{block.metric}_sd"]
-        head = f"Best of {count_text(self._configurations, 'configuration')} ({label(self._run.values)})"
+        head = f"Best of {count_text(self._configurations, 'configuration')} ({label(self._run.values) or 'as it is'})"
         head += f" by {block.which} {block.metric}: {mean:.6g}"
         if not math.isnan(sd):
             head += f" ± {sd:.3g}"

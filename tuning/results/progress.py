@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from raysim.loggers.logger import RunInfo
 from raysim.report.notebook import LiveOutput, in_notebook
 from raysim.report.output import console
-from raysim.report.units import duration
+from raysim.report.units import duration, time_left
 from raysim.runtime.listeners.logged_runs import configuration, open_loggers
 
 from ..records import Run
@@ -29,6 +29,35 @@ _ROWS = 8  # configurations in the table
 _HERTZ = 4
 
 
+class Tally:
+    """Counts the runs of a job, which may have several sweeps, and estimates the time left.
+
+    Args:
+        further: runs that follow those of the sweeps.
+    """
+
+    def __init__(self, further: int = 0) -> None:
+        self.further, self.begun = further, time.monotonic()
+        self.watches: list[Watch] = []
+        self.said: set[str] = set()
+
+    @property
+    def total(self) -> int:
+        """The number of all runs."""
+        return self.further + sum(watch.definition.total for watch in self.watches)
+
+    @property
+    def ended(self) -> int:
+        """The number of runs with a result."""
+        return sum(run.status != "failed" for watch in self.watches for run in watch.runs)
+
+    def left(self) -> str:
+        """Return the remaining time at the speed so far: ", 40 s left"."""
+        before = sum(watch.before for watch in self.watches)
+        done = sum(len(watch.runs) + sum(watch.under_way.values()) for watch in self.watches) - before
+        return time_left(time.monotonic() - self.begun, done, self.total - before - done)
+
+
 class Watch:
     """Shows the progress of a sweep; a context manager around it.
 
@@ -37,6 +66,8 @@ class Watch:
         runs: runs that have ended; the sweep adds to them.
         shown: draw the table and print lines.
         tell: called with each line instead of printing it.
+        tally: that of the job, if this sweep is a variant in it.
+        label: the variant's.
     """
 
     def __init__(
@@ -45,15 +76,18 @@ class Watch:
         runs: list[Run],
         shown: bool = False,
         tell: Callable[[str], Any] | None = None,
+        tally: Tally | None = None,
+        label: str = "",
     ) -> None:
         self.definition, self.runs, self.shown, self.tell = definition, runs, shown, tell
-        self.total = definition.total
-        self.before, self.begun = len(self._ended_runs), time.monotonic()
+        self.tally, self.label = tally or Tally(), label
+        self.tally.watches.append(self)
+        self.before = sum(run.status != "failed" for run in runs)
         self.under_way: dict[str, float] = {}
         self._live: Any = None
         self._output: LiveOutput | None = None
         self._drawn = 0.0
-        self._said: set[str] = set()
+        self._said = self.tally.said
         if shown:
             self.console = console()
 
@@ -123,19 +157,15 @@ class Watch:
 
     def report_end(self, run: Run) -> None:
         """Report a run that has ended. It must already be in ``runs``."""
-        text = tables.line(run, self.definition)
+        text = ", ".join(filter(None, (self.label, tables.line(run, self.definition))))
         if run.status == "failed":
             self.say(f"{text}\n{run.error.rstrip()}")
         elif self._output is not None:
             self._redraw()
         elif self._live is None:
-            self.say(f"{len(self._ended_runs)}/{self.total}  {text}{self._left()}")
+            self.say(f"{self.tally.ended}/{self.tally.total}  {text}{self.tally.left()}")
 
     # ---- drawing -----------------------------------------------------------------------------------------------
-
-    @property
-    def _ended_runs(self) -> list[Run]:
-        return [run for run in self.runs if run.status != "failed"]
 
     def renderable(self) -> Any:
         """Return the best configurations so far, and the progress."""
@@ -164,18 +194,10 @@ class Watch:
     def progress(self) -> str:
         """Return a line with the numbers of runs and the time left."""
         counts = {status: sum(run.status == status for run in self.runs) for status in ("diverged", "failed")}
-        text = f"{len(self.runs)} of {self.total} runs"
+        text = f"{len(self.runs)} of {self.tally.total} runs"
         text += f", {len(self.under_way)} under way" if self.under_way else ""
         text += "".join(f", {n} {status}" for status, n in counts.items() if n)
-        return f"{text}, {duration(time.monotonic() - self.begun)}{self._left()}"
-
-    def _left(self) -> str:
-        """The remaining time at the speed so far: ", 40 s left"."""
-        done = len(self.runs) - self.before + sum(self.under_way.values())
-        rest = self.total - self.before - done
-        if done <= 0 or rest <= 0:
-            return ""
-        return f", {duration((time.monotonic() - self.begun) / done * rest)} left"
+        return f"{text}, {duration(time.monotonic() - self.tally.begun)}{self.tally.left()}"
 
     def say(self, text: str) -> None:
         """Print a line."""
@@ -223,7 +245,7 @@ def log_runs(
                 watch.warn(text)
 
         yield keep_and_log
-        if ended:
+        if ended and definition.spaces:
             from .figures import figure
 
             loggers.draw("sweep", lambda: figure(watch.runs, definition))

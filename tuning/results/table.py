@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -10,7 +11,7 @@ import pandas as pd
 
 from raysim.report.paired import equal
 from raysim.report.targets import in_words
-from raysim.report.units import duration, label, with_spread, with_unit
+from raysim.report.units import duration, is_total, label, with_spread, with_unit
 from raysim.report.written_table import WrittenTable
 from raysim.spec.fields import value_text
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from ..sweep_outline import AnySweep
 
 NO_VALUE = "not measured"
+_PRIVACY = ("epsilon", "example_epsilon")
 _HUGE = 1e7  # losses above this are too large for their digits to matter
 _COMPLETE, _PARTIAL, _STOPPED, _MISSED, _DIVERGED, _FAILED = range(6)
 
@@ -57,7 +59,7 @@ def curves(runs: list[Run]) -> pd.DataFrame:
     return pd.DataFrame(parts)
 
 
-def summary_table(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
+def summary_table(runs: list[Run], definition: AnySweep, columns: Sequence[str] = ()) -> pd.DataFrame:
     """Return a row per configuration, best first: mean and sample standard deviation of the metric over seeds.
 
     Complete configurations come first, then those with seeds still to run, those that the scheduler stopped (later ones
@@ -69,8 +71,11 @@ def summary_table(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
     Args:
         runs: runs of the sweep.
         definition: the sweep.
+        columns: more columns of the metrics, beside the sweep's own and the ε of private runs.
     """
-    rows = [_row(trial, group, definition) for trial, group in group_by_trial(runs).items()]
+    measured = {name for run in runs for row in run.rows[-1:] for name in row}
+    more = further_columns(definition, columns, measured)
+    rows = [_row(trial, group, definition, more) for trial, group in group_by_trial(runs).items()]
     rows.sort(key=lambda row: row["_rank"])
     metric = definition.block.metric
     best = [
@@ -79,7 +84,7 @@ def summary_table(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
         if row["_rank"][:3] == rows[0]["_rank"][:3] and equal(row[metric], rows[0][metric])
     ]
     tied = {row["trial"] for row in best} if len(best) > 1 else set()
-    edges = ", ".join(field for field in definition.spaces if _at_edge(field, best, rows))
+    edges = ", ".join(field for field in definition.spaces if _at_edge(field, best, rows, definition))
     for row in rows:
         del row["_rank"]
         row["tied"] = row["trial"] in tied
@@ -87,16 +92,29 @@ def summary_table(runs: list[Run], definition: AnySweep) -> pd.DataFrame:
     return _as_table(rows, list(definition.spaces))
 
 
-def _at_edge(field: str, best: list[dict[str, Any]], rows: list[dict[str, Any]]) -> bool:
+def further_columns(definition: AnySweep, columns: Sequence[str], measured: Collection[str]) -> list[str]:
+    """Return the columns that a table has beside the metric, given those that the runs measure."""
+    named = [*definition.block.columns, *columns, *(name for name in _PRIVACY if name in measured)]
+    return [
+        name for name in dict.fromkeys(named) if name not in (definition.block.metric, *definition.spaces)
+    ]
+
+
+def _at_edge(
+    field: str, best: list[dict[str, Any]], rows: list[dict[str, Any]], definition: AnySweep
+) -> bool:
     """Return whether the best rows all have the smallest number that was tried for a field, or all the largest.
 
-    Null stands for no limit, as with full batches or all clients, so it lies beyond the largest number.
+    Null stands for no limit, as with full batches or all clients, so it lies beyond the largest number. An adaptive
+    search cannot go below 0.
     """
     values = [row.get(field) for row in rows]
     tried = {value for value in values if isinstance(value, (int, float)) and not isinstance(value, bool)}
     if len(tried) < 2:
         return False
     edges = [{min(tried)}] if None in values else [{min(tried)}, {max(tried)}]
+    if definition.block.search == "adaptive":
+        edges = [edge for edge in edges if edge != {0}]
     return {row.get(field) for row in best} in edges
 
 
@@ -106,9 +124,15 @@ def _of_server(runs: list[Run], definition: AnySweep) -> dict[str, float]:
     name = block.metric.replace("client_", "", 1)
     if name == block.metric or not any(name in run.rows[0] for run in runs if run.rows):
         return {}
-    values = np.array(
-        [mean_of(run.deciding_rows(block.metric, definition.mode, block.at), name) for run in runs]
-    )
+    return _in_same_rounds(name, runs, definition)
+
+
+def _in_same_rounds(name: str, runs: list[Run], definition: AnySweep) -> dict[str, float]:
+    """Mean and spread of a column in the rounds that give the runs their values; a cost counts to the last of them."""
+    block = definition.block
+    deciding = [run.deciding_rows(block.metric, definition.mode, block.at) for run in runs]
+    is_spent = is_total(name) or name in _PRIVACY
+    values = np.array([mean_of(rows[-1:] if is_spent else rows, name) for rows in deciding])
     return {
         name: float(values.mean()),
         f"{name}_sd": float(values.std(ddof=1)) if len(runs) > 1 else math.nan,
@@ -123,7 +147,7 @@ def _value_round(run: Run, definition: AnySweep) -> dict[str, float]:
     return {"value_round": mean_of(run.deciding_rows(block.metric, definition.mode, block.at), "round")}
 
 
-def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
+def _row(trial: int, runs: list[Run], definition: AnySweep, more: Sequence[str]) -> dict[str, Any]:
     block, target = definition.block, target_of(definition.block.at)
     values = np.array([run.value(block.metric, definition.mode, block.at) for run in runs])
     statuses = [run.status_at(block.at) for run in runs]
@@ -151,20 +175,31 @@ def _row(trial: int, runs: list[Run], definition: AnySweep) -> dict[str, Any]:
     order *= sign
     if target and missed == len(runs):
         order = float(np.mean([_distance(run, target) for run in runs]))
+    # Many runs reach a target in the same round, which would leave an adaptive search without a direction.
+    ahead = _overshoot(runs, definition) if block.search == "adaptive" else 0.0
     return {
         "trial": trial,
         **runs[-1].values,
         block.metric: mean,
         f"{block.metric}_sd": sd,
         **_of_server(runs, definition),
+        **{key: value for name in more for key, value in _in_same_rounds(name, runs, definition).items()},
         "runs": len(runs),
         **counts,
         **({"missed": missed} if target else {}),
         **_value_round(runs[0], definition),
         "rounds_done": rounds,
         "wall_seconds": sum(run.seconds for run in runs),
-        "_rank": (kind, lost + missed / len(runs), -rounds if kind == _STOPPED else 0, order, trial),
+        "_rank": (kind, lost + missed / len(runs), -rounds if kind == _STOPPED else 0, order, -ahead, trial),
     }
+
+
+def _overshoot(runs: list[Run], definition: AnySweep) -> float:
+    """How far beyond the target the runs are when they reach it, on average; 0 if there is none."""
+    for column, value in (target_of(definition.block.at) or {}).items():
+        beyond = abs(_in_same_rounds(column, runs, definition)[column] - value)
+        return beyond if math.isfinite(beyond) else 0.0
+    return 0.0
 
 
 def _distance(run: Run, target: dict[str, float]) -> float:
@@ -193,7 +228,7 @@ def line(run: Run, definition: SweepDefinition) -> str:
     """Describe how a run ended: "lr=0.1, seed 0: loss 0.213, 1.2 s"."""
     from ..spaces import label as words
 
-    who = words(run.values) + (f", seed {run.seed}" if len(definition.seeds) > 1 else "")
+    who = (words(run.values) or "as it is") + (f", seed {run.seed}" if len(definition.seeds) > 1 else "")
     metric = definition.block.metric
     value = _format_value(metric, run.value(metric, definition.mode, definition.block.at))
     outcome = {
@@ -217,13 +252,16 @@ def _result_text(run: Run, definition: SweepDefinition, value: str) -> str:
     return f"{label(block.metric)} {NO_VALUE}"
 
 
-def table_with_units(table: pd.DataFrame, definition: AnySweep, so_far: bool = False) -> WrittenTable:
+def table_with_units(
+    table: pd.DataFrame, definition: AnySweep, so_far: bool = False, columns: Sequence[str] = ()
+) -> WrittenTable:
     """Return configurations as a table with units.
 
     Args:
         table: result of ``summary_table``, or its head.
         definition: the sweep.
         so_far: the sweep is still running.
+        columns: those that ``summary_table`` was given.
     """
     from ..spaces import names
 
@@ -241,24 +279,29 @@ def table_with_units(table: pd.DataFrame, definition: AnySweep, so_far: bool = F
     whole = table[(table[["stopped", "diverged", "failed"]] == 0).all(axis=1)]
     if "rounds" not in definition.spaces and len(set(whole["rounds_done"])) > 1:
         title += "; runs ended after different rounds (rounds done: the fewest of its seeds)"
+    more = further_columns(definition, columns, table.columns)
     rounds = {"rounds_done": "rounds done"}
     if "value_round" in table:
         rounds = {"value_round": "in round" + " (first seed)" * (len(definition.seeds) > 1)} | rounds
     rows = [
         (
             *[value_text(row[path]) for path in definition.spaces],
-            _cell(metric, row, len(definition.seeds)),
+            metric_cell(metric, row, len(definition.seeds)),
+            *[further_cell(name, row) for name in more],
             *[f"{row[c]:,.0f}" if math.isfinite(row[c]) else "–" for c in rounds],
             duration(row["wall_seconds"]),
         )
         for row in table.to_dict("records")
     ]
-    columns = (*[short[path] for path in definition.spaces], label(metric), *rounds.values(), "time")
+    heads = (
+        *[short[path] for path in definition.spaces],
+        *map(label, [metric, *more]),
+        *rounds.values(),
+        "time",
+    )
     has_best = len(table) > 0 and math.isfinite(table[metric].iloc[0])
     best = [i for i, tied in enumerate(table["tied"]) if tied or not i] if has_best else []
-    return WrittenTable(
-        title, columns, tuple(rows), frozenset((i, j) for i in best for j in range(len(columns)))
-    )
+    return WrittenTable(title, heads, tuple(rows), frozenset((i, j) for i in best for j in range(len(heads))))
 
 
 def _format_value(metric: str, value: float) -> str:
@@ -266,8 +309,14 @@ def _format_value(metric: str, value: float) -> str:
     return f"{value:.2e}" if _HUGE <= abs(value) < math.inf else with_unit(metric, value)
 
 
-def _cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
-    """Mean and spread in one unit, or how the runs ended."""
+def further_cell(name: str, row: dict[Any, Any]) -> str:
+    """Return a further column of a row of ``summary_table`` with its unit, and its spread if there is any."""
+    mean, sd = float(row.get(name, math.nan)), float(row.get(f"{name}_sd", math.nan))
+    return with_spread(name, mean, sd or math.nan) if math.isfinite(mean) else "–"
+
+
+def metric_cell(metric: str, row: dict[Any, Any], seeds: int) -> str:
+    """Return mean and spread of the metric in one unit, or how the runs ended."""
     mean, sd = float(row[metric]), float(row[f"{metric}_sd"])
     for status in ("failed", "diverged"):
         if row[status]:

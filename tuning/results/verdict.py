@@ -37,6 +37,7 @@ class Verdict:
         self._explanation = comparable.explanation(block.metric, definition.spaces)
         self._measures_own = any("own_loss" in run.rows[0] for run in runs if run.rows)
         self._rows = summary_table(runs, definition).to_dict("records")
+        self._columns = block.columns
         self._points = {run.trial: run.values for run in runs}
         self._values: dict[int, dict[int, float]] = {trial: {} for trial in self._points}
         for run in runs:
@@ -55,6 +56,7 @@ class Verdict:
                     self._close(),
                     self._personal_note(),
                     *self._rounds(),
+                    *self._unknown_columns(),
                 ),
             )
         )
@@ -113,6 +115,12 @@ class Verdict:
             if few:
                 names = self._name_trials(few)
                 yield f"The runs of {names} have fewer than {window} evaluations, so all of them count."
+
+    def _unknown_columns(self) -> Iterator[str]:
+        known = dict.fromkeys(name for run in self._runs for row in run.rows[-1:] for name in row)
+        for name in self._columns:
+            if name not in known:
+                yield f"No run has a column {name!r}. Known: {', '.join(known)}."
 
     def _name_trials(self, trials: list[int]) -> str:
         named = "; ".join(label(self._points[trial]) for trial in trials[:NAMED])

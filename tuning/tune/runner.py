@@ -25,15 +25,17 @@ from raysim.runtime.cluster import capacity, driver_node, ray_internals, reservi
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.stored import storage
 
-from ..definition import SweepDefinition
+from ..definition import Key, SweepDefinition
 from ..earlier.runs import warn_of_earlier
 from ..population.limits import divide_stacks
 from ..records import Run, group_by_trial
 from ..results.progress import Watch
 from ..results.ranking import number
 from ..spaces import Range, share
-from ..sweep_work import Key, stacks_of
+from ..sweep_work import stacks_of
 from .callbacks import Keep, Recorder, Refusal, Sink, send_results_to
+from .given_objects import OfRayTune
+from .given_search import GivenScheduler, GivenSearch
 from .judging import JUDGED, AshaByRound, MedianByRound, objective, scheduler_values, worst
 from .recovery import LastingPBT, retry_lost_trials
 from .schedulers import PBT, Asha, Median, tenth
@@ -50,6 +52,8 @@ from .trial_work import identity, values_of
 
 def _scheduler(definition: SweepDefinition) -> TrialScheduler | None:
     rounds, how = definition.base.rounds, definition.scheduler
+    if isinstance(how, OfRayTune):
+        return GivenScheduler(how.thing, definition.mode)
     if isinstance(how, Asha):
         grace = min(tenth(how.grace, rounds), rounds)
         return AshaByRound("round", max_t=rounds, grace_period=grace, reduction_factor=how.reduction)
@@ -158,9 +162,8 @@ def run(
                     "again."
                 )
             else:
-                if (
-                    len(kept) >= definition.total
-                ):  # else the snapshot has trials as ended that were never stored
+                # Else the snapshot has trials as ended that were never stored.
+                if len(kept) >= (len(definition.due) or definition.total):
                     return
         for units in _passes(definition, kept, tried, hardware, watch):
             shutil.rmtree(root / NAME, ignore_errors=True)
@@ -187,8 +190,7 @@ def _passes(
         )
         if any(len(keys) > 1 for keys in stacks):
             yield [_stack_unit(keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
-    every = [(i, seed) for seed in definition.seeds for i in range(len(definition.points))]
-    if left := [alone(*key) for key in every if key not in tried]:
+    if left := [alone(*key) for key in definition.due if key not in tried]:
         yield left
 
 
@@ -200,6 +202,8 @@ def _stack_unit(keys: Sequence[Key]) -> dict[str, Any]:
 
 def _is_complete(definition: SweepDefinition, kept: list[Run]) -> bool:
     """Return whether all runs have ended. A search may hold more configurations than it is asked for."""
+    if definition.search:
+        return set(definition.due) <= {run.key for run in kept if run.status != "failed"}
     groups = group_by_trial(kept).values()
     ended = [sum(run.status != "failed" for run in runs) for runs in groups]
     return sum(ended) >= definition.total and all(count == len(definition.seeds) for count in ended)
@@ -285,7 +289,7 @@ def _units(definition: SweepDefinition, ended: Collection[str]) -> list[dict[str
     """Configurations as a scheduler of Ray Tune gets them."""
     seeds = ",".join(map(str, definition.seeds))
     units = [{"trial": i, "seeds": seeds} | point for i, point in enumerate(definition.points)]
-    if not isinstance(definition.scheduler, (Asha, Median)):
+    if not isinstance(definition.scheduler, (Asha, Median, OfRayTune)):
         return units
     # A trial is stopped only if earlier ones were better, so a grid in rising order would run nearly to its end.
     place = lambda unit: share(definition.block.seed, f"order/{json.dumps(values_of(unit))}", 0)
@@ -293,16 +297,17 @@ def _units(definition: SweepDefinition, ended: Collection[str]) -> list[dict[str
 
 
 def _search(definition: SweepDefinition, kept: list[Run]) -> tuple[Any, int]:
-    """Return Optuna's search, and the number of trials that it is to propose."""
-    from .search import Search  # imports Optuna
-
+    """Return the search, and the number of trials that it is to propose."""
     ended = _last_results(definition, kept)
     known = [(result["values"], result["objective"]) for result in ended.values()]
     begun = {json.dumps(run.values): run.values for run in kept}
     first = [point for name, point in begun.items() if name not in ended]
-    return Search(definition, known, first), max(
-        definition.total // len(definition.seeds) - len(known), len(first)
-    )
+    number = max(definition.most_points - len(known), len(first))
+    if isinstance(given := definition.block.search, OfRayTune):
+        return GivenSearch(given.thing, definition, known, first), number
+    from .search import Search  # imports Optuna
+
+    return Search(definition, known, first), number
 
 
 def _tuner(
@@ -402,7 +407,7 @@ def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
             else []
         )
         for group in groups:
-            number = trial if definition.block.search == "random" else -1
+            number = -1 if definition.block.is_proposed else trial
             seeds = ",".join(str(run.seed) for run in sorted(group, key=lambda run: run.seed))
             point = {"trial": number, "seeds": seeds} | group[0].values
             results[identity(point)] = _last(definition, group)

@@ -11,6 +11,8 @@ from pydantic import Field
 from raysim import spec
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive, Probability, shown
 
+from .given_objects import OfRayTune
+
 
 @dataclass(frozen=True)
 class Asha(Plugin):
@@ -61,7 +63,7 @@ class PBT(Plugin):
     factors: tuple[Positive, Positive] = (0.8, 1.25)
 
 
-Scheduler = Asha | Median | PBT
+Scheduler = Asha | Median | PBT | OfRayTune
 _KINDS = {"asha": Asha, "median": Median, "pbt": PBT}
 
 
@@ -71,8 +73,10 @@ def read(written: Any) -> Scheduler | None:
     Raises:
         ConfigError: there is no such scheduler.
     """
-    if isinstance(written, (Asha, Median, PBT)):
+    if isinstance(written, (Asha, Median, PBT, OfRayTune)):
         return written
+    if isinstance(written, dict) and list(written) == ["kind"]:
+        return OfRayTune(written["kind"])
     tree = {"name": written} if isinstance(written, str) or written is None else written
     if not isinstance(tree, dict):
         raise ConfigError(f"sweep.scheduler must be none, {', '.join(_KINDS)}, got {shown(written)}.")
@@ -88,6 +92,8 @@ def as_yaml(scheduler: Scheduler | None) -> Any:
     """Return a scheduler as in YAML."""
     if scheduler is None:
         return "none"
+    if isinstance(scheduler, OfRayTune):
+        return scheduler.as_mapping()
     fields = {name: list(v) if isinstance(v, tuple) else v for name, v in vars(scheduler).items()}
     return {"name": type(scheduler).__name__.lower(), **fields}
 

@@ -39,6 +39,9 @@ FIELDS = {
         "_trial_state",
         "_next_perturbation_sync",
         "_perturbation_interval",
+        "_quantile_fraction",
+        "_resample_probability",
+        "_perturbation_factors",
     ],
 }
 """Private fields of Tune's objects that sweeps read or set."""

@@ -1,0 +1,91 @@
+"""A sweep in Optuna's terms. Importing this needs Optuna."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import optuna
+from optuna.distributions import BaseDistribution, CategoricalDistribution, FloatDistribution, IntDistribution
+from optuna.trial import TrialState
+
+from raysim.core.plugin import ConfigError
+from raysim.report.units import better
+from raysim.spec.fields import value_text
+
+from ..records import Run, group_by_trial
+from ..spaces import Listed, Space
+from .table import summary_table
+
+if TYPE_CHECKING:
+    from ..definition import SweepDefinition
+
+_HOW = "a mapping, such as metrics={'score': 'max'}"
+
+
+def distributions_of(spaces: Mapping[str, Space]) -> dict[str, BaseDistribution]:
+    """Return the spaces for a search. Listed values are drawn by position: to Optuna, 1, 1.0 and True are the same."""
+    return {path: _distribution(space) for path, space in spaces.items()}
+
+
+def _distribution(space: Space) -> BaseDistribution:
+    if isinstance(space, Listed):
+        return CategoricalDistribution(range(len(space.values)))
+    if space.whole:
+        return IntDistribution(int(space.low), int(space.high), log=space.log)
+    return FloatDistribution(space.low, space.high, log=space.log)
+
+
+def as_parameters(spaces: Mapping[str, Space], point: dict[str, Any]) -> dict[str, Any]:
+    """Return a configuration as parameters of ``distributions_of``."""
+    position = lambda space, value: [json.dumps(each) for each in space.values].index(json.dumps(value))
+    return {
+        path: position(s, point[path]) if isinstance(s, Listed) else point[path] for path, s in spaces.items()
+    }
+
+
+def as_study(
+    runs: list[Run], definition: SweepDefinition, metrics: Sequence[str] | Mapping[str, str] | str | None
+) -> optuna.Study:
+    """Return a study with a trial for each configuration; see ``Sweep.to_optuna``."""
+    block = definition.block
+    names = [metrics] if isinstance(metrics, str) else list(metrics or [block.metric])
+    given: Any = metrics if isinstance(metrics, Mapping) else {}
+    modes = [better(n, given.get(n) or (definition.mode if n == block.metric else None), _HOW) for n in names]
+    known = dict.fromkeys(column for run in runs for row in run.rows for column in row)
+    if unknown := [name for name in names if name not in known]:
+        raise ConfigError(f"No run of the sweep has a column {unknown[0]!r}. Known: {', '.join(known)}.")
+    verbosity = optuna.logging.get_verbosity()
+    optuna.logging.set_verbosity(optuna.logging.WARNING)
+    study = optuna.create_study(study_name=definition.name, directions=[f"{mode}imize" for mode in modes])
+    optuna.logging.set_verbosity(verbosity)
+    points = {trial: group[-1].values for trial, group in group_by_trial(runs).items()}
+    tried = {
+        path: _tried(space, [point[path] for point in points.values()])
+        for path, space in definition.spaces.items()
+    }
+    for row in summary_table(runs, definition, names).sort_values("trial").to_dict("records"):
+        values = [float(row[name]) for name in names]
+        is_whole = all(map(math.isfinite, values)) and not (row["stopped"] or row.get("missed"))
+        params = {
+            path: value_text(value) if isinstance(tried[path], CategoricalDistribution) else value
+            for path, value in points[row["trial"]].items()
+        }
+        state = TrialState.COMPLETE if is_whole else TrialState.PRUNED if row["stopped"] else TrialState.FAIL
+        study.add_trial(
+            optuna.create_trial(
+                state=state, params=params, distributions=tried, values=values if is_whole else None
+            )
+        )
+    return study
+
+
+def _tried(space: Space, values: list[Any]) -> BaseDistribution:
+    """A distribution that holds the values, which an adaptive search may have taken from outside the space."""
+    if not all(type(value) in (int, float) for value in values):
+        return CategoricalDistribution(list(dict.fromkeys(map(value_text, values))))
+    low, high = min(values), max(values)
+    kind = IntDistribution if all(type(value) is int for value in values) else FloatDistribution
+    return kind(low, high, log=space.log and low > 0)

@@ -1,0 +1,324 @@
+"""A sweep without variants: its runs, its folder and its results."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.util
+import tempfile
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, overload
+
+import pandas as pd
+
+from raysim import old_names
+from raysim.core.plugin import ConfigError
+from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim.files.folder_names import require_folder_name
+from raysim.report import written_table
+from raysim.report.written_table import Format
+from raysim.runtime.folder.run_folder import storable
+from raysim.runtime.listeners.events import like_ctrl_c
+from raysim.simulation import Simulation
+from raysim.stored import origin
+from raysim.stored.storage import as_place, write
+
+from . import resuming
+from .definition import SweepDefinition
+from .earlier.sweeps import warn_of_wrong_table
+from .field_spaces import require_effect
+from .records import Run, selection_bias_note
+from .results import table as tables
+from .results.best import Best, NoBest, why_no_best
+from .results.progress import Tally, Watch
+from .results.verdict import Verdict
+from .running import run_sweeps
+from .search import stages
+from .sweep_folder import Folder
+from .sweep_outline import SweepOutline, WithoutExperiment
+from .sweep_work import OpenSweep
+
+if TYPE_CHECKING:
+    import optuna
+
+    from raysim.report.notebook_figure import Figure
+
+ROOT = Path("runs") / "sweeps"
+
+
+class Sweep:
+    """A sweep and its runs, as ``sweep`` and ``Sweep.read`` return it.
+
+    Args:
+        definition: the sweep's definition.
+        folder: a path or a URL; "auto" is ``runs/sweeps/<name>``, None writes nothing.
+
+    Attributes:
+        folder: the sweep's folder; None if it has none.
+        runs: the runs that have ended, each with its ``trial``, ``seed``, ``values``, ``status`` and ``rows`` of
+            metrics.
+    """
+
+    plan = old_names.Attribute("definition")
+
+    @old_names.arguments(plan="definition")
+    def __init__(self, definition: SweepDefinition, folder: str | Path | None = "auto") -> None:
+        self.definition = definition
+        if folder == "auto":
+            require_folder_name("The sweep's name", definition.name)
+            folder = ROOT / definition.name
+        self.folder = None if folder is None else as_place(folder)
+        self.runs: list[Run] = []
+
+    @classmethod
+    def read(cls, folder: str | Path, overrides: list[str] | None = None) -> Sweep:
+        """Read a sweep with its runs so far. That needs no data.
+
+        If parts of its experiment exist only in Python, or their code is gone, it has its tables and figures only.
+
+        Args:
+            folder: folder of the sweep.
+            overrides: changes for resuming it, such as ``sweep.seeds=5``.
+
+        Raises:
+            ConfigError: there is no sweep.
+        """
+        stored = Folder(as_place(folder))
+        text = stored.text()
+        runs = stored.runs()  # first, since this checks that the runs belong to sweep.yaml
+        try:
+            if text.startswith("# Not complete"):
+                raise ConfigError(
+                    f"{folder}/sweep.yaml is not complete ({text.splitlines()[0].strip('# ')}). Resume it from Python: "
+                    "raysim.tuning.sweep(experiment, over, folder=..., resume=True)."
+                )
+            definition = SweepDefinition.read_stored(text, stored.place, overrides)
+        except ConfigError as error:
+            if overrides or not runs or "\nsweep:" not in text:  # format 1 wrote no block for these
+                raise
+            definition = WithoutExperiment(SweepOutline.read(text), str(error))
+        loaded = cls(definition, folder)
+        if not overrides:
+            loaded.runs = runs
+            while stages.extend(definition, runs):  # to know how many runs an adaptive search has
+                pass
+            warn_of_wrong_table(definition, runs, stored.place)
+        return loaded
+
+    @property
+    def exists(self) -> bool:
+        """True if its folder holds a sweep."""
+        return self.folder is not None and Folder(self.folder).exists
+
+    @property
+    def total(self) -> int:
+        """The number of runs in the whole sweep."""
+        return self.definition.total
+
+    @torch_defaults()
+    def run(
+        self,
+        *,
+        resume: bool = False,
+        fresh: bool = False,
+        progress: bool = False,
+        tell: Callable[[str], Any] | None = None,
+    ) -> Sweep:
+        """Run the remaining runs; see ``sweep`` for the arguments."""
+        with like_ctrl_c(), self.hold_open(resume, fresh, progress, tell) as opened:
+            run_sweeps([opened])
+        return self
+
+    @contextlib.contextmanager
+    def hold_open(
+        self,
+        resume: bool,
+        fresh: bool,
+        progress: bool,
+        tell: Callable[[str], Any] | None,
+        tally: Tally | None = None,
+        label: str = "",
+    ) -> Iterator[OpenSweep]:
+        """Lock the folder and take its runs; at the end write the results. See ``Watch`` for the last arguments."""
+        definition = self.definition
+        definition.require_runnable()
+        require_effect(definition.known_experiments(), definition.spaces)  # a stored one still opens
+        watch = lambda: Watch(definition, self.runs, progress, tell, tally, label)
+        if self.folder is None:
+            with tempfile.TemporaryDirectory(prefix="raysim-sweep-") as place:
+                yield OpenSweep(definition, self.runs, Folder(Path(place)), None, watch())
+            return
+        there = Folder(self.folder)
+        there.require_sense(resume, fresh)
+        with there.hold_lock():
+            definition.restart()
+            records = resuming.Records(definition)
+            place, text = self.folder, definition.text(records.digests)
+            fitting = lambda there, runs: resuming.match_stored_runs(
+                there, text, definition, runs, place, records
+            )
+            self.runs[:] = there.begin(text, resume, fresh, fitting)
+            try:
+                yield OpenSweep(definition, self.runs, there, records, watch())
+            except BaseException:
+                with contextlib.suppress(Exception):  # the first error is the one to show
+                    self._write(there)
+                raise
+            self._write(there)
+
+    def read_runs(self) -> None:
+        """Take those runs from the folder that count in this sweep, and change nothing there."""
+        self.definition.restart()
+        if self.folder is None or not self.exists:
+            return
+        there, records = Folder(self.folder), resuming.Records(self.definition)
+        text, runs = self.definition.text(records.digests), [*there.runs(), *there.spare_runs()]
+        placed = resuming.match_stored_runs(there.text(), text, self.definition, runs, self.folder, records)
+        self.runs[:] = [run for run in (runs if placed is None else placed) if run.trial >= 0]
+
+    # ---- results -----------------------------------------------------------------------------------------------
+
+    def choice(self) -> str:
+        """Compare the best configuration's test metric with the result of selecting on the test set."""
+        definition = self.definition
+        block = definition.block
+        return selection_bias_note(
+            self._require_runs(), block.metric, block.at, definition.mode, definition.evaluation
+        )
+
+    @overload
+    def table(self, format: None = None, columns: Sequence[str] = ()) -> pd.DataFrame: ...
+
+    @overload
+    def table(self, format: Format, columns: Sequence[str] = ()) -> str: ...
+
+    def table(self, format: Format | None = None, columns: Sequence[str] = ()) -> pd.DataFrame | str:
+        """Return a row per configuration, best first, with mean and spread of the metric over seeds.
+
+        Args:
+            format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread. None for numbers.
+            columns: more columns of the metrics, beside those of the block. Private runs show their ε unasked.
+        """
+        if format is not None:
+            return written_table.write([self.printed(None, columns)], format)
+        return tables.summary_table(self._require_runs(), self.definition, _as_names(columns))
+
+    def to_optuna(self, metrics: Sequence[str] | Mapping[str, str] | str | None = None) -> optuna.Study:
+        """Return an Optuna study with a trial for each configuration, for its plots of importance and Pareto fronts.
+
+        Configurations that diverged or missed the target are failed trials, and those that were stopped are pruned.
+
+        Args:
+            metrics: the objectives: columns, each as the mean over seeds in the round of the sweep's metric. A
+                mapping gives each "min" or "max". None for the sweep's metric.
+
+        Raises:
+            ConfigError: Optuna is not installed, or there is no such column.
+        """
+        if importlib.util.find_spec("optuna") is None:
+            raise ConfigError("to_optuna needs Optuna, which is not installed. Run: pip install optuna")
+        from .results.optuna_study import as_study
+
+        return as_study(self._require_runs(), self.definition, metrics)
+
+    def trials(self) -> pd.DataFrame:
+        """Return a row per run."""
+        return tables.trials(self._require_runs(), self.definition)
+
+    def curves(self) -> pd.DataFrame:
+        """Return the metrics of all runs in one table."""
+        return tables.curves(self._require_runs())
+
+    def printed(self, most: int | None = None, columns: Sequence[str] = ()) -> Any:
+        """Return a table for rich to print, of the best ``most`` configurations or all."""
+        table = self.table(None, columns).iloc[:most]
+        printed = tables.table_with_units(table, self.definition, columns=_as_names(columns))
+        printed = replace(printed, notes=self.notes())
+        return replace(printed, title=f"{printed.title}. {self.missing()}") if self.missing() else printed
+
+    def notes(self) -> tuple[str, ...]:
+        """Return sentences that qualify the best configuration: a tie, a value at an edge, or others as good."""
+        return (*self.definition.cautions(), *Verdict(self._require_runs(), self.definition).sentences())
+
+    def missing(self) -> str:
+        """Return a sentence that says how many runs have no result, and why; "" if all have one."""
+        total = self.definition.total
+        counts = {"failed": len(self.failed), "not ended": max(0, total - len(self.runs))}
+        why = ", ".join(f"{number} {word}" for word, number in counts.items() if number)
+        number = sum(counts.values())
+        return why and f"Incomplete: no result for {number} of {total} runs ({why}), which may be better."
+
+    def figure(self, parallel: bool = False) -> Figure:
+        """Draw the metric over the varied fields, or with ``parallel`` each configuration as a line across them."""
+        from .results import figures
+
+        if not self.definition.spaces:
+            raise ConfigError("This variant varies no field, so it has no figure of its own.")
+        if isinstance(self.definition, WithoutExperiment):
+            self.definition.outline.require_known(self.runs)
+        draw = figures.parallel_coordinates if parallel else figures.figure
+        return draw(self._require_runs(), self.definition)
+
+    @property
+    def failed(self) -> list[Run]:
+        """Runs that failed, each with its traceback."""
+        return [run for run in self.runs if run.status == "failed"]
+
+    def best(self) -> Simulation:
+        """Return the experiment of the best configuration; in a tie that of the first, with a warning.
+
+        With ``at: best`` or a budget, it ends in the round in which its first seed had its value.
+
+        Raises:
+            NoBest: every configuration diverged, failed or missed the target.
+        """
+        if tie := Verdict(self._require_runs(), self.definition).tie():
+            warnings.warn(tie, stacklevel=2)
+        return Best(self._require_runs(), self.definition).experiment()
+
+    def best_yaml(self) -> str:
+        """Return the best experiment as a file for ``raysim run``, with its result in the first lines."""
+        best = Best(self._require_runs(), self.definition)
+        experiment = best.experiment().replaced(name=f"{self.definition.name}-best")
+        notes = filter(
+            None, (best.describe_result(), self.missing(), *best.describe_experiment(), *self.notes())
+        )
+        comments = "".join(f"# {' '.join(note.split())}\n" for note in notes)
+        return comments + origin.experiment_text(experiment)
+
+    def why_no_best(self) -> str:
+        """Explain why no configuration is the best, and what to try."""
+        return why_no_best(self._require_runs(), self.definition)
+
+    def _require_runs(self) -> list[Run]:
+        if not self.runs:
+            raise ConfigError("No run of this sweep has ended yet.")
+        return self.runs
+
+    # ---- the folder --------------------------------------------------------------------------------------------
+
+    def _write(self, there: Folder) -> None:
+        """Tables, the best experiment and the figure."""
+        if not self.runs:
+            return
+        folder = there.path
+        try:
+            storable(self.trials()).to_parquet(folder / "trials.parquet")
+            storable(self.curves()).to_parquet(folder / "curves.parquet")
+            try:
+                write(folder / "best.yaml", self.best_yaml())
+            except NoBest:
+                (folder / "best.yaml").unlink(missing_ok=True)
+            if self.definition.spaces:
+                self.figure().savefig(folder / "sweep.png", dpi=150)
+        except OSError as error:
+            raise ConfigError(
+                f"Tables and figure cannot be written to {folder}: {error}. "
+                f"Free some space, then: {there.again}"
+            ) from None
+
+
+def _as_names(columns: Sequence[str]) -> Sequence[str]:
+    return [columns] if isinstance(columns, str) else columns

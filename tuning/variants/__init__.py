@@ -1,0 +1,7 @@
+"""Sweeps with variants. Each variant is a sweep of its own, in a sub-folder; they run side by side.
+
+definitions.py     the sweep of each variant
+variant_sweep.py   runs them, and compares their winners
+figure.py          each variant's result against the number of trials
+for_study.py       such a sweep as the first half of a tuned study
+"""

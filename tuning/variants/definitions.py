@@ -1,0 +1,178 @@
+"""Builds the sweep of each variant, so that all of them rank by the same measure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from raysim import spec
+from raysim.core.common.equality import same
+from raysim.core.plugin import ConfigError, shown
+from raysim.files.file_paths import anchor_paths
+from raysim.report.headline import intended_column
+from raysim.simulation import Simulation
+from raysim.spec.dotted_paths import merge_changes
+from raysim.spec.sweep_overrides import read_tree
+from raysim.study.run_folders import slugs
+from raysim.study.variants import LABEL, naming_variant, require_few
+from raysim.user_code.header import code_folders
+from raysim.user_code.import_paths import looked_for_in
+
+from ..definition import SweepDefinition, base_experiment, fields_to_tune
+from ..results import comparable, ranking
+from ..search.declared import declared_spaces, number_inside
+from ..sweep_block import SAMPLES, SweepConfig, read_block, read_over
+from ..tune.given_objects import with_own_terms
+
+Definitions = dict[str, SweepDefinition]
+
+
+def of_text(text: str, overrides: list[str], name: str, folder: Path | None) -> tuple[str, Definitions]:
+    """Return the name of the sweep in a YAML text, and its variants; see ``SweepDefinition.from_yaml``."""
+    tree = read_tree(text, overrides)
+    block = read_block(tree.pop("sweep"))
+    spec.name_it(tree, name, "sweep")
+    experiments, spaces = {}, {}
+    with looked_for_in(*([] if folder is None else [folder]), *code_folders(text)):
+        for label, changes, own in _split_variants(block):
+            with naming_variant(label):
+                base = base_experiment(
+                    merge_changes(tree, changes), block.over | own, block.search == "adaptive"
+                )
+            experiments[label] = base if folder is None else anchor_paths(base, folder)
+            spaces[label] = own
+        return str(tree["name"]), of_experiments(str(tree["name"]), experiments, block, spaces, folder)
+
+
+def of_experiment(experiment: Simulation, fields: dict[str, Any]) -> Definitions:
+    """Return the variants of a sweep with these fields of the block."""
+    block = read_block(fields)
+    experiments, spaces = {}, {}
+    for label, changes, own in _split_variants(block):
+        with naming_variant(label):
+            experiments[label] = changes if isinstance(changes, Simulation) else experiment.replaced(changes)
+        spaces[label] = own
+    return of_experiments(experiment.name or "sweep", experiments, block, spaces)
+
+
+def _split_variants(block: SweepConfig) -> Iterator[tuple[str, Any, dict[str, Any]]]:
+    """Yield each variant's label, its changes or whole experiment, and its own spaces."""
+    require_few("This sweep", len(block.variants), block.seeds)
+    for label, changes in block.variants.items():
+        if len(label) > LABEL:
+            raise ConfigError(f"Variant {shown(label)} needs a label of {LABEL} characters at most.")
+        if isinstance(changes, Simulation):
+            yield label, changes, {}
+        elif isinstance(changes, dict):
+            others = {path: value for path, value in changes.items() if path != "over"}
+            yield label, others, own_spaces(label, changes.get("over"))
+        else:
+            raise ConfigError(
+                f"Variant {label!r} must be a mapping of changes to the experiment, such as {{rule: FedProx}} or "
+                f"{{over: {{rule.mu: [0.01, 0.1]}}}}, got {shown(changes)}."
+            )
+
+
+def own_spaces(label: str, over: Any) -> dict[str, Any]:
+    """Return a variant's ``over`` as a mapping."""
+    spaces = with_own_terms({"over": read_over(over or {})})["over"]
+    if not isinstance(spaces, dict):
+        raise ConfigError(
+            f"Variant {label!r}: over must be spaces by field, or a list of fields, got {shown(over)}."
+        )
+    return spaces
+
+
+def of_experiments(
+    name: str,
+    experiments: Mapping[str, Simulation],
+    block: SweepConfig,
+    spaces: Mapping[str, dict[str, Any]],
+    folder: Path | None = None,
+    adds_declared: bool = False,
+) -> Definitions:
+    """Return a sweep for each experiment.
+
+    Args:
+        name: that of the whole sweep.
+        experiments: the variants by label.
+        block: what they share.
+        spaces: the spaces that variants have besides, by label; None takes a field out.
+        folder: folder of the sweep's file, against which relative paths are resolved.
+        adds_declared: tune the fields that the parts declare even if the block names others.
+
+    Raises:
+        ConfigError: a variant cannot be swept, or they cannot be compared.
+    """
+    require_few("This sweep", len(experiments) * (block.samples or SAMPLES), block.seeds)
+    folders, block = slugs(list(experiments)), _with_common_metric(block, list(experiments.values()))
+    made = {}
+    for label, experiment in experiments.items():
+        with naming_variant(label):
+            over = _spaces_of(experiment, block, spaces.get(label, {}), adds_declared)
+            made[label] = SweepDefinition(
+                experiment, _for_variant(block, over), f"{name}-{folders[label]}", folder
+            )
+    require_few("This sweep", sum(each.total for each in made.values()) // block.seeds, block.seeds)
+    if len({each.block.metric.startswith("val_") for each in made.values()}) > 1:
+        raise ConfigError(
+            "Only some variants hold validation examples out, so they would be ranked on different examples. Give all "
+            "of them the same evaluation.validation."
+        )
+    return made
+
+
+def _spaces_of(
+    experiment: Simulation, block: SweepConfig, own: dict[str, Any], adds_declared: bool
+) -> dict[str, Any]:
+    # A schedule has one name in ``over``, whether a user or a part names it.
+    is_left_to_raysim = lambda space: space is None or isinstance(space, str)
+    written = {
+        number_inside(experiment, path) if is_left_to_raysim(space) else path: space
+        for path, space in (block.over | own).items()
+    }
+    declared = {}
+    if adds_declared or (block.search == "adaptive" and not block.over):
+        declared = declared_spaces(experiment) if written else fields_to_tune(experiment)
+    # A space for a whole part replaces the part whose fields were declared.
+    declared = {
+        path: how for path, how in declared.items() if not any(path.startswith(f"{p}.") for p in written)
+    }
+    return {path: space for path, space in (declared | written).items() if space is not None}
+
+
+def _for_variant(block: SweepConfig, over: dict[str, Any]) -> SweepConfig:
+    """The block of one variant. Fields of the search are dropped where it has nothing to search or draw."""
+    block = replace(block, over=over, variants={})
+    if not over:
+        return replace(block, search="random", samples=None, recheck=None, scheduler="none", concurrent=None)
+    is_grid = lambda space: (
+        isinstance(space, (list, tuple)) or (isinstance(space, dict) and space.keys() & {"grid", "log_grid"})
+    )
+    if block.search in ("random", "quasi") and all(map(is_grid, over.values())):
+        return replace(block, samples=None)
+    return block
+
+
+def _with_common_metric(block: SweepConfig, experiments: list[Simulation]) -> SweepConfig:
+    """Rank by the clients' models if any variant is personalised, and by accuracy if the losses differ."""
+    metric = block.metric
+    if have_different_losses(experiments) and metric.removeprefix("val_") == "loss":
+        shared = comparable.shared_metric(experiments)
+        metric = metric.replace("loss", shared) if isinstance(shared, str) else metric
+    target = ranking.target_of(block.at)
+    at = (
+        {intended_column(column, experiments): value for column, value in target.items()}
+        if target
+        else block.at
+    )
+    mode = block.mode if metric == block.metric else None
+    return replace(block, metric=intended_column(metric, experiments), at=at, mode=mode)
+
+
+def have_different_losses(experiments: list[Simulation]) -> bool:
+    """Return whether experiments that raysim evaluates itself have losses that cannot be compared."""
+    first, *others = experiments
+    return first.evaluation.function is None and any(not same(first.loss, other.loss) for other in others)

@@ -1,0 +1,74 @@
+"""Each variant's best result against the number of trials, which shows who needs much tuning."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.ticker import MaxNLocator
+
+from raysim.report import plots
+from raysim.report.figures.legends import add_legend
+from raysim.report.notebook_figure import Figure
+from raysim.report.units import axis_label, scale
+
+from ..records import group_by_trial
+from ..results.figures import quiet
+from ..single_sweep import Sweep
+
+_ROOM = 3.0  # the axis covers so many times the spread of the results at half of the trials and later
+
+
+def best_so_far(found: Sweep) -> np.ndarray:
+    """Return the best mean among the first 1, 2, ... configurations, on the seeds that all have; NaN before any."""
+    definition = found.definition
+    block = definition.block
+    means = [
+        np.mean([run.value(block.metric, definition.mode, block.at) for run in runs[: block.seeds]])
+        if all(run.status != "stopped" for run in runs)
+        else math.nan
+        for runs in group_by_trial(found.runs).values()
+    ]
+    return (np.fmax if definition.mode == "max" else np.fmin).accumulate(np.array(means, np.float64))
+
+
+def draw_trials(name: str, sweeps: Mapping[str, Sweep], labels: Sequence[str]) -> Figure:
+    """Draw a line for each variant; its place among ``labels`` decides its colour."""
+    curves = {label: best_so_far(found) for label, found in sweeps.items()}
+    definition = next(iter(sweeps.values())).definition
+    late = np.concatenate([curve[len(curve) // 2 :] for curve in curves.values()])
+    late = late[np.isfinite(late)]
+    divisor, unit = scale(definition.block.metric, float(np.abs(late).max(initial=0)))
+    out = Figure(figsize=(6.4, 4.0), layout="constrained")
+    panel = out.subplots()
+    most = max(map(len, curves.values()))
+    for label, curve in curves.items():
+        whole = np.pad(curve, (0, most - len(curve)), "edge")  # more trials could not have helped it
+        style = {"marker": "o" if most == 1 else None} | plots.line_style(labels.index(label))
+        panel.step(np.arange(1, most + 1), whole / divisor, where="post", label=plots.literal(label), **style)
+    panel.set(
+        xlabel="trials", ylabel=plots.literal(f"best {axis_label(definition.block.metric, unit)} so far")
+    )
+    panel.xaxis.set_major_locator(MaxNLocator(integer=True, min_n_ticks=1))
+    if len(late):
+        _cut_off_poor_starts(panel, late / divisor, definition.mode)
+    quiet(panel)
+    out.suptitle(plots.literal(name), fontsize="large")
+    add_legend(out, *panel.get_legend_handles_labels())
+    return out
+
+
+def _cut_off_poor_starts(panel: Axes, late: np.ndarray, mode: str) -> None:
+    """A first trial near divergence would flatten all lines."""
+    low, high = panel.get_ylim()
+    room = _ROOM * max(
+        float(np.ptp(late)),
+        0.2 * float(np.abs(late).min()) * (mode == "min"),
+        0.02 * float(np.abs(late).min()),
+    )
+    if mode == "min" and 0 < room < high - late.min():
+        panel.set_ylim(late.min() - 0.05 * room, late.min() + room)
+    elif mode == "max" and 0 < room < late.max() - low:
+        panel.set_ylim(late.max() - room, late.max() + 0.05 * room)

@@ -1,0 +1,376 @@
+"""A sweep with variants, and its folder.
+
+variants.json    the sweep's name, and the sub-folder of each variant
+best.yaml        the experiment of the best configuration of all
+sweep.png        each variant's result against the number of trials
+VARIANT/         the folder of a sweep; see sweep_folder.py
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, overload
+
+import pandas as pd
+
+from raysim.core.plugin import ConfigError
+from raysim.engine.machine.torch_defaults import torch_defaults
+from raysim.files.folder_names import command, require_folder_name
+from raysim.report import units
+from raysim.report.output import console
+from raysim.report.paired import equal
+from raysim.report.written_table import Format, WrittenTable, write
+from raysim.runtime.listeners.events import like_ctrl_c
+from raysim.simulation import Simulation
+from raysim.spec.fields import names, value_text
+from raysim.stored import owner, storage
+from raysim.study.differences import verdict
+from raysim.study.run_folders import inside, slugs
+from raysim.study.variants import naming_variant
+
+from ..definition import SweepDefinition
+from ..records import Run, group_by_trial
+from ..results import comparable, table as tables
+from ..results.best import NoBest
+from ..results.progress import Tally
+from ..running import run_sweeps
+from ..single_sweep import ROOT, Sweep
+from ..sweep_folder import VARIANTS, Folder
+from ..sweep_outline import WithoutExperiment
+from .definitions import have_different_losses
+
+if TYPE_CHECKING:
+    from raysim.report.notebook_figure import Figure
+
+EDGE = "†"
+EDGE_NOTE = f"{EDGE} The value is the smallest or largest that was tried; a better one may lie beyond."
+JOB_FILE = "variants.yaml"
+"""The text of a submitted sweep, which its job writes into the folder."""
+
+
+class VariantSweep:
+    """A sweep of each of several variants, as ``sweep`` and ``VariantSweep.read`` return it.
+
+    Args:
+        name: name of the sweep.
+        definitions: each variant's, by label.
+        folder: a path or a URL; "auto" is ``runs/sweeps/<name>``, None writes nothing.
+
+    Attributes:
+        variants: each variant's ``Sweep`` by label, with its own table, figure and winner.
+        folder: the sweep's folder; None if it has none.
+    """
+
+    def __init__(
+        self, name: str, definitions: Mapping[str, SweepDefinition], folder: str | Path | None = "auto"
+    ) -> None:
+        if folder == "auto":
+            require_folder_name("The sweep's name", name)
+            folder = ROOT / name
+        self.name, self.folder = name, None if folder is None else storage.as_place(folder)
+        self._folders = slugs(list(definitions))
+        self.variants = {
+            label: Sweep(definition, self.folder and inside(self.folder, self._folders[label]))
+            for label, definition in definitions.items()
+        }
+
+    def __repr__(self) -> str:
+        return (
+            f"<VariantSweep {self.name!r}: {', '.join(self.variants)}; {len(self.runs)} of {self.total} runs>"
+        )
+
+    @classmethod
+    def read(cls, folder: str | Path, overrides: list[str] | None = None) -> VariantSweep:
+        """Read a sweep with its runs so far; ``overrides``, for resuming it, apply to every variant.
+
+        Raises:
+            ConfigError: there is no such sweep.
+        """
+        place = storage.as_place(folder)
+        name, folders = read_variants(place)
+        variants = {label: Sweep.read(inside(place, each), overrides) for label, each in folders.items()}
+        loaded = cls(name, {label: each.definition for label, each in variants.items()}, place)
+        loaded.variants = variants
+        return loaded
+
+    @property
+    def exists(self) -> bool:
+        """True if its folder holds a sweep with variants."""
+        return self.folder is not None and VARIANTS in storage.entries(self.folder)
+
+    @torch_defaults()
+    def run(
+        self,
+        *,
+        resume: bool = False,
+        fresh: bool = False,
+        progress: bool = False,
+        tell: Callable[[str], Any] | None = None,
+        further: int = 0,
+    ) -> VariantSweep:
+        """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
+        self._require_room(resume, fresh)
+        if progress and tell is None:
+            tell = lambda line: console().print(line, markup=False, soft_wrap=True)
+        tally, opened = Tally(further), []
+        with like_ctrl_c(), contextlib.ExitStack() as stack:
+            if not self.exists:  # so that a start that fails leaves a folder which can be resumed
+                self._write_variants()
+            for label, each in self.variants.items():
+                goes_on = resume and each.exists
+                with naming_variant(label):
+                    opened.append(
+                        stack.enter_context(each.hold_open(goes_on, fresh, False, tell, tally, label))
+                    )
+            self._write_variants()
+            run_sweeps(opened)
+        self._write_results()
+        return self
+
+    def _require_room(self, resume: bool, fresh: bool) -> None:
+        if self.folder is None:
+            return
+        if not self.exists:
+            ours = [
+                name
+                for name in storage.entries(self.folder)
+                if not (owner.is_system_file(name) or name == JOB_FILE)
+            ]
+            if Folder(self.folder).exists:
+                raise ConfigError(f"{self.folder} holds a sweep without variants. Choose another --folder.")
+            if ours:
+                raise ConfigError(
+                    f"{owner.not_empty(self.folder, ours)} It holds no sweep. Choose another --folder."
+                )
+        if resume and (fresh or not self.exists):
+            Folder(self.folder).require_sense(resume, fresh)
+        if self.exists and not (resume or fresh):
+            read_variants(self.folder)
+            raise ConfigError(
+                f"{self.folder} already holds a sweep. Resume it with: {command('sweep', '--resume', self.folder)}; "
+                "remove it with --fresh; or choose another --folder."
+            )
+
+    def _write_variants(self) -> None:
+        self._store(VARIANTS, json.dumps({"name": self.name, "variants": self._folders}, indent=1))
+
+    def _write_results(self) -> None:
+        if self.folder is None or not self.runs:
+            return
+        picture = io.BytesIO()
+        self.figure().savefig(picture, format="png", dpi=150)
+        self._store("sweep.png", picture.getvalue())
+        try:
+            self._store("best.yaml", self.best_yaml())
+        except NoBest:
+            storage.folder(self.folder).remove("best.yaml")
+
+    def _store(self, name: str, content: str | bytes) -> None:
+        if self.folder is None:
+            return
+        try:
+            if isinstance(self.folder, Path):
+                self.folder.mkdir(parents=True, exist_ok=True)
+            storage.folder(self.folder).write(name, content)
+        except OSError as error:
+            raise ConfigError(f"The sweep's folder {self.folder} cannot be written: {error}.") from None
+
+    # ---- results -----------------------------------------------------------------------------------------------
+
+    @property
+    def runs(self) -> list[Run]:
+        """The runs of all variants that have ended."""
+        return [run for each in self.variants.values() for run in each.runs]
+
+    @property
+    def failed(self) -> list[Run]:
+        """Runs that failed, each with its traceback."""
+        return [run for run in self.runs if run.status == "failed"]
+
+    @property
+    def total(self) -> int:
+        """The number of runs in the whole sweep."""
+        return sum(each.total for each in self.variants.values())
+
+    @overload
+    def table(self, format: None = None, columns: Sequence[str] = ()) -> pd.DataFrame: ...
+
+    @overload
+    def table(self, format: Format, columns: Sequence[str] = ()) -> str: ...
+
+    def table(self, format: Format | None = None, columns: Sequence[str] = ()) -> pd.DataFrame | str:
+        """Return the variants' tables, the best variant first; see ``Sweep.table``.
+
+        As numbers they are one table with a column ``variant``. As text, the table of the winners follows.
+        """
+        if format is not None:
+            return write(self._written_tables(None, columns), format)
+        return self._together(
+            {label: self.variants[label].table(None, columns) for label in self._in_order()}
+        )
+
+    def winners(self, columns: Sequence[str] = ()) -> pd.DataFrame:
+        """Return the first row of each variant's table by label, the best first, and its number of ``trials``."""
+        ranked = {label: self.variants[label].table(None, columns) for label in self._in_order()}
+        firsts = {label: table.head(1).assign(trials=len(table)) for label, table in ranked.items()}
+        return self._together(firsts).set_index("variant")
+
+    def trials(self) -> pd.DataFrame:
+        """Return a row per run, with its ``variant``."""
+        return self._together({label: each.trials() for label, each in self._begun().items()})
+
+    def curves(self) -> pd.DataFrame:
+        """Return the metrics of all runs in one table, with their ``variant``."""
+        return self._together({label: each.curves() for label, each in self._begun().items()})
+
+    def _together(self, tables: dict[str, pd.DataFrame]) -> pd.DataFrame:
+        """One table, which begins with the variant and all varied fields."""
+        rows = [
+            {"variant": label, **row} for label, table in tables.items() for row in table.to_dict("records")
+        ]
+        table = pd.DataFrame(rows)
+        fields = [path for each in self.variants.values() for path in each.definition.spaces if path in table]
+        return table.reindex(columns=list(dict.fromkeys(["variant", *fields, *table.columns])))
+
+    def _begun(self) -> dict[str, Sweep]:
+        if not self.runs:
+            raise ConfigError("No run of this sweep has ended yet.")
+        return {label: each for label, each in self.variants.items() if each.runs}
+
+    def _in_order(self) -> list[str]:
+        """The labels of the variants with runs, that with the best winner first."""
+
+        def rank(label: str) -> tuple[bool, float, float]:
+            definition = self.variants[label].definition
+            row = self.variants[label].table().iloc[0]
+            mean = row[definition.block.metric] * (-1 if definition.mode == "max" else 1)
+            return (True, 0, 0) if math.isnan(mean) else (False, row.get("missed", 0) / row["runs"], mean)
+
+        return sorted(self._begun(), key=rank)
+
+    def winner_runs(self, label: str) -> list[Run]:
+        """Return the runs of the configuration in the first row of a variant's table."""
+        found = self.variants[label]
+        return group_by_trial(found.runs)[found.table().iloc[0]["trial"]]
+
+    def values_text(self, label: str) -> str:
+        """Return the values of a variant's winner, such as "lr=0.3, mu=0.01†"; the mark is for an edge."""
+        values = self.winner_runs(label)[0].values
+        edges = self.variants[label].table().iloc[0]["edge"].split(", ")
+        # All fields of all variants, so that "lr" means the same in every row.
+        paths = [path for each in self.variants.values() for path in each.definition.spaces]
+        short = short_names(list(dict.fromkeys(paths)))
+        return ", ".join(
+            f"{short[path]}={value_text(v)}{EDGE * (path in edges)}" for path, v in values.items()
+        )
+
+    def printed(self, most: int | None = None) -> Any:
+        """Return for rich to print each variant's best ``most`` configurations, or all, and then the winners."""
+        from rich.console import Group
+
+        return Group(*self._written_tables(most, ()))
+
+    def _written_tables(self, most: int | None, columns: Sequence[str]) -> list[WrittenTable]:
+        swept = [each for each in self._begun().values() if each.definition.spaces]
+        return [*(each.printed(most, columns) for each in swept), self.winners_table(columns)]
+
+    def winners_table(self, columns: Sequence[str] = ()) -> WrittenTable:
+        """Return the winners with units, the best first."""
+        winners = self.winners(columns)
+        definition = self.variants[winners.index[0]].definition
+        metric, more = definition.block.metric, tables.further_columns(definition, columns, winners.columns)
+        rows = []
+        for label, row in winners.to_dict("index").items():
+            own = self.variants[str(label)].definition
+            result = tables.metric_cell(own.block.metric, row, len(own.seeds))
+            further = [tables.further_cell(name, row) for name in more]
+            rows.append(
+                (str(label), self.values_text(str(label)) or "–", str(row["trials"]), result, *further)
+            )
+        heads = ("variant", "best values", "trials", *map(units.label, [metric, *more]))
+        best = [i for i, mean in enumerate(winners[metric]) if equal(mean, winners[metric].iloc[0])]
+        title = f"{self.name}: the winner of each variant, by {definition.block.which} {units.label(metric)}"
+        table = WrittenTable(title, heads, tuple(rows), frozenset((i, 3) for i in best), notes=self.notes())
+        return replace(table, title=f"{title}. {self.missing()}") if self.missing() else table
+
+    def notes(self) -> tuple[str, ...]:
+        """Return sentences that qualify the comparison of the winners."""
+        begun = self._begun()
+        definition = next(iter(begun.values())).definition
+        block = definition.block
+        value_of = lambda run, own: run.value(own.block.metric, own.mode, own.block.at)
+        values = {
+            label: {run.seed: value_of(run, each.definition) for run in self.winner_runs(label)}
+            for label, each in begun.items()
+        }
+        has_edge = any(EDGE in self.values_text(label) for label in begun)
+        sentences = [EDGE_NOTE * has_edge, verdict(block.metric, values) * (len(definition.seeds) > 1)]
+        has_experiments = not any(isinstance(each.definition, WithoutExperiment) for each in begun.values())
+        by_loss = has_experiments and comparable.is_of_loss(block.metric)
+        if by_loss and have_different_losses([each.definition.base for each in begun.values()]):
+            sentences.append("The variants have different losses. Rank by a metric that they share.")
+        if any(each.definition.spaces for each in begun.values()):
+            sentences.append(
+                "A winner looks too good on the seeds that chose it; a tuned study compares on new ones."
+            )
+        return tuple(filter(None, sentences))
+
+    def missing(self) -> str:
+        """Return a sentence that names the variants of which runs have no result; "" if there are none."""
+        labels = [label for label, each in self.variants.items() if each.missing()]
+        return (
+            f"Incomplete: some runs of {', '.join(labels)} have no result, and may be better."
+            if labels
+            else ""
+        )
+
+    def choice(self) -> str:
+        """Return ``Sweep.choice`` of the best variant."""
+        return self.variants[self._in_order()[0]].choice()
+
+    def figure(self) -> Figure:
+        """Draw each variant's best result so far against the number of trials."""
+        from .figure import draw_trials
+
+        return draw_trials(self.name, self._begun(), list(self.variants))
+
+    def best(self, variant: str | None = None) -> Simulation:
+        """Return the best experiment of a variant, or of all; see ``Sweep.best``."""
+        if variant is not None and variant not in self.variants:
+            raise ConfigError(f"The sweep has no variant {variant!r}. Known: {', '.join(self.variants)}.")
+        return self.variants[variant or self._in_order()[0]].best()
+
+    def best_yaml(self) -> str:
+        """Return the best experiment of all as a file for ``raysim run``."""
+        label = self._in_order()[0]
+        first, _, rest = self.variants[label].best_yaml().partition("\n")
+        return f"{first}, in the variant {' '.join(label.split())}\n{rest}"
+
+    def why_no_best(self) -> str:
+        """Explain why no configuration is the best, and what to try."""
+        return self.variants[self._in_order()[0]].why_no_best()
+
+
+def short_names(paths: list[str]) -> dict[str, str]:
+    """Return unambiguous endings of paths. The clients' learning rate is "lr" beside any other."""
+    own = [path for path in paths if path.startswith("local.optimizer.lr")]
+    return names(paths) | dict.fromkeys(own[:1] if len(own) == 1 else (), "lr")
+
+
+def read_variants(folder: Path | str) -> tuple[str, dict[str, str]]:
+    """Return the name of the sweep in a folder, and the sub-folder of each variant.
+
+    Raises:
+        ConfigError: the folder holds no sweep with variants.
+    """
+    with contextlib.suppress(ValueError, TypeError, KeyError, AttributeError):
+        facts = json.loads(storage.text(folder, VARIANTS) or "")
+        if facts["variants"] and facts["variants"] == slugs(list(facts["variants"])):
+            return str(facts["name"]), facts["variants"]
+    raise ConfigError(f"{folder} holds no sweep with variants: its {VARIANTS} is missing or damaged.")
