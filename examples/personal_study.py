@@ -4,7 +4,7 @@
 
 DIR holds the data sets, as published or as mnist.npz and cifar10.npz.
 
-For each method, a sweep with seed 0 chooses the step size on validation examples. A study then compares the methods on
+A tuned study chooses each method's learning rate on validation examples with seed 0, and compares the methods on
 the seeds from 1 on. The command prints three tables. Its figures and finished runs are in runs/personal_study, so you
 can interrupt the command and repeat it.
 """
@@ -56,6 +56,7 @@ def methods(data: rs.data.Arrays, partition: str) -> dict[str, rs.Simulation]:
         evaluation=rs.Evaluation(validation=0.15, test=0.3, models=("server",)),
         rounds=ROUNDS,
         evaluate_every=3,
+        seed=1,
     )
     own = base.replaced({"evaluation.models": ["own"]}, rule=rs.rules.FedRep())
     distilling = base.replaced({"devices.server_speed": 20}, rule=rs.rules.FedDF(steps=10))
@@ -83,24 +84,14 @@ def methods(data: rs.data.Arrays, partition: str) -> dict[str, rs.Simulation]:
     }
 
 
-def tuned(experiment: rs.Simulation, folder: Path) -> rs.Simulation:
-    """Return the experiment with the step size that is best on the clients' validation examples."""
-    found = rs.tuning.sweep(
-        experiment.replaced(evaluate_every=ROUNDS),
-        {"local.optimizer.lr": STEP_SIZES},
-        metric="val_client_accuracy_mean",
-        folder=folder,
-        resume=folder.exists(),
-    )
-    return experiment.replaced({"local.optimizer.lr": found.best().local.optimizer.lr}, seed=1)
-
-
 def compared(setting: str, data_folder: Path, seeds: int) -> rs.Study:
     """Tune each method in one setting, and run all on new seeds."""
     source, partition = setting.split("-")
-    untuned = methods(images(source, data_folder), partition)
-    variants = {label: tuned(sim, FOLDER / "sweeps" / setting / label) for label, sim in untuned.items()}
-    study = rs.Study(setting, variants, seeds, columns=(*METRICS.values(), "bits_down", "sim_seconds"))
+    tune = {"search": "random", "over": {"local.optimizer.lr": STEP_SIZES}, "metric": "client_accuracy_mean"}
+    columns = (*METRICS.values(), "bits_down", "sim_seconds")
+    study = rs.Study(
+        setting, methods(images(source, data_folder), partition), seeds, columns=columns, tune=tune
+    )
     return study.run(FOLDER / setting, tell=print)
 
 

@@ -75,6 +75,7 @@ NAMES = {
     "tuning/population": "population_own trials",
     "tuning/regimes": "noise stepsize",
     "tuning/results": "ranking verdict",
+    "tuning/search": "adaptive",
     "tuning/tune": "sweep_room trainable",
     "user_code": "fingerprint",
     "web": "access cluster_runs root_paths untrusted",

@@ -1,10 +1,13 @@
-"""The table of all rules in docs/examples.md: ``python -m tests.pages`` writes it, in some ten minutes.
+"""The table of all rules in docs/examples.md: ``python -m tests.pages`` writes it, in some forty minutes of a core.
+
+A folder as its argument keeps the runs, so that it can be interrupted.
 
 ``docs/examples.py`` checks that it was made with the study as it is now.
 """
 
 import hashlib
 import re
+import sys
 from pathlib import Path
 
 import raysim as rs
@@ -18,17 +21,18 @@ SEEDS = 3
 
 def results():
     """A row for each variant of the study of all rules."""
-    table = Study.of_rules(seeds=SEEDS).run(None).table()
+    study = Study.of_rules(seeds=SEEDS).run(next(iter(sys.argv[1:]), None), tell=print)
+    table = study.table()
     spread = lambda row, name: with_spread(name, row[name], row[f"{name}_sd"])
     metrics = ("loss", "accuracy", "client_accuracy_mean", "client_accuracy_worst")
     cells = lambda row: [*(spread(row, name) for name in metrics), data_size(row["bits_up"])]
     rows = [
-        f"| {label} | {' | '.join(cells(row))} | {with_unit('sim_seconds', row['sim_seconds'])} |"
+        f"| {label} | {study.tuning.values_text(label)} | {' | '.join(cells(row))} | {with_unit('sim_seconds', row['sim_seconds'])} |"
         for label, row in table.iterrows()
     ]
     head = [
-        "| variant | test loss | accuracy | clients' mean | worst tenth | uplink | simulated time |",
-        "| --- | ---: | ---: | ---: | ---: | ---: | ---: |",
+        "| variant | chosen values | test loss | accuracy | clients' mean | worst tenth | uplink | simulated time |",
+        "| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |",
     ]
     return "\n".join([*head, *rows])
 

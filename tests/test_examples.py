@@ -43,6 +43,14 @@ def test_a_study_runs_and_has_its_columns_and_figure(file, tmp_path, monkeypatch
     monkeypatch.chdir(tmp_path)
     Path("tinyshakespeare.txt").write_text("To be, or not to be, that is the question. " * 200)
     smaller = ["model.width=16", "model.depth=1", "data.length=8"] if file.stem == "low_communication" else []
+    if "\n  tune:" in file.read_text():  # on digits, with few trials
+        smaller = [
+            "data=Digits",
+            "partition.clients=20",
+            "cohort=5",
+            "study.tune.trials=2",
+            "study.tune.recheck=0",
+        ]
     study = Study.from_yaml(file.read_text(), smaller, file.stem, seeds=1)
     assert all(sim.placement.actors == 0 for sim in study.variants.values())
     table = short(study)
@@ -105,7 +113,8 @@ def test_one_who_runs_several_experiments_as_one_is_told_the_command(file):
 
 
 def test_the_study_of_rules_has_them_all():
-    study = Study.of_rules()
+    study = Study.of_rules(["study.tune=null"])
+    assert Study.of_rules().tune == {}
     used = {type(sim.rule).__name__ for sim in study.variants.values()}
     assert used == set(spec.classes(rs.rules.Rule))
     assert short(study)["diverged"].sum() == 0

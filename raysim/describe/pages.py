@@ -94,13 +94,24 @@ PLUMBING = {
     "Shards": "of",
     "Simulation": "check cohort_size given_model",
     "Study": "anchored printed",
-    "Sweep": "printed",
+    "Sweep": "hold_open printed read_runs",
+    "VariantSweep": "printed values_text winner_runs winners_table",
     "Term": "picked rows without_last",
     "Vocabulary": "notes",
     "streams": "mix square_root",
 }
 """Members without a leading underscore that only raysim itself calls."""
-_MADE_BY_RAYSIM = ("Arrivals", "ClientState", "Clients", "Cohort", "Pool", "Regimes", "Result", "Sweep")
+_MADE_BY_RAYSIM = (
+    "Arrivals",
+    "ClientState",
+    "Clients",
+    "Cohort",
+    "Pool",
+    "Regimes",
+    "Result",
+    "Sweep",
+    "VariantSweep",
+)
 
 
 def pages(functions: Sequence[Callable[..., Any]]) -> dict[str, str]:
@@ -309,7 +320,7 @@ def _studies() -> Iterator[str]:
     inner = lambda module: import_module(f"raysim.tuning.{module}")
     schedulers = inner("tune.schedulers")
     yield markdown.paragraph(
-        "`Study` is in `raysim`; `sweep`, `Sweep` and `Regimes` are in `raysim.tuning`. The columns of their tables "
+        "`Study` is in `raysim`; `sweep` and the other classes are in `raysim.tuning`. The columns of their tables "
         "are listed with [the other columns](metrics.md#studies)."
     )
     yield "## Studies"
@@ -324,6 +335,7 @@ def _studies() -> Iterator[str]:
         yield from _part(f"The scheduler {scheduler.__name__.lower()}", scheduler)
     yield from ("### The function sweep", *members.function("sweep", tuning.sweep))
     yield from _thing("Sweep", tuning.Sweep)
+    yield from _thing("VariantSweep", tuning.VariantSweep)
     yield "## Probes of regimes"
     yield from _part("The block regimes", inner("regimes.regimes_config").RegimesConfig)
     yield from _part("The field steps", inner("regimes.stepsize").Grid)

@@ -756,7 +756,7 @@ _SWEEP = ColumnGroup(
             "COLUMN",
             "the sweep's ``metric``, taken as its ``at`` says, as the mean over the seeds. NaN if a seed "
             "diverged, failed or has no such value. If it measures the clients' models, the same metric of the "
-            "server's model follows.",
+            "server's model follows. Then come the sweep's ``columns`` and the ε of private runs, in the same rounds.",
         ),
         ColumnInfo("COLUMN_sd", "sample standard deviation over the seeds; NaN for one seed."),
         ColumnInfo("runs", "runs that have ended, one for each seed.", unit="runs"),
@@ -781,6 +781,10 @@ _SWEEP = ColumnGroup(
         ColumnInfo(
             "edge",
             "in the first row, the fields whose best value is the smallest or the largest that was tried.",
+        ),
+        ColumnInfo("variant", "label of the variant.", when="in a sweep with variants"),
+        ColumnInfo(
+            "trials", "configurations that the variant has tried.", when="in the table of ``winners``"
         ),
     ),
 )

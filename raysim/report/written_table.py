@@ -28,6 +28,8 @@ _LATEX = str.maketrans(
         "^": r"\textasciicircum{}",
         "–": "--",
         "±": r"$\pm$",
+        "†": r"$\dagger$",
+        "ε": r"$\varepsilon$",
         "×": r"$\times$",
         "≥": r"$\geq$",
         "≤": r"$\leq$",

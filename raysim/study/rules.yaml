@@ -1,21 +1,18 @@
 # Every rule on the same task: 32 clients with skewed labels, 60 rounds of three passes over their data.
 #
-#   raysim compare --rules                     run them all (a second or two each), print a table, draw rules.png
-#   raysim compare --rules --seeds 3           three seeds: mean and spread
+#   raysim compare --rules --seeds 3           tune each, compare them, draw rules.png: 40 minutes of one core
+#   raysim compare --rules study.tune=null     only run them with the values below, a second or two each
 #
-# The step size of each is the best of 0.003, 0.01, 0.03, 0.1, 0.3 and 0.6 by the test loss after 60 rounds, on one other
-# seed (7). mu, alpha, beta, momentum, consensus, the server's Adam and Leader's pulls are the best of two or three values
-# in the same way; periods, compression and settings not listed here were not tuned. Nor were the step sizes of MOON to
-# FedGen and of FedRep to PerFedAvg: examples/personal_study.py tunes and compares those.
+# Tuning starts from the values below. It varies the learning rates and what each rule declares, and judges by the clients'
+# validation loss. Periods, compression, topologies and numbers of clusters are not tuned.
 #
 # GradAlign, GradientTracking, ExactDiffusion, MajorityVote, SharedStep, AsyncSGD and DeMo take one gradient at a time and
-# so make less progress; MajorityVote's bound was chosen from 0.03, 0.1 and 0.3. No client is hostile: `raysim compare
+# so make less progress. No client is hostile: `raysim compare
 # --attacks` tests Robust under attack. DiLoCo's workers run AdamW. Leader assumes workers with the same data and
 # follows the one whose data is easiest, which fails here: see examples/leader.yaml for its intended use.
 #
 # Every client keeps a fifth of its examples as its own test set. On it, Ditto, PFedMe, APFL and LocalOnly are measured by
 # the clients' own models, as are rules of gossip, all others by the server's: see client_accuracy.
-# Step sizes of those four are the best of two to four; lam and alpha were chosen by the clients' own models on data held out.
 #
 # Asynchronous rules have a round for each arrival, or for each 8 (FedBuff), and as many client updates
 # as the others: 1,920. The clients' speeds spread log-normally; the simulated time shows the cost.

@@ -40,7 +40,7 @@ from raysim.study.variants import Panel
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
-    from raysim.tuning import VariantSweep
+    from raysim.tuning import VariantSweep, for_study
 
 
 class Study:
@@ -98,20 +98,19 @@ class Study:
         written.require_experiments(variants, seeds)
         if cost := next(filter(is_cost, target or ()), None):
             raise ConfigError(
-                f"study.target is {cost}, a cost, which every run is below before it starts. To compare at equal costs, "
-                "write budget: {bits_up: 1e9}."
+                f"study.target is {cost}, a cost, which every run is below before it starts. To compare at equal "
+                "costs, write budget: {bits_up: 1e9}."
             )
         require_folder_name("The study's name", name)
         self._slugs = run_folders.slugs(list(variants))
         self._given, self.tune = dict(variants), written.tuning_fields(tune)
-        self._tuning = None
-        if self.tune is not None:
-            from raysim.tuning import for_study
-
-            self._tuning = for_study.StudyTuning(name, variants, self.tune, target, budget)
-            target, budget = self._tuning.target, self._tuning.budget
-        self.name, self.variants, self.seeds = name, budgets.all_within(variants, budget), seeds
-        self.panels, self.columns, self.grid, self.target, self.budget = panels, columns, grid, target, budget
+        self.name, self.seeds, self.target, self.budget = name, seeds, target, budget
+        self.panels, self.columns, self.grid = panels, columns, grid
+        self._tuning = None if self.tune is None else self._new_tuning(self.tune)
+        if self._tuning is not None:
+            self.target, self.budget = self._tuning.target, self._tuning.budget
+        self.variants = budgets.all_within(variants, self.budget)
+        self._offered = dict(self.variants)  # to notice that the user has changed them
         labels = grid.variants if grid else tuple(variants)
         if baseline is not None and baseline not in labels:
             raise ConfigError(
@@ -270,7 +269,26 @@ class Study:
             loggers.draw(self.name, self.figure)
         return self
 
+    def _new_tuning(self, tune: dict[str, Any]) -> for_study.StudyTuning:
+        from raysim.tuning import for_study
+
+        return for_study.StudyTuning(self.name, self._given, tune, self.target, self.budget)
+
+    def _follow_edits(self) -> None:
+        """Let tuning start from the variants that the user has replaced or added since."""
+        is_same = lambda label: self.variants[label] is self._offered.get(label)
+        if self.tune is None or (
+            list(self.variants) == list(self._offered) and all(map(is_same, self.variants))
+        ):
+            return
+        self._given = {
+            label: self._given[label] if is_same(label) else each for label, each in self.variants.items()
+        }
+        spaces = {label: own for label, own in self.tune.get("variants", {}).items() if label in self._given}
+        self._tuning = self._new_tuning(self.tune | {"variants": spaces})
+
     def _tune(self, root: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None) -> None:
+        self._follow_edits()
         assert self._tuning is not None
         try:
             self._tuning.run(
@@ -285,6 +303,7 @@ class Study:
         """Give the variants their chosen values, and folders that hold no runs with other values."""
         assert self._tuning is not None
         self.variants, self._slugs = self._tuning.winners(), run_folders.slugs(list(self.variants))
+        self._offered = dict(self.variants)
         if root is not None:
             self._slugs = {
                 label: run_folders.free_slug(root, self._slugs[label], each)
@@ -318,6 +337,7 @@ class Study:
         root, runs, missing, known = self._root(folder), {}, 0, {}
         assert root is not None, "runs are read from a folder"
         self._go_on_as_begun(root, False, tell)
+        self._follow_edits()
         if self._tuning is not None:
             self._tuning.read(run_folders.inside(root, run_folders.TUNING))
             self._take_winners(root)

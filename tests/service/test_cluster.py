@@ -13,6 +13,7 @@ from raysim.service import connection, states
 from raysim.service.cluster import Cluster
 from tests.experiments import digits, same
 from tests.service.heads import head
+from tests.study.test_tuned import TEXT as TUNED
 from tests.web.test_cluster_runs import talk, told
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(900)]
@@ -60,6 +61,22 @@ def test_submit_watch_fetch(laptop, tmp_path, cluster):
     assert laptop("plot", "here", "--out", "p.png") == "p.png\n"
     assert (cluster.runs / id / "run.json").exists()
     assert not list((cluster.home / "session_latest" / "logs").glob("raysim-fetch-*.tar.gz"))
+
+
+def test_a_tuned_study_is_one_job_with_the_table_of_this_process(laptop, tmp_path):
+    (tmp_path / "s.yaml").write_text(TUNED)
+    shown = laptop("submit", "s.yaml", "--watch")
+    id = shown.split()[0]
+    assert "chosen values" in shown
+    assert [job.id for job in Cluster().jobs() if job.id.startswith("s-")] == [id]
+    laptop("fetch", id, "--to", "here")
+    there, here = (
+        rs.Study.from_yaml(TUNED, name="s").read("here"),
+        rs.Study.from_yaml(TUNED, name="s").run(None),
+    )
+    assert there.table().drop(columns="seconds").equals(here.table().drop(columns="seconds"))
+    assert there.tuning.table()["val_loss"].equals(here.tuning.table()["val_loss"])
+    assert (tmp_path / "here" / "study.png").exists()
 
 
 def test_commands_without_the_token_are_refused(laptop, monkeypatch, cluster, tmp_path):

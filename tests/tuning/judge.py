@@ -261,7 +261,7 @@ class History(RuleBasedStateMachine):
         assert self.run(lines), "a valid sweep is refused"
 
     def call(self, tell):
-        options = {"folder": "out", "resume": Path("out/sweep.yaml").exists(), "tell": tell}
+        options = {"folder": "out", "resume": any(Path("out").glob("*.*")), "tell": tell}
         if not self.in_python:
             Path("s.yaml").write_text(yaml.safe_dump(self.tree, sort_keys=False))
             return rs.tuning.sweep("s.yaml", **options)
@@ -298,20 +298,25 @@ class History(RuleBasedStateMachine):
                 return False
             except KeyboardInterrupt:
                 SEEN["interrupted"] += 1
-                self.found = rs.tuning.Sweep.read("out")
+                self.found = self.read("out")
                 self.judge(whole=False)
                 return True
             self.judge(whole=True)
         self.new_runs = len(ended)
         return True
 
+    read = staticmethod(rs.tuning.Sweep.read)
+
     def judge(self, whole):
-        block, table, trials = self.tree["sweep"], self.found.table(), self.found.trials()
-        column, over = column_of(block["metric"], self.tree), block["over"]
-        assert not self.found.failed, self.found.failed[0].error
+        self.judge_sweep(self.found, self.tree["sweep"]["over"], {}, whole)
+
+    def judge_sweep(self, found, over, changes, whole):
+        block, table, trials = self.tree["sweep"], found.table(), found.trials()
+        column = column_of(block["metric"], self.tree)
+        assert not found.failed, found.failed[0].error
         complete = []
         for row in table.to_dict("records"):
-            values = {path: real_value(space, row[path]) for path, space in over.items()}
+            values = changes | {path: real_value(space, row[path]) for path, space in over.items()}
             runs = trials[trials["trial"] == row["trial"]]
             until = runs["rounds_done"].max() if row["stopped"] else math.inf  # the same for all seeds
             singles = [self.single(yaml.safe_dump(values | {"seed": int(seed)})) for seed in runs["seed"]]
@@ -324,24 +329,29 @@ class History(RuleBasedStateMachine):
             assert close(row[column], np.mean(counted) if counted else math.nan), (row, true)
             SEEN["rows"] += 1
             SEEN["stopped rows"] += row["stopped"] > 0
-            if len(runs) == block["seeds"] and not row["stopped"] and np.isfinite(true).all():
+            if (
+                len(runs) == block["seeds"] + block.get("recheck", 0)
+                and not row["stopped"]
+                and np.isfinite(true).all()
+            ):
                 complete.append(np.mean(true))
         if complete:
             assert close(table[column].iloc[0], (max if "accuracy" in column else min)(complete))
         assert not table[list(over)].astype(str).duplicated().any()
         if whole:
-            assert (table["runs"] == block["seeds"]).all()
-            assert not self.found.missing()
+            assert set(table["runs"]) <= {block["seeds"], block["seeds"] + block.get("recheck", 0)}
+            assert not found.missing()
             if "samples" not in block:
                 assert len(table) == math.prod(len(s) if isinstance(s, list) else 3 for s in over.values())
-        self.judge_best(table.iloc[0], column, trials)
+        self.judge_best(found, table.iloc[0], column, trials)
 
-    def judge_best(self, first, column, trials):
+    def judge_best(self, found, first, column, trials):
         """best.yaml names the table's winner, and gives what it says of itself."""
-        assert Path("out/best.yaml").exists() == (not math.isnan(first[column]))
+        file = found.folder / "best.yaml"
+        assert file.exists() == (not math.isnan(first[column]))
         if math.isnan(first[column]):
             return
-        text = Path("out/best.yaml").read_text()
+        text = file.read_text()
         assert close(float(text.splitlines()[0].rpartition(": ")[2].split()[0].rstrip(",")), first[column])
         claimed = trials[trials["trial"] == first["trial"]]["value"].iloc[0]
         if math.isnan(claimed):
@@ -349,13 +359,11 @@ class History(RuleBasedStateMachine):
             return
         assert close(float(text.partition(", and gives ")[2].split()[0]), claimed)
         if "# Not complete" not in text:
-            metrics = rs.run("out/best.yaml", None).metrics
-        elif self.found.runs and hasattr(
-            self.found.definition, "outline"
-        ):  # read after Ctrl-C, without its arrays
+            metrics = rs.run(file, None).metrics
+        elif hasattr(found.definition, "outline"):  # read after Ctrl-C, without its arrays
             return
         else:
-            metrics = self.found.best().run(None).metrics
+            metrics = found.best().run(None).metrics
         assert close(true_value(metrics, self.tree), claimed)
         at = self.tree["sweep"]["at"]
         if (at == "best" and first["value_round"]) or (
@@ -446,6 +454,46 @@ class History(RuleBasedStateMachine):
     @rule(name=st.sampled_from(["code", "code", "a.npz", "b.npz"]))
     def edit_file(self, name):
         self.change(lambda: self.versions.update({name: self.versions[name] + 3}), must_run=False)
+
+
+class HistoryOfVariants(History):
+    """The same with variants, one of which has a space of its own; some sweeps search adaptively."""
+
+    read = staticmethod(lambda folder: rs.tuning.VariantSweep.read(folder))
+
+    def run(self, lines=None):
+        block = self.tree["sweep"]
+        if "variants" not in block:
+            block["variants"] = {
+                "plain": {},
+                "more": {"partition.clients": 4, "over": {"local.shuffle": [True, False]}},
+            }
+            if block["chunk"] == 1 and "model.width" not in block["over"]:  # half of them
+                block |= {"search": "adaptive", "samples": 8, "recheck": 1}
+        return super().run(lines)
+
+    def judge(self, whole):
+        block = self.tree["sweep"]
+        for label, fields in block["variants"].items():
+            if (found := self.found.variants[label]).runs:
+                changes = {path: value for path, value in fields.items() if path != "over"}
+                self.judge_sweep(found, block["over"] | fields.get("over", {}), changes, whole)
+                SEEN["adaptive rows"] += len(found.table()) * ("recheck" in block)
+        column = column_of(block["metric"], self.tree)
+        winners = (
+            self.found.winners().query("missed == 0")
+            if "missed" in self.found.winners()
+            else self.found.winners()
+        )
+        means = winners[column].dropna().tolist()
+        assert means == sorted(means, reverse="accuracy" in column)
+
+    @precondition(lambda self: len(self.tree["sweep"]["variants"]) < 3)
+    @rule()
+    def add_variant(self):
+        before, was_whole = len(self.found.runs), not self.found.missing()
+        self.change(lambda: self.tree["sweep"]["variants"].update(fewer={"partition.clients": 2}))
+        assert not was_whole or self.new_runs == len(self.found.runs) - before, "finished runs are repeated"
 
 
 class HistoryInTune(History):

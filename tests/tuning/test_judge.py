@@ -37,6 +37,14 @@ def test_sweeps_in_this_process(histories):
     assert all(judge.SEEN[what] for what in ("rows", "best experiments", "refused", "interrupted"))
 
 
+@pytest.mark.parametrize("histories", [4, many(100)])
+def test_sweeps_with_variants(histories):
+    judge.SEEN.clear()
+    run_state_machine_as_test(judge.HistoryOfVariants, settings=sized(histories, 4))
+    print(dict(judge.SEEN))
+    assert all(judge.SEEN[what] for what in ("rows", "adaptive rows", "best experiments"))
+
+
 @pytest.mark.ray
 @pytest.mark.slow
 @pytest.mark.parametrize("histories", [2, many(50)])

@@ -1,0 +1,193 @@
+"""The adaptive search on made-up objectives whose optimum is known, and the ranges with which it begins."""
+
+import json
+import math
+from dataclasses import dataclass
+from typing import ClassVar
+
+import numpy as np
+import pytest
+import torch
+from scipy.stats import qmc
+
+import raysim as rs
+from raysim import spec
+from raysim.core.optimizer import Optimizer
+from raysim.rule import Rule
+from tests.tuning.parts import LR, defined, refused, tiny, training
+from tuning import spaces
+from tuning.search.adaptive import AdaptiveSearch
+from tuning.search.axes import DECADE, Axis
+from tuning.search.declared import SCALES
+from tuning.spaces import Listed, Range
+
+OPTIMA = 10 ** np.random.default_rng(0).uniform(-1, 0, 20)
+RESOLUTION = max(b / a for a, b in zip(DECADE, DECADE[1:], strict=False))
+
+
+def loss(lr, optimum):
+    """As training's: a slow fall, a steep rise, a plateau without order where the network is dead, and divergence."""
+    x = math.log10(lr / optimum)
+    return math.inf if x > 1.5 else min(2.3 + 0.02 * math.sin(99 * x), 0.3 + (0.5 if x < 0 else 4) * x**2)
+
+
+def searched(objective, start, trials, over=None, admits=None):
+    """All that were tried, and the best."""
+    over = over or {path: Range(value / 10, value * 10, log=True) for path, value in start.items()}
+    search = AdaptiveSearch(over, start, 0, admits or (lambda point: point.get("lr", 1) > 0))
+    points = search.first_stage()[:trials]
+    while True:
+        ranked = sorted(points, key=objective)
+        best = objective(ranked[0])
+        outlook = "diverges" if best == math.inf else "stuck" if best > 2.07 else "learns"
+        new = search.next_stage(ranked, outlook)[: trials - len(points)]
+        if not new:
+            return points, ranked[0]
+        points += new
+
+
+@pytest.mark.parametrize("start", [0.003, 0.03, 0.3, 3.0, 30.0])
+def test_one_field_is_found_from_far_away(start):
+    for optimum in OPTIMA:
+        points, best = searched(lambda point, o=optimum: loss(point["lr"], o), {"lr": start}, 16)
+        assert len(points) == len({point["lr"] for point in points}) == 16
+        assert (
+            1 / RESOLUTION**2 <= best["lr"] / optimum <= RESOLUTION
+        )  # the fall is so slow that less costs little
+        assert loss(best["lr"], optimum) < 0.32
+
+
+def test_more_trials_add_to_the_earlier_ones_and_refine():
+    objective = lambda point: loss(point["lr"], 0.35) + 0.1 * math.log10(point["server_lr"] / 7) ** 2
+    start = {"lr": 0.1, "server_lr": 1.0}
+    (few, _), (many, best) = searched(objective, start, 11), searched(objective, start, 64)
+    assert many[:11] == few
+    assert best["lr"] == pytest.approx(0.35, rel=0.1)
+    assert best["server_lr"] == pytest.approx(7, rel=0.2)
+
+
+def test_a_field_that_only_does_harm_is_switched_off():
+    for optimum in OPTIMA:
+        objective = lambda point, o=optimum: loss(point["lr"], o) + 0.1 * point["mu"]
+        assert searched(objective, {"lr": 0.1, "mu": 0.1}, 16)[1]["mu"] == 0
+
+
+def test_limits_of_fields_and_lists_are_kept():
+    over = {
+        "share": Range(0.2, 0.6),
+        "kind": Listed(("a", "b", None)),
+        "steps": Range(2, 8, log=True, whole=True),
+    }
+    objective = lambda point: -point["share"] + (point["kind"] != "b") + 1 / point["steps"]
+    admits = lambda point: 0 <= point["share"] <= 1 and point["steps"] <= 20
+    points, best = searched(objective, {}, 60, over, admits)
+    assert all(map(admits, points))
+    assert {point["kind"] for point in points} == {"a", "b", None}
+    assert all(type(point["steps"]) is int for point in points)
+    assert (best["kind"], best["share"] > 0.9, best["steps"] > 8) == ("b", True, True)
+
+
+def test_a_small_space_ends_when_all_is_tried():
+    over = {"a": Listed((1, 1.0, True)), "b": Listed((0.1, 0.2, 0.3, 0.4))}
+    points, _ = searched(lambda point: point["b"], {}, 99, over)
+    assert len(set(map(json.dumps, points))) == len(points) == 12
+
+
+@pytest.mark.parametrize(
+    "space", [Range(1e-3, 1.0, log=True), Range(0.5, 0.99, complement=True), Range(0.0, 3.0)]
+)
+def test_positions_and_values_agree(space):
+    axis = Axis(space)
+    values = [axis.value(position) for position in range(-3, 25)]
+    assert values == sorted(set(values))
+    assert [axis.position(value) for value in values] == pytest.approx(range(-3, 25), abs=1e-4)
+
+
+def test_quasi_random_draws_are_more_even_and_more_of_them_add():
+    over = {"a": Range(0.0, 1.0), "b": Range(0.0, 1.0)}
+    unevenness = lambda evenly, seed: qmc.discrepancy(
+        np.array([[*point.values()] for point in spaces.points(over, 16, seed, evenly)]), method="WD"
+    )
+    assert np.mean([unevenness(True, s) for s in range(9)]) < 0.4 * np.mean(
+        [unevenness(False, s) for s in range(9)]
+    )
+    assert spaces.points(over, 20, 1, True)[:7] == spaces.points(over, 7, 1, True)
+    assert (
+        defined({LR: {"log_uniform": [0.01, 1]}}, search="quasi").points
+        != defined({LR: {"log_uniform": [0.01, 1]}}).points
+    )
+
+
+# ---- what parts declare ----------------------------------------------------------------------------------------------
+
+
+def ranges(experiment, over=None):
+    return {
+        path: space.as_mapping()
+        for path, space in defined(over, experiment, search="adaptive").spaces.items()
+    }
+
+
+@pytest.mark.parametrize("kind", [Rule, Optimizer])
+def test_declarations_name_fields_and_scales(kind):
+    for name, cls in spec.classes(kind).items():
+        assert (
+            cls.tuned_fields.keys()
+            <= spec.defaults(spec.examples(cls)[0]).keys() | vars(spec.examples(cls)[0]).keys()
+        ), name
+        assert set(cls.tuned_fields.values()) <= set(SCALES), name
+
+
+def test_ranges_lie_around_the_experiments_values():
+    assert ranges(tiny(rule=rs.rules.FedAvgM())) == {
+        LR: {"log_uniform": [0.01, 1.0]},
+        "rule.server.lr": {"log_uniform": [0.1, 10.0]},
+        "rule.server.momentum": {"log_complement": [0.7, 0.97]},
+    }
+    assert ranges(tiny(rule=rs.rules.FedProx(mu=0.0))).keys() == {LR}  # what is off stays off
+    assert ranges(tiny(rule=rs.rules.Leader(pull=0.3)))["rule.pull"] == {
+        "log_uniform": [0.03, 0.8]
+    }  # below 1
+    assert ranges(tiny(), ["local.batch_size"]) == {"local.batch_size": {"log_uniform": [2, 30]}}
+
+
+def test_schedules_and_own_code_have_a_learning_rate():
+    schedule = rs.optimizers.WarmUp(2, rs.optimizers.Cosine(0.2, rounds=5))
+    assert ranges(training(rs.optimizers.SGD(schedule))) == {f"{LR}.then.lr": {"log_uniform": [0.02, 2.0]}}
+    assert ranges(training(rs.optimizers.SGD(schedule)), [LR]).keys() == {f"{LR}.then.lr"}
+    assert ranges(training(torch.optim.Adam)) == {LR: {"log_uniform": [1e-4, 0.01]}}
+    assert (
+        "log_complement"
+        in ranges(training(torch.optim.Adam), ["local.optimizer.betas.1"])["local.optimizer.betas.1"]
+    )
+
+    def train(model, loader, learning_rate=1): ...
+
+    assert ranges(tiny(local=rs.Local(train=train))) == {
+        "local.train.learning_rate": {"log_uniform": [0.1, 10.0]}
+    }
+    with refused("only your own code knows the learning rate"):
+        ranges(tiny(local=rs.Local(train=lambda model, loader: None)))
+
+
+def test_users_parts_declare_too():
+    @dataclass(frozen=True)
+    class Mine(rs.rules.Averaging):
+        tuned_fields: ClassVar = {"share": "linear", "power": {"choice": [1, 2]}}
+        share: float = 0.4
+        power: int = 1
+
+    assert ranges(tiny(rule=Mine())) == {
+        LR: {"log_uniform": [0.01, 1.0]},
+        "rule.share": {"uniform": [0.0, 0.8]},
+        "rule.power": {"choice": [1, 2]},
+    }
+    for wrong, said in (({"shore": "log"}, "'shore', which is no field"), ({"share": "wide"}, "Known: log")):
+        Mine.tuned_fields = wrong
+        with refused(said):
+            ranges(tiny(rule=Mine()))
+
+
+def test_a_field_without_a_number_needs_a_space():
+    with refused("weight_decay is 0.0, so there is no range around it"):
+        ranges(tiny(), ["local.optimizer.weight_decay"])
