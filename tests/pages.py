@@ -25,9 +25,10 @@ def results():
     table = study.table()
     spread = lambda row, name: with_spread(name, row[name], row[f"{name}_sd"])
     metrics = ("loss", "accuracy", "client_accuracy_mean", "client_accuracy_worst")
-    cells = lambda row: [*(spread(row, name) for name in metrics), data_size(row["bits_up"])]
+    costs = lambda row: [data_size(row["bits_up"]), with_unit("sim_seconds", row["sim_seconds"])]
+    cells = lambda row: [*(spread(row, name) for name in metrics), *costs(row)]
     rows = [
-        f"| {label} | {study.tuning.values_text(label)} | {' | '.join(cells(row))} | {with_unit('sim_seconds', row['sim_seconds'])} |"
+        f"| {label} | {study.tuning.values_text(label)} | {' | '.join(cells(row))} |"
         for label, row in table.iterrows()
     ]
     head = [

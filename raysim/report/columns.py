@@ -733,6 +733,15 @@ _STUDY = ColumnGroup(
             when="except for ``seconds``",
         ),
         ColumnInfo("reached", "runs that reached the target.", unit="runs", when="with a ``target``"),
+        ColumnInfo(
+            "FIELD", "the value that tuning chose; NaN if the variant has not tuned it.", when="with ``tune``"
+        ),
+        ColumnInfo("trials", "configurations that the variant has tried.", when="with ``tune``"),
+        ColumnInfo(
+            "edge",
+            "the fields whose chosen value is the smallest or largest that was tried.",
+            when="with ``tune``",
+        ),
     ),
 )
 

@@ -1,5 +1,6 @@
 """Tuned studies, judged by exact optima, by copies of one method, and by labels that must not matter."""
 
+import itertools
 import math
 import signal
 from pathlib import Path
@@ -78,7 +79,7 @@ def test_on_a_quadratic_the_learning_rate_is_the_exact_optimum(start):
     error = directions.T @ (first - loaded.optimum)
     rates = np.geomspace(0.1, 3, 2000)
     exact = rates[np.argmin([(curvature * error**2 * (1 - rate * curvature) ** 12).sum() for rate in rates])]
-    resolution = max(b / a for a, b in zip(DECADE, DECADE[1:], strict=False))
+    resolution = max(b / a for a, b in itertools.pairwise(DECADE))
     assert 1 / resolution <= chosen(study)["GD"] / exact <= resolution
     assert study.table()["edge"]["GD"] == ""
 

@@ -1,5 +1,6 @@
 """The adaptive search on made-up objectives whose optimum is known, and the ranges with which it begins."""
 
+import itertools
 import json
 import math
 from dataclasses import dataclass
@@ -22,7 +23,7 @@ from tuning.search.declared import SCALES
 from tuning.spaces import Listed, Range
 
 OPTIMA = 10 ** np.random.default_rng(0).uniform(-1, 0, 20)
-RESOLUTION = max(b / a for a, b in zip(DECADE, DECADE[1:], strict=False))
+RESOLUTION = max(b / a for a, b in itertools.pairwise(DECADE))
 
 
 def loss(lr, optimum):
