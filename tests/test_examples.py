@@ -114,7 +114,7 @@ def test_one_who_runs_several_experiments_as_one_is_told_the_command(file):
 
 def test_the_study_of_rules_has_them_all():
     study = Study.of_rules(["study.tune=null"])
-    assert Study.of_rules().tune == {}
+    assert Study.of_rules().tune
     used = {type(sim.rule).__name__ for sim in study.variants.values()}
     assert used == set(spec.classes(rs.rules.Rule))
     assert short(study)["diverged"].sum() == 0

@@ -86,6 +86,9 @@ def _only_declares(experiment: Simulation, path: str) -> bool:
 
 
 def _read_space(path: str, written: Any, fields: list[_Field], folder: Path | None) -> Space:
+    if isinstance(written, Range):  # as it will be read from the folder
+        needs_step = written.whole and not all(field.is_whole(True, False) for field in fields)
+        written = replace(written, step=written.step or 1 if needs_step else written.step).as_mapping()
     real = spaces.read(path, written, lambda ends: False)
     is_share = isinstance(real, Range) and (real.low, real.high) == (0, 1)
     space = spaces.read(path, written, lambda ends: all(field.is_whole(ends, is_share) for field in fields))

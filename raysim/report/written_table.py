@@ -29,7 +29,6 @@ _LATEX = str.maketrans(
         "–": "--",
         "±": r"$\pm$",
         "†": r"$\dagger$",
-        "ε": r"$\varepsilon$",
         "×": r"$\times$",
         "≥": r"$\geq$",
         "≤": r"$\leq$",

@@ -1,14 +1,14 @@
 # Every rule on the same task: 32 clients with skewed labels, 60 rounds of three passes over their data.
 #
-#   raysim compare --rules --seeds 3           tune each, compare them, draw rules.png: 40 minutes of one core
+#   raysim compare --rules --seeds 3           tune each, compare them, draw rules.png: an hour of one core
 #   raysim compare --rules study.tune=null     only run them with the values below, a second or two each
 #
 # Tuning starts from the values below. It varies the learning rates and what each rule declares, and judges by the clients'
 # validation loss. Periods, compression, topologies and numbers of clusters are not tuned.
 #
 # GradAlign, GradientTracking, ExactDiffusion, MajorityVote, SharedStep, AsyncSGD and DeMo take one gradient at a time and
-# so make less progress. No client is hostile: `raysim compare
-# --attacks` tests Robust under attack. DiLoCo's workers run AdamW. Leader assumes workers with the same data and
+# so make less progress. No client is hostile: `raysim compare --attacks` tests Robust under attack.
+# DiLoCo's workers run AdamW. Leader assumes workers with the same data and
 # follows the one whose data is easiest, which fails here: see examples/leader.yaml for its intended use.
 #
 # Every client keeps a fifth of its examples as its own test set. On it, Ditto, PFedMe, APFL and LocalOnly are measured by
@@ -27,7 +27,7 @@ evaluation: {test: 0.2, every: 10000}      # each client's own test, after the l
 devices: {step_seconds: 0.01, speed: LogNormal, up: 1.0e+7, latency: 0.01}
 
 study:
-  tune: true
+  tune: {trials: 12, recheck: 1}
   variants:
     Averaging: {local.optimizer.lr: 0.6}
     Averaging, Adam: {rule: {name: Averaging, server: {name: Adam, lr: 0.03}}, local.optimizer.lr: 0.6}

@@ -431,7 +431,10 @@ class Study:
         if format is not None:
             return write(self._written_tables(), format)
         numbers = self._metric_table()
-        return numbers if self._tuning is None else numbers.join(self._tuning.numbers(), rsuffix="_chosen")
+        if self._tuning is None:
+            return numbers
+        chosen = self._tuning.numbers()
+        return numbers.join(chosen[[name for name in chosen if name not in numbers]])
 
     def _metric_table(self) -> pd.DataFrame:
         rounds = ("round",) if self.target else self._rounds
@@ -582,4 +585,8 @@ def _build_variants(
         for label, (both, over) in split.items()
     }
     own = {label: {"over": over} for label, (_, over) in split.items() if over}
-    return made, tune | {"variants": own} if own else tune
+    if own and not isinstance(tune.get("variants", {}), dict):
+        raise ConfigError(
+            "study.tune.variants must be a mapping. Leave it out: each variant has its own over."
+        )
+    return made, tune | {"variants": own | tune.get("variants", {})} if own else tune

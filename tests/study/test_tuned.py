@@ -75,7 +75,7 @@ def test_on_a_quadratic_the_learning_rate_is_the_exact_optimum(start):
     curvature, directions = np.linalg.eigh(
         loaded.x_train.T.astype(float) @ loaded.x_train / len(loaded.x_train)
     )
-    first = found.definition.base.initial_model(loaded).weight.detach().numpy()[0]
+    first = next(found.definition.base.initial_model(loaded).parameters()).detach().numpy()[0]
     error = directions.T @ (first - loaded.optimum)
     rates = np.geomspace(0.1, 3, 2000)
     exact = rates[np.argmin([(curvature * error**2 * (1 - rate * curvature) ** 12).sum() for rate in rates])]
@@ -155,7 +155,7 @@ def test_the_table_is_that_of_single_runs_on_new_seeds_and_all_examples():
 # ---- measures --------------------------------------------------------------------------------------------------------
 
 DEVICES = rs.Devices(step_seconds=1.0, up=672.0)
-NOISE = [rs.privacy.GaussianMechanism(clip=1.0, noise_multiplier=4.0)]
+NOISE = [rs.privacy.GaussianMechanism(clip=rs.privacy.Clip(1.0), noise_multiplier=4.0)]
 
 
 @pytest.mark.parametrize(
@@ -193,7 +193,7 @@ def test_equal_privacy_and_its_column():
     spent = study.runs["a"][0]["epsilon"].iloc[-1]
     assert 2 < spent <= 3
     assert study.tuning.table()["epsilon"].tolist() == pytest.approx([spent] * 3)
-    assert "ε" in study.tuning.table("markdown")
+    assert "epsilon" in study.tuning.table("markdown")
 
 
 def test_a_target_is_tuned_by_its_cost_and_a_miss_is_said():
@@ -222,7 +222,10 @@ def test_a_winner_that_diverges_on_other_seeds_is_not_chosen():
             parameter.data *= math.nan if is_unlucky else 1 / (1 + lr)
 
     wide = small(local=rs.Local(train=train), rounds=1, loss=rs.losses.CrossEntropy())
-    unlucky = [bool(wide.replaced(seed=s).initial_model(arrays().load()).weight[0, 0] > 0) for s in range(30)]
+    unlucky = [
+        bool(next(wide.replaced(seed=s).initial_model(arrays().load()).parameters())[0, 0] > 0)
+        for s in range(30)
+    ]
     first = next(s for s in range(27) if not unlucky[s] and unlucky[s + 1])
     study = rs.Study("luck", {"a": wide.replaced(seed=first + 3)}, tune={"trials": 5}).run(None)
     assert study.tuning.trials().query("seed == @first")["local.train.lr"].max() > 0.5

@@ -62,23 +62,29 @@ def as_study(
     study = optuna.create_study(study_name=definition.name, directions=[f"{mode}imize" for mode in modes])
     optuna.logging.set_verbosity(verbosity)
     points = {trial: group[-1].values for trial, group in group_by_trial(runs).items()}
-    tried = {
-        path: _tried(space, [point[path] for point in points.values()])
-        for path, space in definition.spaces.items()
-    }
-    for row in summary_table(runs, definition, names).sort_values("trial").to_dict("records"):
-        values = [float(row[name]) for name in names]
-        is_whole = all(map(math.isfinite, values)) and not (row["stopped"] or row.get("missed"))
-        params = {
-            path: value_text(value) if isinstance(tried[path], CategoricalDistribution) else value
-            for path, value in points[row["trial"]].items()
+    rows = summary_table(runs, definition, names).sort_values("trial").to_dict("records")
+    is_whole = lambda row: (
+        all(math.isfinite(row[n]) for n in names) and not (row["stopped"] or row.get("missed"))
+    )
+    # A value that only diverges, however far away, would make all others look alike.
+    for group in (list(filter(is_whole, rows)), [row for row in rows if not is_whole(row)]):
+        tried = {
+            path: _tried(space, [points[row["trial"]][path] for row in group])
+            for path, space in definition.spaces.items()
+            if group
         }
-        state = TrialState.COMPLETE if is_whole else TrialState.PRUNED if row["stopped"] else TrialState.FAIL
-        study.add_trial(
-            optuna.create_trial(
-                state=state, params=params, distributions=tried, values=values if is_whole else None
+        for row in group:
+            params = {
+                path: value_text(value) if isinstance(tried[path], CategoricalDistribution) else value
+                for path, value in points[row["trial"]].items()
+            }
+            lost = TrialState.PRUNED if row["stopped"] else TrialState.FAIL
+            outcome: Any = {"values": [float(row[n]) for n in names]} if is_whole(row) else {"state": lost}
+            study.add_trial(
+                optuna.create_trial(
+                    params=params, distributions=tried, user_attrs={"trial": row["trial"]}, **outcome
+                )
             )
-        )
     return study
 
 

@@ -19,6 +19,7 @@ from .axes import PER_DECADE, Axis
 from .quasi_random import even_draws
 
 Point = dict[str, Any]
+Box = dict[str, tuple[float, float]]
 Outlook = Literal["learns", "stuck", "diverges"]
 """What the best run so far does. Where none learns, their order may be chance."""
 
@@ -73,9 +74,17 @@ class AdaptiveSearch:
         box = {path: self._bracket(path, centre, ranked) for path in self._free}
         if box and stage >= 4 and stage % 2 == 0:
             path = self._free[(stage // 2 - 2) % len(self._free)]
-            return self._new(self._draw({path: box[path]}, best, STAGE, len(ranked)), ranked, best, STAGE)
+            rest = best | dict.fromkeys(self._better_off(ranked), 0.0)
+            return self._new(
+                self._split_gaps(path, box, rest | {path: centre[path]}, ranked), ranked, best, STAGE
+            )
         off = self._take_new(self._with_a_field_off(best), ranked, 1) if stage > 2 else []
         drawn = self._draw(box, centre, STAGE - len(off), len(ranked))
+        if len(box) == 1:
+            drawn = self._split_gaps(*box, box, centre, ranked)[: STAGE - len(off)]
+        # A list may have no order, so its best value counts for more than its neighbours.
+        listed = {path: best[path] for path in self._free if self._axes[path].is_listed}
+        drawn[1:] = [point | listed for point in drawn[1:]]
         return self._new([*off, *drawn], ranked, best, STAGE)
 
     # ---- where to look -----------------------------------------------------------------------------------------
@@ -126,7 +135,8 @@ class AdaptiveSearch:
         logarithmic = [path for path in self._free if self._axes[path].is_logarithmic]
         paths = list(filter(is_learning_rate, logarithmic)) or logarithmic
         tried = {path: self._positions(path, ranked) for path in paths}
-        moves = (-7, -14, -21) if outlook == "diverges" else (-7, 8, -14)
+        rises = bool(paths) and self._positions(paths[0], ranked[:1]) == tried[paths[0]][-1:]
+        moves = (-7, -14, -21) if outlook == "diverges" else (7, 14, -10) if rises else (-7, 8, -14)
         moved = lambda path, move: self._axes[path].nearest(tried[path][0 if move < 0 else -1] + move, 0)
         return [self._start | {path: moved(path, move) for path in paths} for move in moves if paths]
 
@@ -136,9 +146,16 @@ class AdaptiveSearch:
             if self._axes[path].is_logarithmic and not is_learning_rate(path):
                 yield best | {path: 0.0}
 
+    def _better_off(self, ranked: Sequence[Point]) -> Iterator[str]:
+        """Yield the fields whose best trial at 0 beats all that differ from it in this field alone."""
+        for path in self._free:
+            off = next((point for point in ranked if self._is_off(path, point)), None)
+            if off and next(point for point in ranked if point | {path: 0.0} == off) is off:
+                yield path
+
     # ---- configurations ----------------------------------------------------------------------------------------
 
-    def _draw(self, box: dict[str, tuple[float, float]], rest: Point, number: int, tried: int) -> list[Point]:
+    def _draw(self, box: Box, rest: Point, number: int, tried: int) -> list[Point]:
         if not box:
             return []
         halvings = _halvings(tried)
@@ -150,6 +167,20 @@ class AdaptiveSearch:
             }
             for shares in even_draws(list(box), number, self._seed, tried)
         ]
+
+    def _split_gaps(self, path: str, box: Box, centre: Point, ranked: Sequence[Point]) -> list[Point]:
+        """Configurations that differ from the centre in one field, each in the middle of a wide gap near to it."""
+        axis, (low, high) = self._axes[path], box[path]
+        at = axis.position(centre[path])
+        positions = [at + (low + high - 2 * at) * (i + 0.5) / STAGE for i in range(STAGE)]
+        if low < at < high:
+            worth = lambda gap: (gap[1] - gap[0]) / (high - low + 2 * abs(sum(gap) - 2 * at))
+            positions = []
+            for _ in range(STAGE):
+                positions.append(
+                    sum(max(itertools.pairwise(sorted([low, at, high, *positions])), key=worth)) / 2
+                )
+        return [centre | {path: axis.nearest(position, _halvings(len(ranked)))} for position in positions]
 
     def _new(self, wanted: Sequence[Point], tried: Sequence[Point], near: Point, number: int) -> list[Point]:
         """So many configurations; for wanted ones that are known or invalid, the nearest new ones."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -48,9 +49,7 @@ def _read_tune(tune: dict[str, Any]) -> SweepConfig:
     try:
         return read_block({"search": "quasi" if has_scheduler else "adaptive"} | tune)
     except ConfigError as error:
-        raise ConfigError(
-            str(error).replace("sweep.", "study.tune.").replace("sweep:", "study.tune:")
-        ) from None
+        raise ConfigError(re.sub(r"\bsweep(?=[.:]| has)", "study.tune", str(error))) from None
 
 
 class StudyTuning:

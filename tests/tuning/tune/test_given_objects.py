@@ -29,7 +29,7 @@ RATES = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3]
     ],
 )
 def test_a_space_has_the_values_that_tune_draws(path, space):
-    theirs = [space.sample(random_state=np.random.RandomState(i)) for i in range(400)]
+    theirs = [space.sample(random_state=np.random.RandomState(i)) for i in range(2000)]
     definition = defined({path: space}, samples=400)
     ours = [point[path] for point in definition.points]
     if len(set(theirs)) < 10:
