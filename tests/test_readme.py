@@ -64,13 +64,13 @@ def test_the_yaml_example():
 
 
 def test_the_four_families(tmp_path, monkeypatch):
-    """As printed, but with less data and one round, which shows the traffic that the page states."""
+    """As printed, but with less data, one round and two trials, which shows the traffic that the page states."""
     monkeypatch.chdir(tmp_path)
     first, families = blocks("python")
-    code = first.partition("result =")[0] + families
+    code = first.partition("result =")[0] + families.replace("rounds=20", "rounds=1")
     page = {}
-    exec(code.replace("rounds=50", "rounds=1").replace("copies=20", "copies=1"), page)
-    bits = rs.Study("families", page["best"], seeds=3).read().table()["bits_up"]
+    exec(code.replace("seeds=4, tune=True", "tune={'trials': 2}").replace("copies=20", "copies=1"), page)
+    bits = page["study"].table()["bits_up"]
     assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 16, 2], rel=0.01)
 
 

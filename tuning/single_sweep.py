@@ -23,7 +23,7 @@ from raysim.runtime.folder.run_folder import storable
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.stored import origin
-from raysim.stored.storage import as_place, write
+from raysim.stored.storage import as_place, entries, write
 
 from . import resuming
 from .definition import SweepDefinition
@@ -36,7 +36,7 @@ from .results.progress import Tally, Watch
 from .results.verdict import Verdict
 from .running import run_sweeps
 from .search import stages
-from .sweep_folder import Folder
+from .sweep_folder import VARIANTS, Folder
 from .sweep_outline import SweepOutline, WithoutExperiment
 from .sweep_work import OpenSweep
 
@@ -96,7 +96,9 @@ class Sweep:
                 )
             definition = SweepDefinition.read_stored(text, stored.place, overrides)
         except ConfigError as error:
-            if overrides or not runs or "\nsweep:" not in text:  # format 1 wrote no block for these
+            # Format 1 wrote no block for these. A variant may have no run while others have.
+            is_variant = VARIANTS in entries(str(stored.place).rpartition("/")[0] or ".")
+            if overrides or not (runs or is_variant) or "\nsweep:" not in text:
                 raise
             definition = WithoutExperiment(SweepOutline.read(text), str(error))
         loaded = cls(definition, folder)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from statistics import fmean
 
 import pandas as pd
@@ -27,17 +27,20 @@ class Comparison:
         baselines: the label of each label's baseline.
         columns: the columns to compare.
         target: the target up to which totals count.
+        margins: for tuned variants, by label and column, how far their two best trials are apart. Another tuning
+            might have chosen the other, so a smaller difference says nothing about the methods.
     """
 
     runs: Runs
     baselines: Mapping[str, str]
     columns: Sequence[str]
     target: dict[str, float] | None
+    margins: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
 
     def numbers(self) -> pd.DataFrame:
         """Return a row for each column and each variant but the baselines."""
         rows = [
-            (variant, self.baselines[variant], column, *found, found.clear)
+            (variant, self.baselines[variant], column, *found, self._is_clear(variant, column, found))
             for column in self.columns
             for variant, found in self._differences(column).items()
         ]
@@ -51,8 +54,9 @@ class Comparison:
         # Costs are often the same for all variants.
         shown = [c for c in found if c in ranked or any(d.difference != 0 for d in found[c].values())]
         variants = [variant for variant, baseline in self.baselines.items() if variant != baseline]
-        rows = tuple((variant, *(_cell(c, found[c][variant]) for c in shown)) for variant in variants)
-        notes = [verdict(column, self._values(column)) for column in ranked]
+        cell = lambda v, c: _cell(c, found[c][v], self._is_clear(v, c, found[c][v]))
+        rows = tuple((variant, *(cell(variant, c) for c in shown)) for variant in variants)
+        notes = [verdict(column, self._values(column), self._margins_of(column)) for column in ranked]
         if any(
             not d.seeds and math.isfinite(d.low) for by_variant in found.values() for d in by_variant.values()
         ):
@@ -60,8 +64,16 @@ class Comparison:
                 0, "Variants without a seed in common with the baseline are not paired (Welch's interval)."
             )
         if any(cell.endswith("?") for row in rows for cell in row[1:]):
-            notes.insert(0, "? These seeds cannot tell the variant from the baseline.")
+            by_tuning = any(found[c][v].clear and cell(v, c).endswith("?") for c in shown for v in variants)
+            more = ", or they differ by less than the two best trials of one of them" * by_tuning
+            notes.insert(0, f"? These seeds cannot tell the variant from the baseline{more}.")
         return WrittenTable(title, ("variant", *map(label, shown)), rows, notes=tuple(filter(None, notes)))
+
+    def _margins_of(self, column: str) -> dict[str, float]:
+        return {variant: margins.get(column, 0.0) for variant, margins in self.margins.items()}
+
+    def _is_clear(self, variant: str, column: str, found: MeanDifference) -> bool:
+        return _exceeds(found, self._margins_of(column), variant, self.baselines[variant])
 
     def _values(self, column: str) -> Values:
         return {
@@ -80,7 +92,12 @@ class Comparison:
         }
 
 
-def verdict(column: str, values: Values) -> str:
+def _exceeds(found: MeanDifference, margins: Mapping[str, float], *variants: str) -> bool:
+    """Return whether a difference between two variants is more than chance, and more than their margins."""
+    return found.clear and abs(found.difference) > max(margins.get(variant, 0.0) for variant in variants)
+
+
+def verdict(column: str, values: Values, margins: Mapping[str, float] | None = None) -> str:
     """Name the variants with the best mean, and those whose paired difference to it is not clear; or return ""."""
     means = {variant: fmean(by_seed.values()) for variant, by_seed in values.items()}
     means = {variant: mean for variant, mean in means.items() if math.isfinite(mean)}
@@ -89,7 +106,8 @@ def verdict(column: str, values: Values) -> str:
         return ""
     best = max(means.values()) if mode == "max" else min(means.values())
     tied = [variant for variant in means if equal(means[variant], best)]
-    close = [v for v in means if v not in tied and not paired_difference(values[v], values[tied[0]]).clear]
+    is_worse = lambda v: _exceeds(paired_difference(values[v], values[tied[0]]), margins or {}, v, tied[0])
+    close = [v for v in means if v not in tied and not is_worse(v)]
     text = f"Best by {label(column)}: {'a tie of ' * (len(tied) > 1)}{_quote_names(tied)}."
     return f"{text} These seeds cannot tell that from {_quote_names(close)}." if close else text
 
@@ -98,7 +116,7 @@ def _quote_names(variants: Sequence[str]) -> str:
     return ", ".join(f'"{variant}"' for variant in variants)
 
 
-def _cell(column: str, found: MeanDifference) -> str:
+def _cell(column: str, found: MeanDifference, is_clear: bool) -> str:
     """Format a difference and its interval in one unit, with three digits of the largest number."""
     if not math.isfinite(found.difference):
         return "–"
@@ -111,5 +129,5 @@ def _cell(column: str, found: MeanDifference) -> str:
     style = f"+,.{decimals}f" if decimals < 8 else "+.2e"
     mean, *ends = (format(number / divisor, style) for number in numbers)
     interval = f"({', '.join(ends)})" if found.low < found.high else ""
-    words = (mean, interval, unit.replace("%", "points"), "" if found.clear else "?")
+    words = (mean, interval, unit.replace("%", "points"), "" if is_clear else "?")
     return " ".join(filter(None, words))

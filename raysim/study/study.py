@@ -456,7 +456,8 @@ class Study:
 
         Returns:
             Text, or a row for each variant and each metric of the table: ``variant``, ``baseline``, ``metric``,
-            ``difference``, ``low``, ``high``, ``seeds``, and ``clear``, which says that the interval excludes 0.
+            ``difference``, ``low``, ``high``, ``seeds``, and ``clear``, which says that the interval excludes 0; after
+            tuning, also that the difference is larger than that between the two best trials of either variant.
             Numbers are NaN if one of the runs diverged or missed the target.
         """
         if format is None:
@@ -464,6 +465,10 @@ class Study:
         return write([self._differences(self.panels)], format)
 
     def _comparison(self, panels: tuple[Panel, ...]) -> Comparison:
+        plain = self._untuned_comparison(panels)
+        return replace(plain, margins=self._tuning.margins(plain.columns)) if self._tuning else plain
+
+    def _untuned_comparison(self, panels: tuple[Panel, ...]) -> Comparison:
         runs = self._require_runs()
         if self.grid is None:
             columns = shown_columns(self._metric_table(), all_tables(runs), self._named_columns(panels))

@@ -109,6 +109,19 @@ def test_copies_with_other_seeds_are_seldom_told_apart(studies):
     assert 1 <= told <= 11
 
 
+def test_a_difference_within_the_precision_of_tuning_is_not_clear():
+    """Paired seeds see the smallest difference between two learning rates, which is none between methods."""
+    over = lambda *rates: {"over": {LR: list(rates)}}
+    tune = {
+        "search": "random",
+        "variants": {"a": over(0.25, 0.4), "b": over(0.3, 0.35), "c": over(0.02, 0.03)},
+    }
+    study = rs.Study("grids", dict.fromkeys("abc", small()), seeds=4, tune=tune).run(None)
+    assert (study.differences().query("metric == 'loss'")["low"] > 0).all()
+    assert clear(study) == {"b": False, "c": True}
+    assert "less than the two best trials" in study.table("text")
+
+
 def test_variants_without_a_common_seed_get_welchs_interval():
     rng = np.random.default_rng(0)
     a, b = rng.normal(0, 1, 5), rng.normal(0, 3, 8)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import functools
+import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -185,6 +186,25 @@ class StudyTuning:
         winners = self.sweep.winners()
         fields = [path for found in self.sweep.variants.values() for path in found.definition.spaces]
         return winners.reindex(index=list(self._given), columns=[*dict.fromkeys(fields), "trials", "edge"])
+
+    def margins(self, columns: Sequence[str]) -> dict[str, dict[str, float]]:
+        """Return by variant how far its two best trials are apart in these columns, on validation examples if any."""
+        margins = {}
+        for label, found in self.sweep.variants.items():
+            measured = {name for run in found.runs for row in run.rows[-1:] for name in row}
+            names = {column: f"val_{column}" if f"val_{column}" in measured else column for column in columns}
+            is_held = lambda name, each=found: (
+                not (each.definition.evaluation.is_tested(name) and validates(each.definition.base))
+            )
+            names = {
+                column: name
+                for column, name in names.items()
+                if name not in found.definition.spaces and is_held(name)
+            }
+            best = found.table(None, list(names.values())).head(2)
+            apart = {column: float(best[name].max() - best[name].min()) for column, name in names.items()}
+            margins[label] = {column: value for column, value in apart.items() if math.isfinite(value)}
+        return margins
 
     def chosen_values(self) -> WrittenTable:
         """Return each variant's values and number of trials, with sentences that qualify them."""

@@ -37,7 +37,7 @@ def test_a_space_has_the_values_that_tune_draws(path, space):
     else:
         draws = [definition.spaces[path].draw(u) for u in np.linspace(0, 0.999, 400)]
         assert np.quantile(draws, [0.2, 0.5, 0.8]) == pytest.approx(
-            np.quantile(theirs, [0.2, 0.5, 0.8]), rel=0.35
+            np.quantile(theirs, [0.2, 0.5, 0.8]), rel=0.2, abs=0.01
         )
     assert SweepDefinition.from_yaml(definition.to_yaml()).points == definition.points
 
