@@ -151,6 +151,7 @@ class SweepDefinition:
         block: the ``sweep`` block.
         name: name of the sweep and its folder.
         folder: folder of the sweep's file, against which relative paths are resolved.
+        may_vary_nothing: it is a variant, which may be a single configuration.
 
     Attributes:
         points: the configurations that are known. An adaptive search adds to them (``search/stages.py``).
@@ -165,8 +166,15 @@ class SweepDefinition:
     )
 
     def __init__(
-        self, base: Simulation, block: SweepConfig, name: str = "", folder: Path | None = None
+        self,
+        base: Simulation,
+        block: SweepConfig,
+        name: str = "",
+        folder: Path | None = None,
+        may_vary_nothing: bool = False,
     ) -> None:
+        if not may_vary_nothing:
+            require_varied(block)
         self.name = name or base.name or "sweep"
         self.base = absolute(base.replaced(name=self.name))
         if block.search == "adaptive" and not block.over:
@@ -325,14 +333,12 @@ class SweepDefinition:
                 "{log_uniform: [1e-3, 1]}}}, or run it alone with: raysim run"
             )
         block = read_block(tree.pop("sweep"))
-        if not is_stored:
-            require_varied(block)
         if block.variants:
             raise ConfigError("This sweep has variants. Read it with raysim.tuning.sweep, or: raysim sweep")
         spec.name_it(tree, name, "sweep")
         with looked_for_in(*([] if folder is None else [folder]), *code_folders(text)):
             base = base_experiment(tree, block.over, block.search == "adaptive")
-            return cls(base if folder is None else anchor_paths(base, folder), block, folder=folder)
+            return cls(base if folder is None else anchor_paths(base, folder), block, "", folder, is_stored)
 
     @classmethod
     def read_stored(cls, text: str, place: Path | str, overrides: list[str] | None = None) -> SweepDefinition:

@@ -26,7 +26,7 @@ from raysim.spec.yaml_text import read_text
 from .definition import SweepDefinition
 from .results.best import NoBest as NoBest
 from .single_sweep import ROOT as ROOT, Sweep as Sweep
-from .sweep_block import read_block, require_varied
+from .sweep_block import read_block
 from .variants import definitions
 from .variants.variant_sweep import VariantSweep
 
@@ -105,9 +105,7 @@ def plan_of(
             "Say what to vary: sweep(experiment, {'local.optimizer.lr': {'log_uniform': [1e-3, 1]}}). Or pass "
             "search='adaptive', which tunes the learning rate and what the rule declares."
         )
-    block = read_block({"over": over, **options})
-    require_varied(block)
-    return SweepDefinition(experiment, block)
+    return SweepDefinition(experiment, read_block({"over": over, **options}))
 
 
 def _file_of(experiment: Any, over: Any, options: dict[str, Any]) -> Path:

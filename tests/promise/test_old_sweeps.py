@@ -158,7 +158,7 @@ def test_the_study_of_all_rules(old, monkeypatch, capsys):
     assert call("compare", "--rules", "rounds=2", "--folder", "studies/rules") == 0
     said = capsys.readouterr().out
     assert {path: path.read_bytes() for path in runs} == runs
-    assert ("earlier release" in said) == (old == "d55aaed")
+    assert "earlier release" in said  # neither tuned its rules
     new = rs.Simulation.from_yaml(Path("studies/rules/FedAsync-0/experiment.yaml").read_text())
     assert (new.devices is None, new.evaluation.test) == ((True, 0.0) if old == "d55aaed" else (False, 0.2))
     assert call("compare", "--rules", "rounds=2", "--folder", "studies/rules", "--ended") == 0

@@ -75,12 +75,15 @@ def _read_scheduler(thing: Any) -> Any:
             f"{type(thing).__name__} changes values during a run, which a sweep can only follow for scheduler='pbt'. "
             "Use that, or a Tuner of your own (see docs/sweeps.md)."
         )
+    from raysim.runtime.cluster import ray_internals  # imports Ray
+
+    every, share, resample, factors = ray_internals.settings_of_pbt(thing)
     return {
         "name": "pbt",
-        "every": math.ceil(thing._perturbation_interval),
-        "share": thing._quantile_fraction,
-        "resample": thing._resample_probability,
-        "factors": sorted(thing._perturbation_factors),
+        "every": math.ceil(every),
+        "share": share,
+        "resample": resample,
+        "factors": sorted(factors),
     }
 
 

@@ -113,7 +113,11 @@ def of_experiments(
         with naming_variant(label):
             over = _spaces_of(experiment, block, spaces.get(label, {}), adds_declared)
             made[label] = SweepDefinition(
-                experiment, _for_variant(block, over), f"{name}-{folders[label]}", folder
+                experiment,
+                _for_variant(block, over),
+                f"{name}-{folders[label]}",
+                folder,
+                may_vary_nothing=True,
             )
     require_few("This sweep", sum(each.total for each in made.values()) // block.seeds, block.seeds)
     if len({each.block.metric.startswith("val_") for each in made.values()}) > 1:

@@ -2,6 +2,7 @@
 
 import inspect
 import pkgutil
+from typing import Any
 
 from raysim.core.machine.private_names import PrivateNames
 
@@ -45,6 +46,13 @@ FIELDS = {
     ],
 }
 """Private fields of Tune's objects that sweeps read or set."""
+
+
+def settings_of_pbt(scheduler: Any) -> tuple[float, float, float, tuple[float, float]]:
+    """Return a PopulationBasedTraining's interval, share of trials, probability to draw again, and factors."""
+    require_tune_fields()
+    names = ("perturbation_interval", "quantile_fraction", "resample_probability", "perturbation_factors")
+    return tuple(getattr(scheduler, f"_{name}") for name in names)  # type: ignore[return-value]
 
 
 def require_tune_fields() -> None:

@@ -69,7 +69,7 @@ def test_refusals(options, said):
 
 
 def test_a_study_refuses_a_cost_as_its_target():
-    with refused("bits_up, a cost.*stop"):
+    with refused("bits_up, a cost.*budget"):
         rs.Study("s", {"one": tiny()}, target={"bits_up": 1000})
 
 
