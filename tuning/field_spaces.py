@@ -65,14 +65,16 @@ def with_changes(base: Simulation, values: dict[str, Any]) -> Simulation:
     return spec.apply_changes(base, {path: value for path, value in values.items() if path not in code})
 
 
-def require_effect(experiments: Iterable[Simulation], varied: dict[str, Space]) -> None:
+def require_effect(
+    experiments: Iterable[Simulation], varied: dict[str, Space], where: str = "sweep.over."
+) -> None:
     """Refuse to vary a field that none of a sweep's experiments would follow."""
     paths = [path for path in _DECLARED if path in varied and varied[path].size > 1]
     runs = list(experiments) if paths else []
     for path in paths:
         if runs and all(_only_declares(each, path) for each in runs):
             raise ConfigError(
-                f"sweep.over.{path} would have no effect: the function in Local.train and its loader decide that. "
+                f"{where}{path} would have no effect: the function in Local.train and its loader decide that. "
                 "Give the function such a parameter, and vary local.train.NAME; for batches, vary the loaders in data."
             )
 

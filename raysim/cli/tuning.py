@@ -82,12 +82,12 @@ def regimes(
         str | None, typer.Option(help="Folder for runs and results, a path or a URL; default: runs/NAME.")
     ] = None,
     fresh: Annotated[bool, typer.Option("--fresh", help="Repeat runs that have already finished.")] = False,
-    quiet: Annotated[bool, typer.Option("--quiet", help="Do not report each step-size search.")] = False,
+    quiet: Annotated[bool, typer.Option("--quiet", help="Do not report each stage of the search.")] = False,
 ) -> None:
-    """Find where larger batches, more clients or steps stop helping.
+    """Find where larger batches or cohorts stop helping, and predict.
 
-    For each batch size, number of clients or number of local steps, it finds the best step size and counts the cost of
-    reaching a target.
+    At each value of a field, such as the batch size, it tunes the learning rates and counts the cost of reaching a
+    target. It fits laws to the best settings, tests them, and writes experiments for larger values.
     """
     from rich.console import Console
 
@@ -100,9 +100,10 @@ def regimes(
     beside, console = expand_home(experiment).parent, Console(highlight=False)
     with looked_for_in(beside):
         probe = Regimes.from_yaml(text(experiment), overrides, experiment.stem).anchored(beside)
+    place = folder or Path("runs") / probe.name
     try:
         tell = None if quiet else lambda line: typer.echo(line, err=True)
-        probe.run(tell, folder or Path("runs") / probe.name, fresh)
+        probe.run(tell, place, fresh)
     except KeyboardInterrupt:
         if probe.findings:
             console.print(probe.printed())
@@ -112,6 +113,8 @@ def regimes(
         raise typer.Exit(STOPPED) from None
     console.print(probe.printed())
     typer.echo(probe.text())
+    for name in probe.predicted_files():
+        typer.echo(f"{str(place).rstrip('/')}/predicted/{name}")
     if table is not None:
         try:
             table.write_text(csv(probe.table()), encoding="utf-8")

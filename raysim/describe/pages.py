@@ -88,7 +88,7 @@ PLUMBING = {
     "Cohort": "batches delivered held_out layers running trains",
     "Constants": "check",
     "Pull": "rows",
-    "Regimes": "anchored at printed",
+    "Regimes": "anchored at predicted_files printed",
     "Sender": "of",
     "ServerState": "from_stored stored",
     "Shards": "of",
@@ -339,6 +339,7 @@ def _studies() -> Iterator[str]:
     yield "## Probes of regimes"
     yield from _part("The block regimes", inner("regimes.regimes_config").RegimesConfig)
     yield from _part("The field steps", inner("regimes.stepsize").Grid)
+    yield from ("### The function regimes", *members.function("regimes", inner("regimes").regimes))
     yield from _thing("Regimes", tuning.Regimes)
     yield from ("### Finding", *members.sections(docstrings.read(inner("regimes.result").Finding.__doc__)))
 

@@ -836,15 +836,19 @@ _CURVES = ColumnGroup(
 _REGIMES = ColumnGroup(
     "regimes.table()",
     "Regimes",
-    "A row for each variant and each value of the axis, with what the best step size needed to reach the "
-    "target, as the mean over the seeds. Numbers are NaN if no step size reached it with every seed.",
+    "A row for each variant and each value of the axis, with what the best settings needed to reach the target, or "
+    "spent of the budget, as the mean over the seeds. Numbers are NaN if none had a result with every seed.",
     (
         ColumnInfo("variant", "label of the variant."),
         ColumnInfo("AXIS", "the value of the axis."),
         ColumnInfo(
-            "lr", "the best step size: the server's if clients only send it a gradient, else the local one."
+            "lr",
+            "the best learning rate: the first that is tuned. On a grid, the server's if clients only send a gradient.",
         ),
-        ColumnInfo("iterations", "local steps of one client.", unit="steps"),
+        ColumnInfo("FIELD", "the best value of a tuned field.", when="unless the search is on a grid"),
+        ColumnInfo("COLUMN", "the metric.", when="without a target"),
+        ColumnInfo("COLUMN_sd", "its sample standard deviation over the seeds.", when="without a target"),
+        ColumnInfo("iterations", "local steps of one client; NaN without ``local.steps``.", unit="steps"),
         ColumnInfo("iterations_sd", "their sample standard deviation over the seeds.", unit="steps"),
         ColumnInfo("rounds", "communication rounds.", unit="rounds"),
         ColumnInfo("rounds_sd", "their sample standard deviation over the seeds.", unit="rounds"),
@@ -888,7 +892,7 @@ PLACEHOLDERS = {
     "CLIENTS": "``MODEL_METRIC``, ``val_client_METRIC`` or ``unseen_METRIC``.",
     "COLUMN": "a column of ``result.metrics``.",
     "FIELD": "the dotted path of a field that the sweep varies, such as ``local.optimizer.lr``.",
-    "AXIS": "``batch_size``, ``clients`` or ``local_steps``, as ``along`` says.",
+    "AXIS": "what ``along`` names, such as ``batch_size`` or ``cohort``.",
 }
 """The meaning of upper-case words in the names of columns."""
 
@@ -912,7 +916,7 @@ def _pattern(name: str, sets: tuple[str, ...] = ()) -> str:
         "SET": ["(?!)"],
         "COLUMN": list(METRICS),
         "FIELD": [r"\w+\.[\w.]+"],
-        "AXIS": ["batch_size", "clients", "local_steps"],
+        "AXIS": ["batch_size", "clients", "local_steps", "cohort", "FIELD"],
     }
     either = lambda word: sets if word == "SET" and sets else map(_pattern, choices[word])
     return re.sub("[A-Z]+", lambda word: f"(?:{'|'.join(either(word[0]))})", name)

@@ -38,7 +38,7 @@ SEVERAL = {
     "study": ("a study: several variants of one experiment", "Run and compare them", "compare"),
     "sweep": ("a sweep: one experiment over values of its fields", "Run it", "sweep"),
     "regimes": (
-        "a probe of scaling: one experiment over batch sizes, clients or local steps",
+        "a probe of scaling: one experiment tuned along a field, such as the batch size",
         "Run it",
         "regimes",
     ),

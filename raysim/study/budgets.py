@@ -17,19 +17,19 @@ KNOWN = ("rounds", *(name for name in BUDGETS if name != "seconds"))
 """Wall time is left out, since it depends on how the runs are stacked."""
 
 
-def _require_budget(budget: Any) -> None:
+def _require_budget(budget: Any, where: str) -> None:
     """Refuse anything but one cost with its limit."""
     is_one = isinstance(budget, Mapping) and len(budget) == 1 and next(iter(budget)) in KNOWN
     limit = next(iter(budget.values())) if is_one else None
     if not (isinstance(limit, (int, float)) and 0 < limit < math.inf) or ("rounds" in budget and limit % 1):
         raise ConfigError(
-            f"study.budget is one cost with its limit, such as {{bits_up: 1e9}}, got {shown(budget)}. Costs: "
+            f"{where} is one cost with its limit, such as {{bits_up: 1e9}}, got {shown(budget)}. Costs: "
             f"{', '.join(KNOWN)}."
         )
 
 
 def all_within(
-    variants: Mapping[str, Simulation], budget: Mapping[str, float] | None
+    variants: Mapping[str, Simulation], budget: Mapping[str, float] | None, where: str = "study.budget"
 ) -> dict[str, Simulation]:
     """Return experiments that end before they exceed a budget.
 
@@ -38,14 +38,17 @@ def all_within(
     """
     made = dict(variants)
     if budget is not None:
-        _require_budget(budget)
+        _require_budget(budget, where)
         for variant, simulation in variants.items():
             with naming_variant(variant):
-                made[variant] = _within(simulation, budget)
+                made[variant] = within(simulation, budget)
     return made
 
 
-def _within(simulation: Simulation, budget: Mapping[str, float]) -> Simulation:
+def within(simulation: Simulation, budget: Mapping[str, float] | None) -> Simulation:
+    """Return one such experiment, given a valid budget or none."""
+    if budget is None:
+        return simulation
     if "rounds" in budget:
         return simulation.replaced(rounds=int(budget["rounds"]))
     limits: Any = budget

@@ -1,5 +1,27 @@
-"""Scaling regimes: where a larger batch, more clients or more local steps stop helping."""
+"""Scaling regimes: where a larger batch, cohort or other size stops helping, and which settings suit a larger run.
+
+probe.py            runs a probe; regimes_config.py is its block, and axis.py the experiment at each value
+value_search.py     tunes several fields at each value; stepsize.py is the search on a grid, of earlier releases
+trials.py           what counts of a run
+fits.py             critical sizes and regimes; theory.py and noise.py are second estimates
+laws.py             curves with intervals; prediction.py fits them to the settings, and tests them
+result.py           the findings; advice.py, law_texts.py, figure.py and files.py show them
+"""
+
+import sys
+from types import ModuleType
+from typing import Any
 
 from .probe import Regimes, regimes
 
 __all__ = ["Regimes", "regimes"]
+
+
+class _Callable(ModuleType):
+    """Lets ``raysim.tuning.regimes(...)`` stand beside ``raysim.tuning.sweep(...)``, and stay this package."""
+
+    def __call__(self, *arguments: Any, **block: Any) -> Regimes:
+        return regimes(*arguments, **block)
+
+
+sys.modules[__name__].__class__ = _Callable

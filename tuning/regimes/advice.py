@@ -5,27 +5,28 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Sequence
+from typing import Any
 
 import numpy as np
 import pandas as pd
 
-from raysim.report.units import data_size, with_spread
+from raysim.report.field_labels import field_labels
+from raysim.report.units import data_size, label as column_label, with_spread
 from raysim.report.written_table import WrittenTable
+from raysim.spec.fields import value_text
 
+from ..results.ranking import budget_in_words, budget_of
+from . import fits, law_texts
+from .axis import axis_words, value_words
 from .fits import Fit
-from .regimes_config import server_optimizer
+from .regimes_config import RegimesConfig, server_optimizer
 from .result import Finding, RegimesResult
+from .value_search import fields_at_edge
 
-NAMES = {"batch_size": "batch", "clients": "clients", "local_steps": "local steps"}
-_MORE = {
-    "batch_size": "doubling the batch",
-    "clients": "doubling the clients",
-    "local_steps": "doubling the local steps",
-}
+NAMES = {"batch_size": "batch"}  # headings that are shorter than the axis in words
 _BOUND = {"high": "≥ ", "low": "≤ "}  # marks a best step size at the edge of the search
 _KNEE = -0.4  # slope of log cost between linear scaling and saturation
 _FIRST_KNEE = -0.7  # slope between linear scaling and diminishing returns
-_LITTLE = 0.25  # share of the cost that a doubling saves
 
 
 def table(regimes: RegimesResult) -> pd.DataFrame:
@@ -33,13 +34,24 @@ def table(regimes: RegimesResult) -> pd.DataFrame:
 
     Columns: variant, the axis, lr, iterations, rounds, examples (of all clients together), bits_up; for a language
     model, tokens and batch_tokens; if clients have devices, sim_seconds. All are interpolated within the round that
-    reaches the target. Values are NaN if no step size reached the target with every seed.
+    reaches the target. Values are NaN if no step size reached the target with every seed. At a budget, the metric
+    follows; and unless only the learning rate was searched for on a grid, the tuned fields by their paths.
     """
     rows = []
     for label, finding in regimes.findings.items():
         for value in regimes.block.values:
-            rows.append({"variant": label, regimes.block.along: value, **_costs(regimes, finding, value)})
+            head = {"variant": label, regimes.block.along: value}
+            rows.append(head | _costs(regimes, finding, value) | _further(regimes, finding, value) | head)
     return pd.DataFrame(rows)
+
+
+def _further(regimes: RegimesResult, found: Finding, value: float) -> dict[str, Any]:
+    if regimes.on_grid or value not in found.best:
+        return {}
+    if regimes.block.target is not None:
+        return found.settings(value)
+    metric, values = regimes.block.metric, regimes.cost(found, value)
+    return {metric: float(values.mean()), f"{metric}_sd": _sd(values)} | found.settings(value)
 
 
 def _has_devices(regimes: RegimesResult) -> bool:
@@ -50,7 +62,7 @@ def _of_tokens(regimes: RegimesResult) -> bool:
     return any(finding.length for finding in regimes.findings.values())
 
 
-def _costs(regimes: RegimesResult, found: Finding, value: int) -> dict[str, float]:
+def _costs(regimes: RegimesResult, found: Finding, value: float) -> dict[str, float]:
     names = ("lr", "iterations", "iterations_sd", "rounds", "rounds_sd", "examples", "bits_up")
     timed = ("sim_seconds", "sim_seconds_sd") if _has_devices(regimes) else ()
     tokens = ("tokens", "batch_tokens") if _of_tokens(regimes) else ()
@@ -59,10 +71,10 @@ def _costs(regimes: RegimesResult, found: Finding, value: int) -> dict[str, floa
     lr, rounds, tables = found.best[value]
     iterations, last = regimes.iterations(found, value), tables[0].iloc[-1]
     local = found.simulation.local
-    clients = value if regimes.block.along == "clients" else len(found.shares_N)
+    clients = value if regimes.block.axis == "clients" else len(found.shares_N)
     batch = (
         value
-        if regimes.block.along == "batch_size"
+        if regimes.block.axis == "batch_size"
         else local.examples_per_step or found.shares_N.sum() / clients
     )
     cohort = float(last["client_updates"]) / float(last["round"])
@@ -91,19 +103,33 @@ def table_with_units(regimes: RegimesResult) -> WrittenTable:
     """Return the table with units."""
     block, several, timed = regimes.block, len(regimes.findings) > 1, _has_devices(regimes)
     spread = f"mean ± standard deviation of {block.seeds} seeds" if block.seeds > 1 else "one seed"
-    title = f"{regimes.name}: to {block.metric.replace('_', ' ')} {block.target:g}, {spread}"
+    title = f"{regimes.name}: {goal_words(block)}, {spread}"
     tokens = _of_tokens(regimes)
     data = ["tokens a step", "tokens"] if tokens else ["examples"]
-    heads = [NAMES[block.along], "best step size", "iterations", "rounds", *data, "uplink"]
+    fields = field_labels(
+        dict.fromkeys(path for finding in regimes.findings.values() for path in finding.spaces)
+    )
+    numbers = table(regimes)
+    counted = [name for name in ("iterations", "rounds") if name not in (block.axis, *(block.budget or ()))]
+    counted = [name for name in counted if regimes.on_grid or numbers[name].notna().any()]
+    heads = [
+        NAMES.get(block.axis) or axis_words(block.axis),
+        *(["best learning rate"] if regimes.on_grid else fields.values()),
+    ]
+    heads += [*[column_label(block.metric)] * (block.target is None), *counted, *data, "uplink"]
     rows = []
-    for row in table(regimes).to_dict("records"):
-        finding, value = regimes.findings[row["variant"]], row[block.along]
-        cells = [str(row["variant"])] if several else []
-        cells += [
+    for row, value in zip(numbers.to_dict("records"), itertools.cycle(block.values), strict=False):
+        finding = regimes.findings[row["variant"]]
+        cells = [
+            *[str(row["variant"])] * several,
             f"{value:,}",
-            _rate(finding, value, 3) if value in finding.best else _missed_cell(finding, value, block.seeds),
+            *_setting_cells(regimes, finding, value, fields),
         ]
-        cells += [_with_spread(row[c], row[f"{c}_sd"]) for c in ("iterations", "rounds")]
+        if block.target is None:
+            cells += [
+                with_spread(block.metric, *(row.get(block.metric + end, math.nan) for end in ("", "_sd")))
+            ]
+        cells += [_with_spread(row[c], row[f"{c}_sd"]) for c in counted]
         counts = [row["batch_tokens"], row["tokens"]] if tokens else [row["examples"]]
         cells += [f"{count:,.0f}" if math.isfinite(count) else "–" for count in counts]
         cells += [data_size(row["bits_up"]) if math.isfinite(row["bits_up"]) else "–"]
@@ -113,12 +139,36 @@ def table_with_units(regimes: RegimesResult) -> WrittenTable:
     return WrittenTable(title, columns, tuple(rows))
 
 
-def _missed_cell(found: Finding, value: int, seeds: int) -> str:
+def goal_words(block: RegimesConfig) -> str:
+    """Return what is measured: "to loss 0.3", or "loss at rounds ≤ 100"."""
+    metric = block.metric.replace("_", " ")
+    if block.target is not None:
+        return f"to {metric} {block.target:g}"
+    budget = budget_of(block.budget or "last")
+    if budget and budget[0] == "round":
+        return f"{metric} after {budget[1]:,.0f} rounds"
+    return f"{metric} at {budget_in_words(budget)}" if budget else f"final {metric}"
+
+
+def _setting_cells(regimes: RegimesResult, found: Finding, value: float, fields: dict[str, str]) -> list[str]:
+    """The best settings, each with ≥ or ≤ if the search ended at it."""
+    if value not in found.best:
+        others = 0 if regimes.on_grid else len(fields) - 1
+        return [_missed_cell(found, value, regimes.block.seeds), *["–"] * others]
+    if regimes.on_grid:
+        return [_rate(found, value, 3)]
+    point, edges = found.settings(value), fields_at_edge(found.tried[value])
+    return [_BOUND.get(edges.get(p, ""), "") + value_text(point[p]) if p in point else "–" for p in fields]
+
+
+def _missed_cell(found: Finding, value: float, seeds: int) -> str:
     """The cell of a value without a best step size: "2 of 3 seeds, at 0.1"."""
     if value not in found.partly:  # the probe was stopped
         return "not tried"
     rate, reached = found.partly[value]
-    return f"{reached} of {seeds} seeds, at {rate:.3g}" if reached else "not reached"
+    return (
+        f"{reached} of {seeds} seeds" + f", at {rate:.3g}" * math.isfinite(rate) if reached else "not reached"
+    )
 
 
 def _with_spread(mean: float, sd: float) -> str:
@@ -132,49 +182,74 @@ def _with_spread(mean: float, sd: float) -> str:
 
 
 def text(regimes: RegimesResult) -> str:
-    """Return a paragraph for each variant: which value to use, and the regimes."""
-    several = len(regimes.findings) > 1
-    return "\n".join(
-        (f"{label}: " if several else "") + " ".join(_sentences(regimes, finding))
-        for label, finding in regimes.findings.items()
+    """Return lines for each variant: the regimes, the laws with their test, and at last what to use."""
+    if len(regimes.findings) == 1:
+        return "\n".join(_lines(regimes, *regimes.findings.values()))
+    return "\n\n".join(
+        "\n".join([f"{label}:", *_lines(regimes, each)]) for label, each in regimes.findings.items()
     )
 
 
-def _sentences(regimes: RegimesResult, found: Finding) -> list[str]:
-    values = sorted(found.best)
+def _lines(regimes: RegimesResult, found: Finding) -> list[str]:
+    block, values = regimes.block, sorted(found.best)
     if not values:
-        some = any(reached for _, reached in found.partly.values())
-        every = f" with all {regimes.block.seeds} seeds" if some else ""
-        return [
-            f"No step size reached the target{every}. Raise max_rounds, start from a smaller step size, widen steps, "
-            "or choose an easier target."
-        ]
-    if found.fit is not None and found.fit.follows:
-        use = _value_to_use(found.fit, values)
-        sentences = [
-            _advice(regimes, found, found.fit, use),
-            _diminishing_note(regimes, found, found.fit, use),
-        ]
-        sentences += [_sizes(found.fit, bool(regimes.in_tokens(found))), _end(found.fit, values[-1])]
+        return [_no_result(regimes, found)]
+    fit = found.fit if found.fit is not None and found.fit.follows else None
+    lines, advice = [], ""
+    if fit is not None:
+        lines = [_regimes(regimes, found, fit, values), _sizes(fit, bool(regimes.in_tokens(found)))]
+        advice = _advice(regimes, found, _value_to_use(fit, values))
+    elif block.target is not None:
+        lines, advice = [_no_regimes(regimes, found, values)], _trade(regimes, found, values)
     else:
-        sentences = [_no_regimes(regimes, found, values), _trade(regimes, found, values)]
-    if server_optimizer(regimes.block, found.simulation):
-        sentences.append("Step sizes are the server's.")
-    return [
-        s
-        for s in [
-            *sentences,
-            _ends(found),
-            _short_rounds(found),
-            _first_rounds(found),
-            _theory(found),
-            _noise(found),
-        ]
-        if s
+        advice = _best_at_budget(regimes, found)
+    if regimes.on_grid and server_optimizer(block, found.simulation):
+        lines.append("Learning rates are the server's.")
+    lines += [_ends(found), _short_rounds(found), _first_rounds(found), _unspent(regimes, found)]
+    lines += [
+        _theory(found),
+        _noise(found),
+        *(law_texts.describe_laws(block, found.laws) if found.laws else ()),
     ]
+    if block.predict and found.laws and found.laws.hold:
+        advice = "\n".join(law_texts.describe_prediction(block, found.laws, value) for value in block.predict)
+    elif block.predict or found.laws:
+        lines.append(law_texts.why_no_prediction(block, found))
+    return list(filter(None, [*lines, advice]))
 
 
-def _value_to_use(fit: Fit, values: Sequence[int]) -> int:
+def _no_result(regimes: RegimesResult, found: Finding) -> str:
+    if regimes.block.target is None:
+        return "Every run diverged. Start from a smaller learning rate."
+    some = any(reached for _, reached in found.partly.values())
+    every = f" with all {regimes.block.seeds} seeds" if some else ""
+    return (
+        f"No learning rate reached the target{every}. Raise max_rounds, start from a smaller learning rate, or choose "
+        "an easier target."
+    )
+
+
+def _regimes(regimes: RegimesResult, found: Finding, fit: Fit, values: Sequence[float]) -> str:
+    """Where each of the three regimes lies among the measured values, and what defines it."""
+    block = regimes.block
+    linear, saturated = fits.borders(fit, values[0], values[-1])
+    size = lambda value: value_words(block.axis, round(value) if value >= 10 else float(f"{value:.2g}"))
+    below, beyond = f"below {size(values[0])}", f"beyond {size(values[-1])}"
+    until = lambda border: (
+        below if not border else f"reaches {beyond}" if math.isinf(border) else f"up to {size(border)}"
+    )
+    start = f"not by {size(values[-1])}" if math.isinf(saturated) else f"from {size(saturated or values[0])}"
+    return "\n".join(
+        [
+            f"Regimes, by the share of the {block.unit} that doubling the {axis_words(block.axis)} saves:",
+            f"  linear scaling, {fits.LINEAR:.0%} or more: {until(linear)}",
+            f"  diminishing returns, in between: {'not yet' if math.isinf(linear) else until(saturated)}",
+            f"  saturation, under {fits.SATURATED:.0%}: {start}",
+        ]
+    )
+
+
+def _value_to_use(fit: Fit, values: Sequence[float]) -> int:
     """Return the largest value that pays: near-linear gain with two critical sizes, else a quarter per doubling."""
     two = len(fit.critical) == 2 and fit.apart
     use = values[0]
@@ -185,30 +260,51 @@ def _value_to_use(fit: Fit, values: Sequence[int]) -> int:
     return use
 
 
-def _advice(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
-    """The value to use, and its cost."""
-    axis, cost, first = regimes.block.along, regimes.block.unit, min(found.best)
-    start, end = (float(regimes.cost(found, v).mean()) for v in (first, use))
-    each = regimes.in_tokens(found)
+def _advice(regimes: RegimesResult, found: Finding, use: float) -> str:
+    """The value to use, and why."""
+    block, each = regimes.block, regimes.in_tokens(found)
+    cost = lambda value: float(regimes.cost(found, value).mean())
     tokens = f" ({use * each:,} tokens a step)" if each else ""
-    sentence = f"Use {_axis_text(axis, use)}{tokens} with step size {_rate(found, use)}"
-    if use == first:
-        later = [v for v in found.best if v > use]
-        why = f"the next value tried, {min(later)}, is already beyond linear scaling"
-        if 1 - 2 ** fit.slope(use) < _LITTLE:
-            why = f"{_MORE[axis]} saves little from the start"
-        return f"{sentence}: {why} ({regimes.amount(start)})."
-    per_doubling = (end / start) ** (1 / math.log2(use / first))
-    kept = "about halves" if per_doubling < 0.55 else f"takes {per_doubling:.2f} times"
-    sentence += f": up to here {_MORE[axis]} {kept} the {cost}, "
-    sentence += f"from {regimes.number(start)} at {first} to {regimes.number(end)}"
-    if axis == "batch_size":
-        few, many = (_costs(regimes, found, value)["examples"] for value in (first, use))
-        sentence += f", for {many / few:.2g} times the examples"
-    return sentence + "."
+    text = f"Use {value_words(block.axis, use)}{tokens} with {_settings(regimes, found, use)}."
+    text += f" It needs {block.describe(cost(use))}."
+    later = [value for value in sorted(found.best) if value > use]
+    if not later:
+        return f"{text} It is the largest that was tried, and a larger one may still pay."
+    saved = 1 - cost(later[0]) / cost(use)
+    gain = f"saves only {saved:.0%}" if saved >= 0.005 else "saves nothing"
+    following = value_words(block.axis, later[0])
+    return f"{text} Going on to {following} {gain}."
 
 
-def _no_regimes(regimes: RegimesResult, found: Finding, values: Sequence[int]) -> str:
+def _settings(regimes: RegimesResult, found: Finding, value: float) -> str:
+    return (
+        f"learning rate {_rate(found, value)}"
+        if regimes.on_grid
+        else law_texts.point_words(found.settings(value))
+    )
+
+
+def _best_at_budget(regimes: RegimesResult, found: Finding) -> str:
+    block, best = regimes.block, min(found.best, key=lambda value: found.tried[value][0].score)
+    result = block.describe(float(regimes.cost(found, best).mean()))
+    return f"The best is {value_words(block.axis, best)} with {_settings(regimes, found, best)}: {result}."
+
+
+def _unspent(regimes: RegimesResult, found: Finding) -> str:
+    """Values whose runs end before they have spent the budget."""
+    block = regimes.block
+    is_stop = block.budget is not None and "rounds" not in block.budget
+    short = [
+        str(value)
+        for value, (_, rounds, _) in found.best.items()
+        if is_stop and rounds.max() >= block.max_rounds
+    ]
+    return (
+        f"At {', '.join(short)}, max_rounds ends the runs before the budget does. Raise it." if short else ""
+    )
+
+
+def _no_regimes(regimes: RegimesResult, found: Finding, values: Sequence[float]) -> str:
     needed = regimes.sizes(found) + 2
     if found.fit is None:
         usable = len(found.usable_values)
@@ -218,51 +314,34 @@ def _no_regimes(regimes: RegimesResult, found: Finding, values: Sequence[int]) -
     return f"No regimes: the {regimes.block.unit} do not follow a curve with a critical size."
 
 
-def _trade(regimes: RegimesResult, found: Finding, values: Sequence[int]) -> str:
+def _trade(regimes: RegimesResult, found: Finding, values: Sequence[float]) -> str:
     """Savings and costs along the values if there are no regimes."""
-    first, last, along = values[0], values[-1], regimes.block.along
+    first, last, along = values[0], values[-1], regimes.block.axis
     before, after = (_costs(regimes, found, v) for v in (first, last))
-    cost, unit, rate = regimes.block.cost_column, regimes.block.unit, _rate(found, first)
+    block, unit = regimes.block, regimes.block.unit
+    before["cost"], after["cost"] = (float(regimes.cost(found, value).mean()) for value in (first, last))
     if first == last:
-        return (
-            f"Only {_axis_text(along, first)} did, in {regimes.amount(before[cost])} with step size {rate}."
-        )
+        settings = _settings(regimes, found, first)
+        return f"Only {value_words(along, first)} did, in {block.describe(before['cost'])} with {settings}."
     each = lambda name: (after[name] / before[name]) ** (1 / math.log2(last / first))
-    span = f"batch {first} to {last}" if along == "batch_size" else f"{first} to {last} {NAMES[along]}"
+    span = (
+        f"{first} to {value_words(along, last)}"
+        if along in ("clients", "local_steps")
+        else f"{value_words(along, first)} to {last}"
+    )
     bits, examples = (
         f"{shown(before[c])} to {shown(after[c])}"
         for c, shown in (("bits_up", data_size), ("examples", "{:,.0f}".format))
     )
     return (
-        f"From {span} the {unit} go from {regimes.number(before[cost])} to {regimes.number(after[cost])}, "
-        f"{each(cost):.2f} times for each doubling, and the examples {each('examples'):.2f} times, "
-        f"with step sizes from {rate} to {_rate(found, last)}. Choose by what costs you most: "
+        f"From {span} the {unit} go from {block.number(before['cost'])} to {block.number(after['cost'])}, "
+        f"{each('cost'):.2f} times for each doubling, and the examples {each('examples'):.2f} times. "
+        "The table has the settings. Choose by what costs you most: "
         f"the uplink goes from {bits}, the examples from {examples}."
     )
 
 
-def _diminishing_note(regimes: RegimesResult, found: Finding, fit: Fit, use: int) -> str:
-    """A sentence on what each doubling still saves between two critical sizes; "" if there is no such range."""
-    between = [v for v in found.best if v > use and fit.critical[0] < v * fit.unit <= fit.critical[-1] * 1.05]
-    if len(fit.critical) == 1 or not fit.apart or not between:
-        return ""
-    last = max(between)
-    costs = [float(regimes.cost(found, v).mean()) for v in (use, last)]
-    per_doubling = (costs[1] / costs[0]) ** (1 / math.log2(last / use))
-    return (
-        f"Up to {last} with step size {_rate(found, last)}, returns diminish: each doubling takes "
-        f"{per_doubling:.2f} times the {regimes.block.unit}, down to {regimes.amount(costs[1])}."
-    )
-
-
-def _axis_text(along: str, value: int) -> str:
-    """A value with its axis: "batch 4", "1 client"."""
-    if along == "batch_size":
-        return f"batch {value}"
-    return f"{value} {NAMES[along] if value > 1 else NAMES[along][:-1]}"
-
-
-def _rate(found: Finding, value: int, digits: int = 2) -> str:
+def _rate(found: Finding, value: float, digits: int = 2) -> str:
     """The best step size of a value, with ≥ or ≤ if the search ended at it."""
     return f"{_BOUND.get(found.edges.get(value, ''), '')}{found.best[value][0]:.{digits}g}"
 
@@ -271,9 +350,7 @@ def _ends(found: Finding) -> str:
     """Values at which a better step size may lie beyond those tried."""
     where = ", ".join(str(v) for v in sorted(found.edges))
     return (
-        f"At {where} the best step size is the last one tried on its side: start closer to it."
-        if where
-        else ""
+        f"At {where} a best setting is the last one tried on its side: start closer to it." if where else ""
     )
 
 
@@ -295,29 +372,19 @@ def _first_rounds(found: Finding) -> str:
 def _sizes(fit: Fit, in_tokens: bool) -> str:
     """The critical sizes with their intervals."""
     unit = ", in tokens of one step of all clients," if in_tokens else ""
-    between = lambda low, high: f"({format_size(low)} to {format_size(high)})"
+    size_text = lambda size: format_size(size if in_tokens else size / fit.unit)
+    between = lambda low, high: f"({size_text(low)} to {size_text(high)})"
     if not fit.apart:
         ends = min(low for low, _ in fit.intervals), max(high for _, high in fit.intervals)
-        one = f"about {format_size(fit.critical[0])} {between(*ends)}"
+        one = f"about {size_text(fit.critical[0])} {between(*ends)}"
         return f"Critical size{unit} with {fit.level:.0%} interval: {one}; one or two, the measurements do not tell."
     names = ["m*"] if len(fit.critical) == 1 else ["m1*", "m2*"]
     parts = [
-        f"{name} = {format_size(size)} {between(*ends)}"
+        f"{name} = {size_text(size)} {between(*ends)}"
         for name, size, ends in zip(names, fit.critical, fit.intervals, strict=True)
     ]
     s = "s" * (len(parts) > 1)
     return f"Critical size{s}{unit} with {fit.level:.0%} interval{s}: {' and '.join(parts)}."
-
-
-def _end(fit: Fit, last: int) -> str:
-    """Describe how much larger values still gain."""
-    slope = fit.slope(last)
-    if slope < -0.7:
-        return f"At {last} the gain is still almost linear: larger values may help."
-    gain = 1 - 2**slope
-    if slope < -0.25:
-        return f"At {last} doubling still saves {gain:.0%}."
-    return f"At {last} it is saturated: doubling saves {gain:.0%}."
 
 
 def _theory(found: Finding) -> str:

@@ -4,32 +4,39 @@ from __future__ import annotations
 
 import itertools
 import math
+import textwrap
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from matplotlib.ticker import FuncFormatter, LogLocator, NullLocator
 
 from raysim.report import plots
+from raysim.report.field_labels import field_labels
 from raysim.report.notebook_figure import Figure
 from raysim.report.plots import literal
 from raysim.report.units import axis_label, scale
+from raysim.spec.fields import value_text
 
+from ..spaces import Range
 from . import fits
-from .advice import format_size, table
+from .advice import format_size, goal_words, table
+from .axis import axis_words
+from .prediction import near_best
 from .result import Finding, RegimesResult
+from .trials import Measure
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-_AXES = {"batch_size": "batch size", "clients": "clients", "local_steps": "local steps"}
 _SHADES = ("#e3f0fa", "#fff3dc", "#f3e3df")  # linear scaling, diminishing returns, saturation
 _REGIMES = ("linear\nscaling", "diminishing\nreturns", "saturation")
 _HEIGHT, _ROW = 0.045, 0.06  # height of the marks and spacing of their rows, as fractions of the panel
-_MEASURED, _THEORY, _NOISE = plots.COLOURS[0], plots.COLOURS[2], plots.COLOURS[4]
+_MEASURED, _THEORY, _NOISE, _PREDICTED = plots.COLOURS[0], plots.COLOURS[2], plots.COLOURS[4], "0.1"
 
 
 def figure(regimes: RegimesResult) -> Figure:
-    """Draw a column for each variant: the cost of the target with its fit, and below it the best step size.
+    """Draw a column for each variant: the cost of the target with its fit, and below it each best setting.
 
     Args:
         regimes: results of a probe.
@@ -38,11 +45,20 @@ def figure(regimes: RegimesResult) -> Figure:
         A figure without a window.
     """
     number = len(regimes.findings)
-    out = Figure(figsize=(1.0 + 5.0 * number, 6.2), layout="constrained")
-    panels = out.subplots(2, number, squeeze=False, sharex="col", height_ratios=(2.4, 1))
-    for (label, finding), upper, lower in zip(regimes.findings.items(), panels[0], panels[1], strict=True):
+    fields = field_labels(
+        dict.fromkeys(path for finding in regimes.findings.values() for path in finding.spaces)
+    )
+    rows = 1 if regimes.on_grid else len(fields)
+    out = Figure(figsize=(1.0 + 5.0 * number, 4.6 + 1.6 * rows), layout="constrained")
+    panels = out.subplots(1 + rows, number, squeeze=False, sharex="col", height_ratios=(2.4, *[1] * rows))
+    for (label, finding), (upper, *lower) in zip(regimes.findings.items(), panels.T, strict=True):
         _costs(upper, regimes, finding)
-        _rates(lower, regimes, finding)
+        for panel, path in zip(lower, finding.spaces if regimes.on_grid else fields, strict=True):
+            _setting(panel, regimes, finding, path, "learning rate" if regimes.on_grid else fields[path])
+        tokens = regimes.in_tokens(finding)
+        lower[-1].set_xlabel(
+            "tokens in a step of all clients" if tokens else literal(axis_words(regimes.block.axis))
+        )
         if number > 1:
             upper.set_title(literal(label))
     for panel in panels[:, 1:].flat:
@@ -50,13 +66,13 @@ def figure(regimes: RegimesResult) -> Figure:
     if number == 1:
         out.suptitle(literal(regimes.name))
     _same_height(list(panels[0]))
-    if regimes.block.cost_column == "rounds":
+    if regimes.block.cost_column == "rounds" and regimes.block.target is not None:
         _bits(panels[0, -1], regimes)
     handles = {h.get_label(): h for panel in panels.flat for h in panel.get_legend_handles_labels()[0]}
     out.legend(
         handles=list(handles.values()),
         loc="outside lower center",
-        ncols=3 if number == 1 else 5,
+        ncols=2 if number == 1 else 4,
         frameon=False,
     )
     return out
@@ -65,12 +81,9 @@ def figure(regimes: RegimesResult) -> Figure:
 def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """The cost of the target with fit, theory and noise scale."""
     block, values = regimes.block, sorted(found.best)
-    _axis(panel, block.values, regimes.in_tokens(found))
-    goal = f"{block.metric.replace('_', ' ')} {block.target:g}".replace(
-        "loss", "test loss", block.metric == "loss"
-    )
-    panel.set_ylabel(f"{block.unit} to {goal}")
-    panel.set_yscale("log")
+    _axis(panel, _all_values(regimes), regimes.in_tokens(found))
+    goal = goal_words(block).replace("loss", "test loss", block.metric == "loss")
+    panel.set_ylabel(literal(goal if block.target is None else f"{block.unit} {goal}"))
     if not values:
         panel.text(0.5, 0.5, "target not reached", ha="center", va="center", transform=panel.transAxes)
         return
@@ -80,7 +93,11 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     look: dict[str, Any] = {"color": _MEASURED, "zorder": 4}
     look["fmt"] = "o" if found.fit is not None and found.fit.follows else "o-"
     panel.errorbar(values, mean, reach, markersize=5.5, capsize=2.5, label="measured, range of seeds", **look)
-    _decades(panel, mean)
+    expected = _expected(panel, regimes, found)
+    if block.target is None:
+        return
+    panel.set_yscale("log")
+    _decades(panel, np.append(mean, expected))
     grid = np.geomspace(block.values[0], block.values[-1], 200)
     if found.theory is not None and found.theory.exact:
         shape = found.theory.critical(found.simulation.local.optimizer)
@@ -90,42 +107,62 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     if found.fit is not None and found.fit.follows:
         look = {"color": _MEASURED, "linewidth": 1.6, "alpha": 0.75, "zorder": 3}
         panel.plot(grid, found.fit.curve(grid), label="fit", **look)
-        _shade(panel, found.fit, block.values)
-        _theoretical(panel, found, block.values)
+        _shade(panel, found.fit, _all_values(regimes), bool(regimes.in_tokens(found)))
+        _theoretical(panel, found, _all_values(regimes))
     if len(found.noise):
         _noise_scale(panel, regimes, found)
+
+
+def _all_values(regimes: RegimesResult) -> tuple[float, ...]:
+    return tuple(sorted({*regimes.block.values, *regimes.block.predict}))
+
+
+def _expected(panel: Axes, regimes: RegimesResult, found: Finding) -> list[float]:
+    """Draw what the predicted settings should give, and return the ends of its intervals."""
+    shown, ends = Measure(regimes.block).as_shown, []
+    for value in regimes.block.predict if found.laws and found.laws.hold else ():
+        assert found.laws is not None
+        middle, *interval = map(shown, found.laws.expected_score(value))
+        if math.isfinite(middle):
+            _predicted(panel, value, middle, interval)
+            ends += interval
+    return ends
+
+
+def _predicted(panel: Axes, value: float, middle: float, interval: Sequence[float]) -> None:
+    reach = [[max(0.0, middle - min(interval))], [max(0.0, max(interval) - middle)]]
+    look: dict[str, Any] = {"color": _PREDICTED, "markersize": 11, "capsize": 2.5, "zorder": 6}
+    panel.errorbar([value], [middle], reach, fmt="*", label="predicted, with interval", **look)
 
 
 def _noise_scale(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     """A dotted line at the median noise scale, on an axis of batch sizes."""
     median = float(np.median(found.noise)) / found.cohort  # the axis has one client's batch
-    if regimes.block.along == "batch_size" and regimes.block.values[0] < median < regimes.block.values[-1]:
+    if regimes.block.axis == "batch_size" and regimes.block.values[0] < median < regimes.block.values[-1]:
         panel.axvline(
             median, linestyle=":", color=_NOISE, linewidth=1.8, label="gradient noise scale", zorder=2
         )
 
 
-def _shade(panel: Axes, fit: fits.Fit, values: tuple[int, ...]) -> None:
+def _shade(panel: Axes, fit: fits.Fit, values: tuple[float, ...], in_tokens: bool) -> None:
     """Regimes as bands, and critical sizes with their intervals."""
     low, high = _limits(values)
     once = len(fit.critical) == 1 or not fit.apart
-    sizes = [min(max(size / fit.unit, low), high) for size in (fit.critical[:1] if once else fit.critical)]
-    shades, names = (_SHADES[::2], _REGIMES[::2]) if once else (_SHADES, _REGIMES)
-    edges = [low, *sizes, high]
+    edges = [low, *(min(max(size, low), high) for size in fits.borders(fit, low, high)), high]
     for i, (a, b) in enumerate(itertools.pairwise(edges)):
-        panel.axvspan(a, b, color=shades[i], linewidth=0, zorder=0)
+        panel.axvspan(a, b, color=_SHADES[i], linewidth=0, zorder=0)
         if math.log(b / a) > 0.13 * math.log(high / low):
             place: dict[str, Any] = {"ha": "center", "va": "top", "fontsize": "small", "color": "0.35"}
-            panel.text(math.sqrt(a * b), 0.98, names[i], transform=panel.get_xaxis_transform(), **place)
+            panel.text(math.sqrt(a * b), 0.98, _REGIMES[i], transform=panel.get_xaxis_transform(), **place)
     symbols = ["m*"] if len(fit.critical) == 1 else ["m1*, m2*"] if once else ["m1*", "m2*"]
     for i, (size, symbol) in enumerate(zip(fit.critical, symbols, strict=False)):
         bounds = [fit.intervals[i]] if not (once and len(fit.critical) == 2) else list(fit.intervals)
         ends = min(b[0] for b in bounds) / fit.unit, max(b[1] for b in bounds) / fit.unit
-        text = f"{_mathematical(symbol)} = {format_size(size)}"
+        text = f"{_mathematical(symbol)} = {format_size(size if in_tokens else size / fit.unit)}"
         _mark(panel, size / fit.unit, ends, text, _HEIGHT + _ROW * i, (low, high))
 
 
-def _theoretical(panel: Axes, found: Finding, values: tuple[int, ...]) -> None:
+def _theoretical(panel: Axes, found: Finding, values: tuple[float, ...]) -> None:
     """The critical sizes of theory as hollow marks."""
     if found.theory is None or not found.theory.exact or found.fit is None:
         return
@@ -166,41 +203,55 @@ def _mathematical(symbol: str) -> str:
     return {"m*": "$m^*$", "m1*": "$m_1^*$", "m2*": "$m_2^*$"}.get(symbol, "$m_1^* = m_2^*$")
 
 
-def _rates(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
-    """The best step sizes, with 1 / L_m if theory has it."""
-    values = sorted(found.best)
-    tokens = regimes.in_tokens(found)
-    _axis(panel, regimes.block.values, tokens)
-    panel.set(
-        xlabel="tokens in a step of all clients" if tokens else _AXES[regimes.block.along],
-        ylabel="best step size",
-    )
-    panel.set_yscale("log")
-    if not values:
+def _setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str, words: str) -> None:
+    """The best values of a field and those that are nearly as good, with their law, and 1 / L_m if theory has it."""
+    block, values, space = regimes.block, sorted(found.best), found.spaces.get(path)
+    _axis(panel, _all_values(regimes), regimes.in_tokens(found))
+    is_complement = isinstance(space, Range) and space.complement
+    height = (lambda x: 1 - x) if is_complement else (lambda x: x)
+    panel.set_ylabel(textwrap.fill(literal(f"1 - {words}" if is_complement else words), 15))
+    if space is None or not values:
         return
-    rates = np.array([found.best[v][0] for v in values])
-    panel.plot(values, rates, "o-", color=_MEASURED, markersize=4.5, linewidth=1.4)
-    if found.theory is not None and found.theory.exact:
-        grid = np.geomspace(regimes.block.values[0], regimes.block.values[-1], 100)
-        lr = np.array([found.theory.lr(v) for v in grid])
-        panel.plot(grid, lr, "--", color=_THEORY, linewidth=1.9, label="theory, $1/L_m$")
-        rates = np.concatenate([rates, lr])
-    _decades(panel, rates)
+    near = [(v, t.point[path]) for v in values for t in near_best(found.tried[v], block.loss_allowed)]
+    if not all(type(x) in (int, float) and height(x) > 0 for _, x in near):
+        panel.plot(
+            values, [literal(value_text(found.settings(v)[path])) for v in values], "o", color=_MEASURED
+        )
+        return
+    panel.set_yscale("log")
+    heights = [height(x) for _, x in near]
+    if len(near) > len(values):
+        label = f"within {block.loss_allowed:.0%} of the best"
+        panel.plot([v for v, _ in near], heights, "o", color="0.75", markersize=3, label=label)
+    best = [height(found.settings(v)[path]) for v in values]
+    panel.plot(values, best, "o" if found.laws else "o-", color=_MEASURED, markersize=4.5, linewidth=1.4)
+    grid = np.geomspace(_all_values(regimes)[0], _all_values(regimes)[-1], 100)
+    if found.laws and found.laws.hold and (law := (setting := found.laws.settings[path]).law):
+        panel.plot(grid, [law.at(v) for v in grid], color=_MEASURED, linewidth=1.6, alpha=0.75, label="fit")
+        for value in block.predict:
+            ends = [height(end) for end in setting.interval(value)]
+            _predicted(panel, value, height(found.laws.point(value)[path]), ends)
+            heights += ends
+    if found.theory is not None and found.theory.exact and path == "local.optimizer.lr":
+        rates = [found.theory.lr(v) for v in grid]
+        panel.plot(grid, rates, "--", color=_THEORY, linewidth=1.9, label="theory, $1/L_m$")
+        heights += rates
+    _decades(panel, np.array(heights))
 
 
-def _axis(panel: Axes, values: tuple[int, ...], tokens: int | None) -> None:
+def _axis(panel: Axes, values: tuple[float, ...], tokens: int | None) -> None:
     """A logarithmic axis with the values, or so many tokens for each, as ticks; at most nine or so."""
     panel.set_xscale("log")
     panel.set_xlim(*_limits(values))
     shown = values[:: 1 + len(values) // 9]
-    panel.set_xticks(shown, [f"{v * tokens:,}" if tokens else f"{v:g}" for v in shown])
+    panel.set_xticks(shown, [f"{v * tokens:,.0f}" if tokens else f"{v:g}" for v in shown])
     panel.set_xticks([], minor=True)
     panel.grid(color="0.85", linewidth=0.7)
     panel.set_axisbelow(True)
     panel.spines[["top", "right"]].set_visible(False)
 
 
-def _limits(values: tuple[int, ...]) -> tuple[float, float]:
+def _limits(values: tuple[float, ...]) -> tuple[float, float]:
     edge = (values[-1] / values[0]) ** 0.04
     return values[0] / edge, values[-1] * edge
 
@@ -234,6 +285,10 @@ def _same_height(panels: list[Axes]) -> None:
     if not limits or not math.isfinite(low):
         return
     bottom, top = min(a for a, _ in limits), max(b for _, b in limits)
+    if panels[0].get_yscale() != "log":
+        for panel in panels:
+            panel.set_ylim(bottom, top)
+        return
     span = top / bottom
     for panel in panels:
         panel.set_ylim(bottom / span**0.18, top * span**0.12)

@@ -26,6 +26,7 @@ from raysim.core.plugin import ConfigError
 
 POINTS, ZOOMS = 161, 5
 LOOSE = 0.2  # scatter of log s that is always accepted, even if the seeds explain less
+LINEAR, SATURATED = 0.4, 0.1  # shares of the cost that a doubling saves, at the borders of the regimes
 BEYOND = 64.0  # critical sizes above this multiple of the largest size count as infinite
 
 
@@ -69,6 +70,19 @@ class Fit:
         """Return the slope of log s over log m at a size, or between two: -1 if linear, 0 at saturation."""
         to = m * 1.001 if to is None else to
         return float(np.log(self.curve(to) / self.curve(m)) / math.log(to / m))
+
+
+def borders(fit: Fit, low: float, high: float) -> tuple[float, float]:
+    """Return the sizes at which a doubling saves ``LINEAR`` and ``SATURATED`` of the cost, on the fitted curve.
+
+    They are 0 below ``low`` and infinite above ``high``. With one critical size they are (m* - 1)/4 and 4 (m* - 1).
+    """
+    sizes = np.geomspace(low, high, 2000)
+    saved = 1 - fit.curve(2 * sizes) / fit.curve(sizes)
+    linear, saturated = (
+        float(np.interp(-share, -saved, sizes, 0.0, math.inf)) for share in (LINEAR, SATURATED)
+    )
+    return linear, saturated
 
 
 def scaling(m: np.ndarray | float, critical: Sequence[float]) -> np.ndarray:

@@ -1,21 +1,17 @@
-"""Scaling regimes: where a larger batch, more clients or more local steps stop helping.
+"""Scaling regimes: where a larger batch, cohort or other size stops helping, and which settings suit a larger run.
 
 An experiment's YAML with one more block:
 
     regimes:
-      along: batch_size                    # or clients, local_steps
-      values: [1, 2, 4, 8, 16, 32, 64]
-      target: 0.1                          # of the test loss; metric: accuracy, or another, with mode: max or min
-      steps: {log_grid: [0.25, 4, 7]}      # step sizes around a guess that grows with the value
-      seeds: 3
-      max_rounds: 2000
-      examples_per_round: 64               # with one client: its local steps of a round use so many examples
-      variants:                            # several methods in one figure; changes as in a study
-        SGD: {}
-        MaSS: {local.optimizer: {name: MaSS, lr: 0.1, alpha: 0.05, kappa: 2}}
+      along: cohort                        # any field that holds a number
+      values: [5, 10, 20, 40, 80]
+      over: [local.optimizer.lr, rule.server.lr]
+      target: 0.3                          # of the loss; or budget: {rounds: 100}
+      predict: [400]
 
-For each value the best step size is the one with the lowest mean number of rounds to the target over seeds. The regimes
-are then fitted (see ``fits.py``) and shown beside theory, from the training data, and the gradient noise scale.
+At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``stepsize.py``). Regimes are
+fitted to the costs (``fits.py``), and shown beside theory and the gradient noise scale. Laws are fitted to the
+settings, and tested (``prediction.py``).
 
 For a language model, batch sizes are fitted and shown in tokens: those in one step of all clients of a round.
 
@@ -25,49 +21,63 @@ largest batch.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
-import json
 import math
 import warnings
-from collections.abc import Callable, Iterator, Mapping
-from importlib.metadata import version
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
 import pandas as pd
 
 from raysim import old_names, spec
 from raysim.core.common.tokens import tokens_per_example
-from raysim.core.plugin import ConfigError
+from raysim.core.plugin import ConfigError, shown
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchor_paths
 from raysim.files.folder_names import require_folder_name
 from raysim.optimizers.mass import MaSS
 from raysim.privacy.planned import plans_noise
 from raysim.report.headline import caution
-from raysim.report.written_table import WrittenTable, csv
+from raysim.report.written_table import WrittenTable
 from raysim.runtime.job_hardware import ManyRuns, choose_hardware
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.warning_once import each_warning_once
+from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.processes import AS_PLACED, Hardware, Processes, processes
 from raysim.simulation import Simulation
-from raysim.stored import owner, storage
+from raysim.spec.dotted_paths import merge_changes
+from raysim.spec.fields import field_at
+from raysim.spec.sweep_overrides import read_tree
+from raysim.stopping import Stop
+from raysim.stored import origin, owner, storage
 from raysim.stored.mirror import working_folder
-from raysim.stored.storage import write
-from raysim.study.variants import require_few, variant
+from raysim.study import budgets
+from raysim.study.run_folders import slugs
+from raysim.study.variants import naming_variant, require_few, variant
 
 from ..earlier.runs import warn_of_earlier_costs
+from ..field_spaces import with_changes
 from ..population import stackable_groups
 from ..records import in_common
 from ..run_cache import RunCache
-from . import advice, fits, noise
+from ..search.adaptive import is_learning_rate
+from ..search.declared import with_starting_values
+from ..spaces import Range, Space
+from . import advice, files, fits, law_texts, noise
+from .axis import LIKE_A_BATCH, at_value
+from .laws import FEWEST
+from .prediction import Laws
 from .regimes_config import (
     RegimesConfig,
     may_shorten_rounds,
     read,
     require,
     require_examples,
+    searches_grid,
     server_optimizer,
     with_clients,
     with_every_evaluation,
@@ -75,6 +85,8 @@ from .regimes_config import (
 from .result import FEW_ROUNDS, Finding, RegimesResult
 from .stepsize import Goal, StepSizeSearch
 from .theory import Theory, theory
+from .trials import Measure, Point
+from .value_search import Runner, ValueSearch, fields_at_edge, spaces_of
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -83,11 +95,13 @@ if TYPE_CHECKING:
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds; later ones follow from the value before
 AIM = 10  # rounds to the target, once rounds are shortened
 MARGIN = 1.15
+ROOM = 1.5  # a predicted experiment has so many times the rounds that it should need at most, on average
+FINE = 100  # the fit of regimes needs sizes from 1 on; the smallest share becomes this
 NOISE_BATCH = 64  # examples in a batch of the noise scale, unless all values are smaller
 
 
 class Regimes:
-    """Finds where larger batches, more clients or more local steps stop helping; ``from_yaml`` makes one.
+    """Tunes an experiment along an axis, finds its regimes, and predicts; ``regimes`` and ``from_yaml`` make one.
 
     Args:
         block: the ``regimes`` block.
@@ -106,15 +120,31 @@ class Regimes:
         metric = in_common(block.metric, [s.evaluation for s in variants.values()])
         if text := caution("regimes.metric", metric, variants.values()):
             warnings.warn(text, stacklevel=2)
-        self.block = dataclasses.replace(block, metric=metric)
+        self._on_grid, self._given = searches_grid(block, variants.values()), dict(variants)
+        has_steps = all(simulation.local.steps is not None for simulation in variants.values())
+        cost = block.cost or (None if has_steps or block.target is None else "rounds")
+        self.block = dataclasses.replace(block, metric=metric, cost=cost)
+        budgets.all_within(variants, block.budget, "regimes.budget")
         unlogged = {
             label: s.replaced(loggers=()) for label, s in variants.items()
         }  # there are hundreds of runs
         self.variants = {label: with_every_evaluation(self.block, s) for label, s in unlogged.items()}
-        self.name, self.result = name, RegimesResult(name, self.block)
+        self.name, self.result = name, RegimesResult(name, self.block, on_grid=self._on_grid)
         require_folder_name("The probe's name", name)
-        for simulation in self.variants.values():
-            require(block, simulation)
+        self._spaces = {}
+        for label, simulation in self.variants.items():
+            with self._naming(label):
+                require(block, simulation, self._on_grid)
+                self._spaces[label] = self._spaces_of(simulation)
+
+    def _naming(self, label: str) -> contextlib.AbstractContextManager[None]:
+        return naming_variant(label) if len(self.variants) > 1 else contextlib.nullcontext()
+
+    def _spaces_of(self, simulation: Simulation) -> dict[str, Space]:
+        if not self._on_grid:
+            return spaces_of(self.block, at_value(simulation, self.block.axis, self.block.values[0]))
+        path = "rule.server.lr" if server_optimizer(self.block, simulation) else "local.optimizer.lr"
+        return {path: Range(*self.block.steps.log_grid[:2], log=True)}
 
     @classmethod
     def from_yaml(cls, text: str, overrides: list[str] | None = None, name: str = "") -> Regimes:
@@ -128,7 +158,7 @@ class Regimes:
         Raises:
             ConfigError: the message names the field, the value given and the values allowed.
         """
-        tree = spec.read(text, overrides or [])
+        tree = read_tree(text, overrides or [])
         block = tree.pop("regimes", None)
         if not isinstance(block, dict):
             raise ConfigError(
@@ -136,10 +166,10 @@ class Regimes:
                 "batch_size, values: [1, 2, 4, 8], target: 0.1}), or run it alone with: raysim run"
             )
         built = read(block)
-        rates = len(built.values) * built.steps.log_grid[2]
+        rates = len(built.values) * max(built.steps.log_grid[2], built.trial_count)
         require_few("This probe", rates * max(1, len(built.variants)), built.seeds)
         if (
-            built.along == "clients"
+            built.axis == "clients"
             and isinstance(tree.get("partition"), dict)
             and "clients" in tree["partition"]
         ):
@@ -147,14 +177,21 @@ class Regimes:
             tree["partition"] = tree["partition"] | {"clients": built.values[-1]}
         spec.name_it(tree, name, "regimes")
         name = str(tree["name"])
-        made = {label: variant(tree, label, c) for label, c in built.variants.items()}
-        return cls(built, made or {name: variant(tree, name)}, name)
+        changed = {label: merge_changes(tree, changes) for label, changes in built.variants.items()} or {
+            name: tree
+        }
+        return cls(
+            built,
+            {label: variant(with_starting_values(each), label) for label, each in changed.items()},
+            name,
+        )
 
     def anchored(self, folder: Path) -> Regimes:
         """Return the probe with relative paths resolved against the folder of its file, where those files exist."""
-        return Regimes(
-            self.block, {n: absolute(anchor_paths(s, folder)) for n, s in self.variants.items()}, self.name
-        )
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # this probe has given them
+            anchored = {label: absolute(anchor_paths(each, folder)) for label, each in self._given.items()}
+            return Regimes(self.block, anchored, self.name)
 
     @torch_defaults()
     def run(
@@ -163,7 +200,7 @@ class Regimes:
         folder: str | Path | None = None,
         fresh: bool = False,
     ) -> Regimes:
-        """Find the best step size of every value of every variant, and fit the regimes.
+        """Tune every variant at every value, fit the regimes and the laws, and test the laws.
 
         Args:
             tell: called with a line about each step.
@@ -177,29 +214,44 @@ class Regimes:
         Raises:
             ConfigError: the experiment's data do not fit the block, or the folder cannot be written.
         """
-        with like_ctrl_c(), each_warning_once():
+        with like_ctrl_c(), each_warning_once(), Reuse(self.block.seeds).active():
             if folder is None:
                 self._run(RunCache(None), tell)
                 return self
             place = storage.as_place(folder)
-            _require_room(place)
-            with working_folder(place, ("tried", *owner.PROBE)) as working:
+            files.require_room(place)
+            with working_folder(place, ("tried", files.PREDICTED, *owner.PROBE)) as working:
                 self._run(RunCache(working.path, fresh, tell, place), tell)
                 warn_of_earlier_costs(working.path, self.table(), place)
-                _write(working.path, self.result)
+                files.write_results(working.path, self.result, self.predicted_files())
         return self
 
     def _run(self, cache: RunCache, tell: Callable[[str], object] | None) -> None:
         findings = {label: self._ready(label, s) for label, s in self.variants.items()}
-        self.result = RegimesResult(self.name, self.block)
+        self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
         hardware = self._choose_hardware(list(findings.values()), tell)
         for label, found in findings.items():
             self.findings[label] = found
             with processes(found.simulation.placement, tell, hardware) as there:
-                self._search(
-                    label, found, functools.partial(cache.run_all, there=there, hardware=hardware), tell
+                runner = self._runner(found, functools.partial(cache.run_all, there=there, hardware=hardware))
+                say = lambda value, line, name=label: (
+                    tell and tell(f"{name}, {self.block.along} {value}: {line}")
                 )
+                (self._search if self._on_grid else self._tune)(found, runner, say)
                 self._judge(found, there, hardware)
+                if self.block.predict or not self._on_grid:
+                    self._fit_laws(found, runner)
+
+    def _runner(
+        self, found: Finding, run_all: Callable[[Sequence[Simulation]], list[pd.DataFrame]]
+    ) -> Runner:
+        def run_and_count(simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
+            tables = run_all(simulations)
+            found.trials += len(tables)
+            found.client_updates += sum(int(table["client_updates"].max()) for table in tables)
+            return tables
+
+        return Runner(functools.partial(self._experiment, found), run_and_count, Measure(self.block))
 
     def _choose_hardware(self, findings: list[Finding], tell: Callable[[str], object] | None) -> Hardware:
         """Return the hardware of all runs, unless variants have placements of their own."""
@@ -210,23 +262,25 @@ class Regimes:
         return choose_hardware(ManyRuns(place, self._first_stacks(findings), runs), tell or (lambda _: None))
 
     def _first_stacks(self, findings: list[Finding]) -> Iterator[list[Simulation]]:
-        """Yield the stacks with which the search begins at each value, but for their step sizes."""
+        """Yield the stacks with which the search begins at each value, but for their settings."""
         for found in findings:
-            rates = self.block.steps.around(self._first_guess(found.simulation, found.theory))
+            own = {
+                path: space.encode_value(field_at(found.simulation, path)[1])
+                for path, space in found.spaces.items()
+            }
             for value in self.block.values:
-                runs = [
-                    self._at(found, value, lr, found.simulation.seed, self.block.max_rounds) for lr in rates
-                ]
+                first = self._experiment(found, value, own, found.simulation.seed, self.block.max_rounds)
+                runs = [first] * self.block.steps.log_grid[2]
                 yield from [
                     [runs[i] for i in group] for group, _ in stackable_groups(runs)
                 ] * self.block.seeds
 
     def table(self) -> pd.DataFrame:
-        """Return a row per variant and value: best step size, and cost of the target as mean and ``_sd`` over seeds."""
+        """Return a row per variant and value: best settings, and their costs as mean and ``_sd`` over seeds."""
         return advice.table(self._require_result())
 
     def text(self) -> str:
-        """Return advice on which value to use."""
+        """Return the regimes, the laws with their test, and at last what to use."""
         return advice.text(self._require_result())
 
     def printed(self) -> WrittenTable:
@@ -234,10 +288,67 @@ class Regimes:
         return advice.table_with_units(self._require_result())
 
     def figure(self) -> Figure:
-        """Draw the cost of the target and the best step sizes, with shaded regimes."""
+        """Draw the cost of the target and the best settings, with shaded regimes and predictions."""
         from .figure import figure
 
         return figure(self._require_result())
+
+    def predict(self, value: float, variant: str | None = None) -> Simulation:
+        """Return the experiment at any value of the axis, with the settings that the laws predict.
+
+        It ends at the target, and has rounds for the upper end of the expected cost and half as many again.
+
+        Args:
+            value: of the axis.
+            variant: its label, if there are several.
+
+        Raises:
+            ConfigError: the laws do not hold, or the field refuses the value.
+        """
+        label, laws = self._holding_laws(variant, value)
+        found, given = self.findings[label], self._given[label]
+        rounds = math.ceil(ROOM * laws.expected_rounds(value).high)
+        made = self._experiment(found, value, laws.point(value), given.seed, rounds)
+        return made.replaced(
+            stop=self._stop_at_target(made), loggers=given.loggers, name=f"{self.name}-{value}"
+        )
+
+    def expected(self, value: float, variant: str | None = None) -> tuple[float, float, float]:
+        """Return the mean cost of ``predict``'s experiment, or its metric at the budget, with its interval."""
+        middle, *ends = map(
+            Measure(self.block).as_shown, self._holding_laws(variant, value)[1].expected_score(value)
+        )
+        return middle, min(ends), max(ends)
+
+    def predicted_files(self) -> dict[str, str]:
+        """Return the YAML of each experiment in ``predict`` whose laws hold, by the name of its file."""
+        folders, texts = slugs(list(self.findings)), {}
+        for label, found in self.findings.items():
+            for value in self.block.predict if found.laws and found.laws.hold else ():
+                assert found.laws is not None
+                name = f"{folders[label]}-{value}.yaml" if len(folders) > 1 else f"{value}.yaml"
+                said = (
+                    law_texts.describe_prediction(self.block, found.laws, value),
+                    law_texts.describe_laws(self.block, found.laws)[-1],
+                )
+                comments = "\n# ".join(" ".join(line.split()) for line in said)
+                texts[name] = f"{files.HEAD}{comments}\n{origin.experiment_text(self.predict(value, label))}"
+        return texts
+
+    def _holding_laws(self, variant: str | None, value: float) -> tuple[str, Laws]:
+        labels = list(self._require_result().findings)
+        if variant not in labels and (variant is not None or len(labels) > 1):
+            raise ConfigError(f"Name a variant, one of {', '.join(labels)}; got {shown(variant)}.")
+        if type(value) not in (int, float) or not 0 < value < math.inf:
+            raise ConfigError(f"The value to predict for must be a positive number, got {shown(value)}.")
+        label = variant or labels[0]
+        found = self.findings[label]
+        if found.laws is None:  # a search on a grid fits them only when they are needed
+            with torch_defaults():
+                self._fit_laws(found, self._runner(found, RunCache(None).run_all))
+        if found.laws is None or not found.laws.hold:
+            raise ConfigError(law_texts.why_no_prediction(self.block, found))
+        return label, found.laws
 
     @property
     def findings(self) -> dict[str, Finding]:
@@ -253,40 +364,81 @@ class Regimes:
 
     def _ready(self, label: str, simulation: Simulation) -> Finding:
         """Check a variant's data, and compute what theory predicts for them."""
-        try:
+        with self._naming(label):
             shares_N = require_examples(self.block, simulation)
-            known = theory(simulation, self.block.along)
+            known = theory(simulation, self.block.axis)
             if self.block.momentum == "theory" and known is None:
                 raise ConfigError(
                     "momentum: theory needs plain SGD or MaSS, on data that a linear model fits exactly or with a "
                     "network, and a round that is a step on a batch. Write momentum: fixed, or leave it out."
                 )
-        except ConfigError as error:
-            raise ConfigError(
-                f"Variant {label!r}: {error}" if len(self.variants) > 1 else str(error)
-            ) from None
         length = tokens_per_example(simulation.load()[0].y_train)
-        return Finding(simulation, shares_N, theory=known, length=length)
+        return Finding(simulation, shares_N, theory=known, length=length, spaces=self._spaces[label])
 
-    def _search(
-        self,
-        label: str,
-        found: Finding,
-        run_all: Callable[..., list[pd.DataFrame]],
-        tell: Callable[[str], object] | None,
-    ) -> None:
+    def _tune(self, found: Finding, runner: Runner, tell: Callable[[float, str], object]) -> None:
+        """Tune all fields at each value."""
+        first = at_value(found.simulation, self.block.axis, self.block.values[0])
+        rate = next(filter(is_learning_rate, found.spaces), "")
+        for value, ranked in ValueSearch(self.block, first, found.spaces, runner).each_value(tell):
+            best = ranked[0]
+            if math.isinf(best.score):
+                found.partly[value] = math.nan, max(int(np.isfinite(trial.scores).sum()) for trial in ranked)
+                continue
+            found.tried[value] = ranked
+            found.best[value] = best.point.get(rate, math.nan), best.rounds, best.tables
+            if edges := fields_at_edge(ranked):
+                found.edges[value] = next(iter(edges.values()))
+
+    def _fit_laws(self, found: Finding, runner: Runner) -> None:
+        tried = {value: found.tried[value] for value in found.usable_values}
+        if len(tried) > FEWEST:
+            first = found.simulation.seed + self.block.seeds
+            found.laws = Laws(self.block, found.spaces, tried, runner, range(first, first + self.block.seeds))
+
+    def _experiment(self, found: Finding, value: float, point: Point, seed: int, rounds: int) -> Simulation:
+        """Return the experiment at a value with some settings. It has so many rounds at most, if these are free."""
+        block = self.block
+        if plans_noise(found.simulation):  # a shorter run would get less noise
+            rounds = block.max_rounds
+        if self._on_grid:
+            return self._at(found, value, *point.values(), seed, rounds)
+        experiment = at_value(found.simulation, block.axis, value)
+        changes: dict[str, Any] = (
+            {"seed": seed} if block.axis == "rounds" else {"seed": seed, "rounds": rounds}
+        )
+        if block.examples_per_round:
+            changes["local.steps"] = block.steps_at(value, experiment.local.steps)
+        optimizer = experiment.local.optimizer
+        if isinstance(optimizer, MaSS) and found.theory is not None and self._by_theory(found.theory):
+            changes["local.optimizer"] = found.theory.mass(value, optimizer)
+        settings = {path: found.spaces[path].decode_value(coded) for path, coded in point.items()}
+        experiment = with_changes(experiment.replaced(changes), settings)
+        return budgets.within(experiment.replaced(stop=self._stop_at_target(experiment)), block.budget)
+
+    def _stop_at_target(self, experiment: Simulation) -> tuple[Stop, ...]:
+        block = self.block
+        if block.target is None:
+            return experiment.stop
+        stop = Stop(target={block.metric: block.target}, mode=block.mode)
+        return experiment.stop if stop in experiment.stop else (*experiment.stop, stop)
+
+    def _search(self, found: Finding, runner: Runner, tell: Callable[[float, str], object]) -> None:
+        """Search for the learning rate alone at each value, on a grid."""
         block, simulation, known = self.block, found.simulation, found.theory
         guess = self._first_guess(simulation, known)
         horizon, before = max(1, block.max_rounds // FIRST), block.values[0]
         for value in block.values:
             guess *= self._growth(known, before, value)
-            say = (lambda line, v=value: tell(f"{label}, {block.along} {v}: {line}")) if tell else None
-            search, lr = self._search_value(found, value, guess, horizon, run_all, say)
+            say = functools.partial(tell, value)
+            search, lr = self._search_value(found, value, guess, horizon, runner.run_all, say)
             before = value
             if lr is None:
                 found.partly[value] = search.most()
                 continue
             found.best[value] = (lr, search.rounds[lr], search.tables[lr])
+            [path], made = found.spaces, self._at(found, value, lr, 0, 1)
+            trials = (runner.measure.trial({path: rate}, made, search.tables[rate]) for rate in search.tables)
+            found.tried[value] = sorted(trials, key=lambda each: (each.point[path] != lr, each.score))
             if search.edge:
                 found.edges[value] = search.edge
             guess = lr
@@ -295,7 +447,7 @@ class Regimes:
     def _search_value(
         self,
         found: Finding,
-        value: int,
+        value: float,
         guess: float,
         horizon: int,
         run_all: Callable[..., list[pd.DataFrame]],
@@ -304,6 +456,7 @@ class Regimes:
         """Find the best step size at one value; again with shorter rounds, while too few lead to the target."""
         block, simulation = self.block, found.simulation
         seeds = range(simulation.seed, simulation.seed + block.seeds)
+        assert block.target is not None, "a grid needs one"
         goal = Goal(block.metric, block.target, block.mode)
         limit, make = block.max_rounds, functools.partial(self._at, found, value)
         if plans_noise(simulation):  # a shorter run would get less noise
@@ -311,7 +464,6 @@ class Regimes:
         while True:
             search = StepSizeSearch(make, goal, seeds, block.steps, limit, run_all, tell)
             lr = search.run(guess, horizon)
-            found.trials += search.trials
             steps = self.result.steps_per_round(found, value)
             rounds = math.inf if lr is None else float(search.rounds[lr].mean())
             if lr is None or rounds >= FEW_ROUNDS or steps == 1 or not may_shorten_rounds(block, simulation):
@@ -320,7 +472,7 @@ class Regimes:
             limit = limit * steps // found.shortened[value]
             guess, horizon = lr, 2 * AIM
 
-    def _at(self, found: Finding, value: int, lr: float, seed: int, rounds: int) -> Simulation:
+    def _at(self, found: Finding, value: float, lr: float, seed: int, rounds: int) -> Simulation:
         """Return the experiment of ``at``, with shorter rounds if the search has chosen them."""
         experiment = self.at(found.simulation, found.theory, value, lr, seed, rounds)
         steps = found.shortened.get(value)
@@ -329,23 +481,26 @@ class Regimes:
     def _judge(self, found: Finding, there: Processes, hardware: Hardware) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
+        if block.target is None:
+            return
         if len(found.usable_values) >= sizes + 2:
+            unit = self.result.in_tokens(found) or (1 if values[0] >= 1 else math.ceil(FINE / values[0]))
             costs = [self.result.cost(found, v) for v in found.usable_values]
-            found.fit = fits.fit(
-                found.usable_values, costs, sizes, block.level, self.result.in_tokens(found) or 1
+            found.fit = fits.fit(found.usable_values, costs, sizes, block.level, unit)
+        if block.noise and values and block.axis in LIKE_A_BATCH:
+            best, seed = found.tried[values[0]][0], found.simulation.seed
+            rounds = math.ceil(best.rounds[0])
+            run = hardware.place_run(
+                self._experiment(found, values[0], best.point, seed, rounds).replaced(rounds=rounds)
             )
-        if block.noise and values and block.along != "local_steps":
-            lr, rounds, _ = found.best[values[0]]
-            seed = found.simulation.seed
-            run = hardware.place_run(self._at(found, values[0], lr, seed, math.ceil(rounds[0])))
             try:
-                largest = min(block.values[-1], NOISE_BATCH) if block.along == "batch_size" else None
+                largest = min(int(block.values[-1]), NOISE_BATCH) if block.axis == "batch_size" else None
                 [(_, found.noise)] = there.each([functools.partial(noise.along, run, batch_size=largest)])
             except ConfigError as error:
                 found.no_noise = str(error)
 
     def at(
-        self, simulation: Simulation, known: Theory | None, value: int, lr: float, seed: int, rounds: int
+        self, simulation: Simulation, known: Theory | None, value: float, lr: float, seed: int, rounds: int
     ) -> Simulation:
         """Return the experiment at one value of the axis, with one step size."""
         block, local = self.block, simulation.local
@@ -353,12 +508,12 @@ class Regimes:
         if isinstance(optimizer, MaSS) and known is not None and self._by_theory(known):
             optimizer = known.mass(value, optimizer)
         steps, batch = local.steps, local.batch_size
-        if block.along == "batch_size":
-            batch, steps = value, self.block.steps_at(value, steps)
-        elif block.along == "local_steps":
-            steps = value
+        if block.axis == "batch_size":
+            batch, steps = int(value), self.block.steps_at(value, steps)
+        elif block.axis == "local_steps":
+            steps = int(value)
         else:
-            simulation = with_clients(simulation, value)
+            simulation = with_clients(simulation, int(value))
         if server_optimizer(block, simulation):
             simulation = simulation.replaced({"rule.server.lr": lr})
         else:
@@ -377,87 +532,50 @@ class Regimes:
         assert isinstance(lr, (int, float))
         return float(lr)
 
-    def _growth(self, known: Theory | None, before: int, value: int) -> float:
+    def _growth(self, known: Theory | None, before: float, value: float) -> float:
         """The expected ratio of best step sizes from one value to the next.
 
         Without theory it is the square root of the ratio of batch sizes or clients, or its inverse for local steps.
         """
         if known is not None and known.exact:
             return known.lr(value) / known.lr(before)
-        return (value / before) ** (-0.5 if self.block.along == "local_steps" else 0.5)
+        return (value / before) ** (-0.5 if self.block.axis == "local_steps" else 0.5)
 
-    def _horizon(self, found: Finding, value: int) -> int:
+    def _horizon(self, found: Finding, value: float) -> int:
         """Rounds to try at the next value: as many steps as this value needed, or rounds along local steps."""
         rounds = float(found.best[value][1].max())
         later = [v for v in self.block.values if v > value]
-        if later and self.block.along == "batch_size":
+        if later and self.block.axis == "batch_size":
             steps, next_steps = (self.result.steps_per_round(found, v) or 1 for v in (value, later[0]))
             rounds *= steps / next_steps
         return math.ceil(MARGIN * rounds) + 1
 
 
-def regimes(simulation: Simulation, tell: Callable[[str], object] | None = None, **block: Any) -> Regimes:
-    """Probe how an experiment scales.
+def regimes(
+    simulation: Simulation,
+    tell: Callable[[str], object] | None = None,
+    *,
+    folder: str | Path | None = None,
+    fresh: bool = False,
+    **block: Any,
+) -> Regimes:
+    """Tune an experiment along an axis, find its regimes, and predict settings for larger runs.
 
     Args:
         simulation: the experiment.
         tell: called with a line about each step.
-        block: fields of ``RegimesConfig``: values, target, along, ...; variants are for files.
+        folder: path or URL for the runs and results, so that the same call resumes; None stores nothing.
+        fresh: remove earlier runs first.
+        **block: the fields of the block ``regimes``: along, values, over, target, predict, ...
 
     Returns:
-        The probe, with a table, a figure and a text.
+        The probe, with its table, figure, text and predictions.
     """
-    if "variants" in block:
-        raise ConfigError("Variants are for files. From Python, call regimes for each of them.")
-    return Regimes(read(block), {simulation.name or "experiment": simulation}).run(tell)
-
-
-# ---- files -----------------------------------------------------------------------------------------------------
-
-
-def _require_room(folder: Path | str) -> None:
-    """Refuse a folder that holds other files with these names.
-
-    Raises:
-        ConfigError: the message lists the files.
-    """
-    names = [name for name in storage.entries(folder) if name in owner.PROBE]
-    if names and not owner.holds_probe(folder):
-        raise ConfigError(f"{owner.not_empty(folder, names)} Choose another with --folder.")
-
-
-def _write(folder: Path, regimes: RegimesResult) -> None:
-    """Write the results beside the stored runs.
-
-    regimes.csv      the table as numbers
-    regimes.txt      the printed table, and advice
-    regimes.png      the figure
-    regimes.json     all of these as text, with the block `regimes`, the experiments and the version
-
-    Raises:
-        ConfigError: the disk is full.
-    """
-    from .figure import figure
-
-    table, text = advice.table_with_units(regimes), advice.text(regimes)
-    facts = {
-        "raysim": version("raysim"),
-        "name": regimes.name,
-        "regimes": spec.to_plain(regimes.block, named=False),
-        "experiments": {
-            label: spec.picture(finding.simulation) for label, finding in regimes.findings.items()
-        },
-        "title": table.title,
-        "table": [table.columns, *table.rows],
-        "text": text,
-    }
-    try:
-        (folder / "regimes.csv").unlink(missing_ok=True)  # until all files are new
-        write(folder / "regimes.json", json.dumps(facts, indent=1))
-        write(folder / "regimes.txt", f"{table.text()}\n{text}\n")
-        figure(regimes).savefig(folder / "regimes.png", dpi=150)
-        write(folder / "regimes.csv", csv(advice.table(regimes)))
-    except OSError as error:
-        raise ConfigError(
-            f"Results cannot be written to {folder}: {error}. Free some disk space and repeat the command."
-        ) from None
+    built, name = read(block), simulation.name or "experiment"
+    variants = {}
+    for label, changes in built.variants.items():
+        with naming_variant(label):
+            variants[label] = simulation.replaced(changes)
+    return Regimes(built, variants or {name: simulation}, simulation.name or "regimes").run(
+        tell, folder, fresh
+    )

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import dataclasses
 import warnings
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, Literal
 
@@ -11,58 +11,80 @@ import numpy as np
 from pydantic import Field
 
 from raysim import spec
-from raysim.core.interfaces import Partition
 from raysim.core.local import Local
 from raysim.core.optimizer import Optimizer
-from raysim.core.plugin import ConfigError, Count, Plugin, shown
-from raysim.data.partitions.shifted import Shifted
+from raysim.core.plugin import ConfigError, Count, Plugin, Positive, shown
 from raysim.engine.formulas import as_sgd, keeps_state
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
-from raysim.report.units import Mode, better, is_total
+from raysim.report.units import Mode, better, data_size, is_total, label, with_unit
 from raysim.rules import Averaging
 from raysim.simulation import Simulation
 
+from ..field_spaces import require_effect
 from ..results.ranking import is_of_clients
+from ..spaces import Listed
+from ..sweep_block import SAMPLES, read_over
+from ..tune.given_objects import with_own_terms
+from .axis import PATHS, at_value, require_number, short_name, with_clients as with_clients
 from .stepsize import HOW, Grid
 
-COSTS = {"iterations": "iterations", "rounds": "rounds", "sim_seconds": "simulated seconds"}
+COSTS = {
+    "iterations": "iterations",
+    "rounds": "rounds",
+    "bits_up": "bits",
+    "examples_seen": "examples",
+    "sim_seconds": "simulated seconds",
+}
 
 
 @dataclass(frozen=True)
 class RegimesConfig(Plugin):
-    """The block ``regimes`` of a file, which names an axis, its values, and a target to reach with each.
+    """The block ``regimes`` of a file, which names an axis, its values, what to tune, and how to measure.
 
     Args:
-        along: the axis: "batch_size", "clients" or "local_steps".
+        along: the axis: the path of any field that holds a number, such as "cohort", "rounds" or "model.hidden.0"; or
+            "batch_size", "clients" or "local_steps".
         values: values of the axis in increasing order. Batches are examples of one client, at most all that it has.
-        target: value of the metric to reach.
+        target: value of the metric to reach, whose cost is the measure. None with a ``budget``, and along rounds.
         metric: "loss" or "accuracy" on the test set, or a probe's metric. If ``evaluation.validation`` holds examples
             out, it is measured on those.
         mode: "max" if the metric rises to the target, "min" if it falls; None for built-in metrics.
-        cost: unit of the cost: "iterations" (local steps of a client), "rounds", or "sim_seconds" (simulated time, for
-            experiments with devices); None is "rounds" along local steps, else "iterations".
-        steps: step sizes to try, for the local optimiser. They are the server's if clients take one step of SGD and the
-            server has an optimiser other than SGD, as in data-parallel training with AdamW.
-        seeds: runs of each step size, with seeds that count up from the experiment's.
+        cost: unit of the cost: "iterations" (local steps of a client), "rounds", "bits_up", "examples_seen", or
+            "sim_seconds" (simulated time, for experiments with devices). None is "iterations" along batch sizes and
+            clients if the experiment has ``local.steps``, else "rounds".
+        steps: a grid of learning rates to try in place of ``over``, along an axis with a short name. They are the
+            server's if clients take one step of SGD and the server has an optimiser other than SGD.
+        seeds: runs of each trial, with seeds that count up from the experiment's. A test of laws takes as many more.
         max_rounds: maximum rounds of a run.
         examples_per_round: with one client, the number of examples that a round's local steps use (at least one step),
             so that rounds are comparable across batch sizes; None leaves the steps unchanged. If the target
-            falls within the first three rounds, the search takes shorter ones.
+            falls within the first three rounds, the search over ``steps`` takes shorter ones.
         momentum: coefficients of MaSS: "theory" for the best ones on least squares at each batch size, "fixed" for the
             experiment's own; None is "theory" if the experiment is least squares.
         sizes: number of critical sizes to fit; None is two for MaSS along batch sizes, else one.
-        noise: measure the gradient noise scale along the best run of the smallest value; not along local steps.
+        noise: measure the gradient noise scale along the best run of the smallest value; only along batch sizes,
+            clients and the cohort.
         level: confidence level of the intervals.
         variants: experiments to compare, as changes to this one.
+        over: the fields to tune at each value: paths, or spaces by path as in a sweep. By default those of a tuned
+            study; but only the learning rate, by the grid ``steps``, if the block could be one of raysim 0.5.
+        trials: configurations to try at each value, 16 if not given; at the first, three more for each field.
+        budget: a cost and its limit, such as ``{rounds: 100}`` or ``{tokens_seen: 1e7}``. The measure is then the
+            metric at that budget.
+        predict: values of the axis, for which the best settings are predicted and written as experiments.
+        law: the form of the laws of the settings. "auto" is "saturating" along batch sizes, clients and the cohort, and
+            else "power", unless the other form fits far better.
+        tolerance: the share of the cost, loss or error that the settings of a law may lose against tuned ones; trials
+            that lose less enter the law. None is 0.1 for a cost, and 0.02 for a metric.
     """
 
-    values: tuple[Count, ...]
-    target: Annotated[float, Field(allow_inf_nan=False)]
-    along: Literal["batch_size", "clients", "local_steps"] = "batch_size"
+    values: tuple[Count | Positive, ...]
+    target: Annotated[float, Field(allow_inf_nan=False)] | None = None
+    along: str = "batch_size"
     metric: str = "loss"
     mode: Mode | None = None
-    cost: Literal["iterations", "rounds", "sim_seconds"] | None = None
+    cost: Literal["iterations", "rounds", "bits_up", "examples_seen", "sim_seconds"] | None = None
     steps: Grid = field(default_factory=Grid)
     seeds: Count = 3
     max_rounds: Count = 1000
@@ -72,38 +94,96 @@ class RegimesConfig(Plugin):
     noise: bool = True
     level: Annotated[float, Field(gt=0, lt=1)] = 0.95
     variants: dict[str, Any] = field(default_factory=dict)
+    over: dict[str, Any] = field(default_factory=dict)
+    trials: Count | None = None
+    budget: dict[str, float] | None = None
+    predict: tuple[Count | Positive, ...] = ()
+    law: Literal["auto", "saturating", "power"] = "auto"
+    tolerance: Positive | None = None
 
     def check(self) -> None:
-        """Refuse values that do not increase, and metrics that cannot be targets."""
+        """Refuse values that do not increase, metrics that cannot be targets, and fields that do not go together."""
+        self._check_measure()
+        if self.steps != Grid() and (
+            self.over or self.trials or self.axis not in PATHS or self.target is None
+        ):
+            raise ConfigError(
+                f"steps is a grid for the learning rate alone, along {', '.join(PATHS)} and to a target. Leave it out: "
+                "the search then finds its own ranges."
+            )
         if len(self.values) < 2 or any(a >= b for a, b in zip(self.values, self.values[1:], strict=False)):
             raise ConfigError(f"values must increase, and be at least two, got {list(self.values)}.")
+        for name, changes in self.variants.items():
+            if not isinstance(changes, dict):
+                raise ConfigError(f"Variant {name!r} must be a mapping of changes, got {shown(changes)}.")
+        if self.examples_per_round and self.axis != "batch_size":
+            raise ConfigError("examples_per_round belongs to along: batch_size. Leave it out.")
+
+    def _check_measure(self) -> None:
+        ways = [self.target is not None, self.budget is not None, self.axis == "rounds"]
+        if sum(ways) != 1:
+            raise ConfigError(
+                "The block needs target, such as 0.1 for the cost of reaching that loss, or budget, such as {rounds: "
+                "100} for the loss by then; one of them, and neither along rounds."
+            )
+        if self.target is None and self.cost:
+            raise ConfigError("cost is that of a target, and there is none. Leave it out.")
         if is_total(self.metric) or self.metric == "train_loss":
             raise ConfigError(
                 f"{self.metric} cannot be a target: it is counted, or measured on single batches. Use loss or accuracy "
                 "of the test set, or the metric of a probe."
             )
         better(self.metric, self.mode, HOW)
-        if self.metric == "accuracy" and not 0 < self.target <= 1:
+        if self.metric == "accuracy" and self.target is not None and not 0 < self.target <= 1:
             raise ConfigError(
                 f"target is an accuracy of {self.target:g}, which must be above 0 and at most 1: write 0.9 for 90 %."
             )
-        if self.examples_per_round and self.along != "batch_size":
-            raise ConfigError("examples_per_round belongs to along: batch_size. Leave it out.")
-        for label, changes in self.variants.items():
-            if not isinstance(changes, dict):
-                raise ConfigError(f"Variant {label!r} must be a mapping of changes, got {shown(changes)}.")
+
+    @property
+    def axis(self) -> str:
+        """The axis by its short name if it has one, else by its path."""
+        return short_name(self.along)
+
+    @property
+    def path(self) -> str:
+        """The path of the axis."""
+        return PATHS.get(self.axis, self.along)
 
     @property
     def cost_column(self) -> str:
         """The unit of the cost, as a column."""
-        return self.cost or ("rounds" if self.along == "local_steps" else "iterations")
+        return self.cost or ("iterations" if self.axis in ("batch_size", "clients") else "rounds")
 
     @property
     def unit(self) -> str:
         """The unit of the cost, in words."""
         return COSTS[self.cost_column]
 
-    def steps_at(self, batch: int, steps: int | None) -> int | None:
+    @property
+    def trial_count(self) -> int:
+        """The configurations to try at each value."""
+        return self.trials or SAMPLES
+
+    @property
+    def loss_allowed(self) -> float:
+        """The share by which settings may be worse than the best, and still count as good."""
+        return self.tolerance or (0.02 if self.target is None else 0.1)
+
+    def number(self, measured: float) -> str:
+        """Format a cost, or the metric at a budget, without naming it."""
+        if self.target is None:
+            return with_unit(self.metric, measured)
+        if self.cost_column == "bits_up":
+            return data_size(measured)
+        return f"{measured:.3g}" if measured < 100 else f"{measured:,.0f}"
+
+    def describe(self, measured: float) -> str:
+        """Format a cost or the metric with its name: "1,200 iterations", "test loss 0.31"."""
+        if self.target is None:
+            return f"{label(self.metric)} {self.number(measured)}"
+        return f"{self.number(measured)} {'of uplink' if self.cost_column == 'bits_up' else self.unit}"
+
+    def steps_at(self, batch: float, steps: int | None) -> int | None:
         """Return the local steps of a round at a batch size; ``steps`` is the default."""
         examples = self.examples_per_round
         return steps if examples is None else max(1, round(examples / batch))
@@ -118,11 +198,14 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
     tree = dict(tree)
     changes, steps = tree.get("variants"), tree.get("steps")
     if isinstance(changes, dict):
-        tree["variants"] = {str(label): {} if c is None else c for label, c in changes.items()}
+        tree["variants"] = {str(name): {} if c is None else c for name, c in changes.items()}
     if "steps" in tree and not isinstance(steps, (dict, Grid)):
         raise ConfigError(
             f"regimes.steps are step sizes around a guess, such as {{log_grid: [0.25, 4, 7]}}, got {shown(steps)}."
         )
+    tree |= with_own_terms({"over": read_over(tree.get("over") or {})})
+    if isinstance(tree.get("predict"), (int, float)):
+        tree["predict"] = [tree["predict"]]
     built = spec.build(RegimesConfig, tree, "regimes", named=False)
     assert isinstance(built, RegimesConfig)
     return built
@@ -132,7 +215,7 @@ def _ignores_local_lr(block: RegimesConfig, simulation: Simulation) -> bool:
     """Return whether clients take one step of SGD, which only scales a gradient, for a server such as Adam."""
     local, server = simulation.local, getattr(simulation.rule, "server", None)
     is_sgd = isinstance(local.optimizer, SGD) or (local.is_own and as_sgd(local.optimizer) is not None)
-    gradient = local.steps == 1 and block.along != "local_steps" and is_sgd
+    gradient = local.steps == 1 and block.axis != "local_steps" and is_sgd
     return gradient and isinstance(server, Optimizer) and not isinstance(server, SGD)
 
 
@@ -142,21 +225,36 @@ def server_optimizer(block: RegimesConfig, simulation: Simulation) -> Optimizer 
     return server if _ignores_local_lr(block, simulation) and isinstance(server.lr, (int, float)) else None
 
 
-def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
+def searches_grid(block: RegimesConfig, simulations: Iterable[Simulation]) -> bool:
+    """Return whether the learning rate alone is searched for, on the grid ``steps``.
+
+    That is the search of releases up to 0.5. Blocks that they could run keep it, and so their results and stored runs.
+    """
+    if block.steps != Grid():
+        return True
+    is_newer = block.over or block.trials or block.predict or block.target is None or block.along not in PATHS
+    has_cost = block.cost in (None, "iterations", "rounds", "sim_seconds")
+    return not is_newer and has_cost and not any(_why_no_grid(block, each) for each in simulations)
+
+
+def _why_no_grid(block: RegimesConfig, simulation: Simulation) -> str:
     local, server = simulation.local, server_optimizer(block, simulation)
     if local.train or (local.is_own and "lr" not in vars(local.optimizer)):
-        raise ConfigError(
-            "The step size is searched for, but only your own code knows it. Use an optimiser with a parameter lr as "
-            "local.optimizer and no local.train, or sweep over your function's parameters."
-        )
+        return "only your own code knows the learning rate"
     if not isinstance((server or local.optimizer).lr, (int, float)):
+        return "the learning rate is a schedule"
+    return "the experiment has no local.steps" if local.steps is None else ""
+
+
+def _require_step_size(block: RegimesConfig, simulation: Simulation) -> None:
+    if why := _why_no_grid(block, simulation):
         raise ConfigError(
-            "The step size is searched for, so it cannot be a schedule. Write local.optimizer.lr as a number."
+            f"regimes.steps cannot be used, since {why}. Leave it out: the search then finds its own ranges."
         )
-    if server is None and _ignores_local_lr(block, simulation):
+    if server_optimizer(block, simulation) is None and _ignores_local_lr(block, simulation):
         warnings.warn(
-            "rule.server.lr is a schedule, so the search varies the clients' step size, which the server's optimiser "
-            "largely ignores. Write rule.server.lr as a number to search over that instead.",
+            "rule.server.lr is a schedule, so the search varies the clients' learning rate, which the server's "
+            "optimiser largely ignores. Write over: [rule.server.lr] to tune that instead.",
             stacklevel=2,
         )
 
@@ -167,7 +265,7 @@ def _loses_state(local: Local) -> bool:
 
 
 def _is_alone(block: RegimesConfig, simulation: Simulation) -> bool:
-    return block.along == "batch_size" and getattr(simulation.partition, "clients", None) == 1
+    return block.axis == "batch_size" and getattr(simulation.partition, "clients", None) == 1
 
 
 def _warn_of_lost_state(block: RegimesConfig, simulation: Simulation) -> None:
@@ -197,6 +295,8 @@ def with_every_evaluation(block: RegimesConfig, simulation: Simulation) -> Simul
 
     Between rarer evaluations the round of the target could only be guessed, and differently at each value.
     """
+    if block.target is None:
+        return simulation
     rare = {"evaluate_every": simulation.evaluate_every}
     if is_of_clients(block.metric):
         rare["evaluation.every"] = simulation.evaluation.every or 1
@@ -216,15 +316,15 @@ def with_every_evaluation(block: RegimesConfig, simulation: Simulation) -> Simul
     return simulation.replaced(changes, stop=stop)
 
 
-def require(block: RegimesConfig, simulation: Simulation) -> None:
-    """Refuse an experiment that does not fit the block."""
+def require(block: RegimesConfig, simulation: Simulation, on_grid: bool = True) -> None:
+    """Refuse an experiment that does not fit the block, or the search on a grid."""
     local, clients = simulation.local, getattr(simulation.partition, "clients", None)
-    _require_step_size(block, simulation)
-    if local.steps is None:
-        raise ConfigError(
-            "Iterations are counted in local steps: write local.steps in place of local.epochs."
-        )
-    if local.accumulate > 1 and block.along == "batch_size":
+    require_number(simulation, block.axis)
+    if on_grid:
+        _require_step_size(block, simulation)
+    if local.steps is None and block.cost == "iterations" and block.axis != "local_steps":
+        raise ConfigError("Iterations are counted in local steps: write local.steps, or cost: rounds.")
+    if local.accumulate > 1 and block.axis == "batch_size":
         raise ConfigError(
             f"The values along batch_size are the examples of a step, but local.accumulate makes a step of "
             f"{local.accumulate} batches. Leave it out."
@@ -236,12 +336,12 @@ def require(block: RegimesConfig, simulation: Simulation) -> None:
             "LogNormal}."
         )
     per_step = devices is not None and devices.example_seconds is None and devices.flops is None
-    if block.cost == "sim_seconds" and block.along == "batch_size" and per_step:
+    if block.cost == "sim_seconds" and block.axis == "batch_size" and per_step:
         raise ConfigError(
             "cost: sim_seconds along batch_size needs devices.example_seconds, such as 0.001: with step_seconds, a "
             "step takes the same time for every batch size, so the largest would always look best."
         )
-    if block.along == "clients" and not isinstance(clients, int):
+    if block.axis == "clients" and not isinstance(clients, int):
         raise ConfigError(
             f"The partition {type(simulation.partition).__name__} has no number of clients. Use one that has, such as "
             "IID(clients=1), or probe along batch_size."
@@ -251,35 +351,32 @@ def require(block: RegimesConfig, simulation: Simulation) -> None:
             f"examples_per_round changes the local steps with the batch size, which with {clients} clients is another "
             "method. Use IID(clients=1), or write local.steps alone."
         )
-    if isinstance(local.optimizer, MaSS) and block.along != "local_steps" and not local.keep_state:
+    if isinstance(local.optimizer, MaSS) and block.axis in ("batch_size", "clients") and not local.keep_state:
         raise ConfigError(
             "MaSS loses its state after every round, and with few local steps equals SGD. Write local.keep_state: true."
         )
     _warn_of_lost_state(block, simulation)
-    for value in block.values if block.along == "clients" else ():
-        with_clients(simulation, value)  # refuses a larger cohort
+    _require_values(block, simulation)
 
 
-def with_clients(simulation: Simulation, clients: int) -> Simulation:
-    """Return the experiment with another number of clients."""
-    return simulation.replaced(partition=_among(simulation.partition, clients))
-
-
-def _among(partition: Partition, clients: int) -> Partition:
-    if isinstance(partition, Shifted):
-        return dataclasses.replace(partition, partition=_among(partition.partition, clients))
-    return dataclasses.replace(partition, clients=clients)  # type: ignore[type-var]
+def _require_values(block: RegimesConfig, simulation: Simulation) -> None:
+    require_effect([simulation], {block.path: Listed(block.values)}, "regimes.along: ")
+    for value in (*block.values, *block.predict):
+        if block.axis in PATHS and not isinstance(value, int):
+            raise ConfigError(f"The values along {block.along} must be whole numbers, got {value:g}.")
+        at_value(simulation, block.axis, value)  # refuses a larger cohort, for example
 
 
 def require_examples(block: RegimesConfig, simulation: Simulation) -> np.ndarray:
     """Return the examples of each client; refuse batches that are larger than the smallest client's data."""
     batch = simulation.local.examples_per_step
-    if block.along == "batch_size":
+    if block.axis == "batch_size":
         batch = block.values[-1]
-    if block.along == "clients":
-        simulation = with_clients(simulation, block.values[-1])
+    if block.axis == "clients":
+        simulation = with_clients(simulation, int(block.values[-1]))
     sizes_N = simulation.load()[1].sizes_N
-    if block.along != "local_steps" and batch is not None and batch > sizes_N.min():
+    is_counted = block.axis in ("batch_size", "clients") and simulation.local.steps is not None
+    if is_counted and batch is not None and batch > sizes_N.min():
         raise ConfigError(
             f"A batch of {batch} examples is more than the smallest of {len(sizes_N)} clients has, {sizes_N.min()}. "
             f"Use smaller values of {block.along}, more data, or a more even partition."

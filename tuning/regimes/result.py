@@ -10,9 +10,12 @@ import pandas as pd
 from raysim.optimizers import MaSS
 from raysim.simulation import Simulation
 
+from ..spaces import Space
 from .fits import Fit
+from .prediction import Laws
 from .regimes_config import RegimesConfig
 from .theory import Theory
+from .trials import Measure, Point, Trial
 
 FEW_ROUNDS = 3
 """A target that falls in fewer rounds is placed too coarsely by interpolating between them."""
@@ -36,25 +39,37 @@ class Finding:
             successful seeds, and their number.
         length: tokens in an example; None if the targets are not sequences of tokens.
         shortened: by value, the local steps of a round where the search took fewer than it was given.
+        spaces: the tuned fields, with the ranges in which the search began.
+        tried: by value, all trials with the best first. Each has its ``point``, and ``scores`` for each seed.
+        laws: the laws of the best settings and their test; None if there are too few values, or none were needed.
+        client_updates: the work of all runs, in client updates.
     """
 
     simulation: Simulation
     shares_N: np.ndarray
-    best: dict[int, tuple[float, np.ndarray, list[pd.DataFrame]]] = field(default_factory=dict)
-    edges: dict[int, str] = field(default_factory=dict)
+    best: dict[float, tuple[float, np.ndarray, list[pd.DataFrame]]] = field(default_factory=dict)
+    edges: dict[float, str] = field(default_factory=dict)
     trials: int = 0
     fit: Fit | None = None
     theory: Theory | None = None
     noise: np.ndarray = field(default_factory=lambda: np.empty(0))
     no_noise: str = ""
-    partly: dict[int, tuple[float, int]] = field(default_factory=dict)
+    partly: dict[float, tuple[float, int]] = field(default_factory=dict)
     length: int | None = None
-    shortened: dict[int, int] = field(default_factory=dict)
+    shortened: dict[float, int] = field(default_factory=dict)
+    spaces: dict[str, Space] = field(default_factory=dict)
+    tried: dict[float, list[Trial]] = field(default_factory=dict)
+    laws: Laws | None = None
+    client_updates: int = 0
 
     @property
-    def usable_values(self) -> list[int]:
+    def usable_values(self) -> list[float]:
         """The values whose target falls after the first round, within which its place could only be guessed."""
         return sorted(value for value, (_, rounds, _) in self.best.items() if rounds.max() > 1)
+
+    def settings(self, value: float) -> Point:
+        """Return the best settings at a value, by field."""
+        return self.tried[value][0].point
 
     @property
     def cohort(self) -> int:
@@ -70,51 +85,45 @@ class RegimesResult:
         name: name of the probe.
         block: the ``regimes`` block.
         findings: results by variant.
+        on_grid: whether the learning rate alone was searched for, on the grid ``steps``.
     """
 
     name: str
     block: RegimesConfig
     findings: dict[str, Finding] = field(default_factory=dict)
+    on_grid: bool = True
 
     def sizes(self, found: Finding) -> int:
         """Return the number of critical sizes to fit."""
-        two = isinstance(found.simulation.local.optimizer, MaSS) and self.block.along == "batch_size"
+        two = isinstance(found.simulation.local.optimizer, MaSS) and self.block.axis == "batch_size"
         return self.block.sizes or (2 if two else 1)
 
     def in_tokens(self, found: Finding) -> int | None:
         """Return the tokens in a step of all clients at batch size 1; None if the axis is not one of tokens."""
-        return found.length * found.cohort if found.length and self.block.along == "batch_size" else None
+        return found.length * found.cohort if found.length and self.block.axis == "batch_size" else None
 
-    def steps_per_round(self, found: Finding, value: int) -> int:
+    def steps_per_round(self, found: Finding, value: float) -> int:
         """Return the local steps of a round at a value."""
-        if self.block.along == "local_steps":
-            return value
+        if self.block.axis == "local_steps":
+            return int(value)
         if value in found.shortened:
             return found.shortened[value]
         steps = found.simulation.local.steps
-        return (self.block.steps_at(value, steps) if self.block.along == "batch_size" else steps) or 0
+        if value in found.tried and "local.steps" in found.spaces:
+            return found.settings(value)["local.steps"]
+        return (self.block.steps_at(value, steps) if self.block.axis == "batch_size" else steps) or 0
 
-    def iterations(self, found: Finding, value: int) -> np.ndarray:
-        """Return the steps of a client to the target, for each seed."""
-        return found.best[value][1] * self.steps_per_round(found, value)
+    def iterations(self, found: Finding, value: float) -> np.ndarray:
+        """Return the steps of a client to the target, for each seed; NaN if clients differ in them."""
+        return found.best[value][1] * (self.steps_per_round(found, value) or np.nan)
 
-    def cost(self, found: Finding, value: int) -> np.ndarray:
-        """Return the cost of the target for each seed: iterations, rounds or simulated seconds."""
-        if self.block.cost_column == "sim_seconds":
-            return self.sim_seconds(found, value)
-        return found.best[value][1] if self.block.cost_column == "rounds" else self.iterations(found, value)
+    def cost(self, found: Finding, value: float) -> np.ndarray:
+        """Return the cost of the target for each seed, or the metric at the budget."""
+        return np.array([Measure(self.block).as_shown(score) for score in found.tried[value][0].scores])
 
-    def sim_seconds(self, found: Finding, value: int) -> np.ndarray:
+    def sim_seconds(self, found: Finding, value: float) -> np.ndarray:
         """Return the simulated seconds to the target for each seed, interpolated between evaluations."""
         _, rounds, tables = found.best[value]
         return np.array(
             [np.interp(r, t["round"], t["sim_seconds"]) for r, t in zip(rounds, tables, strict=True)]
         )
-
-    def number(self, cost: float) -> str:
-        """Format a cost without its unit."""
-        return f"{cost:,.0f}" if self.block.cost_column != "sim_seconds" or cost >= 100 else f"{cost:.3g}"
-
-    def amount(self, cost: float) -> str:
-        """Format a cost with its unit: "1,200 iterations"."""
-        return f"{self.number(cost)} {self.block.unit}"

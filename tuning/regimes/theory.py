@@ -16,6 +16,8 @@ from raysim.rules import Averaging
 from raysim.selection import Uniform
 from raysim.simulation import Simulation
 
+from .axis import LIKE_A_BATCH
+
 EXAMPLES = 20_000  # used for least squares
 SAMPLE = 256  # examples used for a network
 MEMORY = 1 << 30  # maximum bytes of tangent features
@@ -59,12 +61,14 @@ def theory(simulation: Simulation, along: str) -> Theory | None:
 
     Args:
         simulation: the experiment.
-        along: "batch_size", or "clients" if each takes a single step a round and a fixed share of them takes part. With
-            several local steps, a round is not a step on a batch.
+        along: "batch_size"; "cohort", or "clients" of which a fixed share takes part, if each takes a single step a
+            round. With several local steps, a round is not a step on a batch.
     """
+    if along not in LIKE_A_BATCH or not _plain(simulation):
+        return None
     data, shards = simulation.load()
     batch = _batch(simulation, along, shards.number)
-    if batch is None or not _plain(simulation):
+    if batch is None:
         return None
     constants = _constants(simulation.initial_model(data), data)
     return None if constants is None else Theory(constants[0], constants[1], batch)
@@ -88,6 +92,8 @@ def _batch(simulation: Simulation, along: str, clients: int) -> float | None:
     if along == "batch_size":
         cohort = simulation.cohort_size(clients)
         return float(cohort) if local.steps == 1 or cohort == 1 else None
+    if along == "cohort":
+        return local.examples_per_step if local.steps == 1 else None
     if (
         along == "clients"
         and local.steps == 1

@@ -84,6 +84,12 @@ def qualifier(at: At) -> str:
     return f"at {targets.in_words(at)}:"
 
 
+def measure_in_words(metric: str, at: At) -> str:
+    """Return what runs are ranked by: "final test loss", "uplink at test accuracy ≥ 90 %"."""
+    words = qualifier(at)
+    return f"{units.label(metric)}, {words[:-1]}" if words.endswith(":") else f"{words} {units.label(metric)}"
+
+
 # ---- values --------------------------------------------------------------------------------------------------------
 
 

@@ -24,6 +24,7 @@ Outlook = Literal["learns", "stuck", "diverges"]
 """What the best run so far does. Where none learns, their order may be chance."""
 
 STAGE = 3  # trials of each stage but the first
+LINE = 4.0  # positions that a stage with a single field reaches to either side, unless it knows better
 COARSE = 16  # trials with ten values to a decade; then twenty, and forty after twice as many, and so on
 
 
@@ -40,14 +41,20 @@ class AdaptiveSearch:
         start: the values to try first; those outside their space are replaced by its middle.
         seed: seed of the draws.
         admits: returns whether a configuration is a valid experiment.
+        coarse: the number of trials before values become finer; see ``COARSE``.
     """
 
     def __init__(
-        self, spaces: Mapping[str, Space], start: Point, seed: int, admits: Callable[[Point], bool]
+        self,
+        spaces: Mapping[str, Space],
+        start: Point,
+        seed: int,
+        admits: Callable[[Point], bool],
+        coarse: int = COARSE,
     ) -> None:
         self._axes = {path: Axis(space) for path, space in spaces.items()}
         self._free = [path for path, space in spaces.items() if space.size > 1]
-        self._seed, self._admits = seed, admits
+        self._seed, self._admits, self._coarse = seed, admits, coarse
         self._start = {
             path: axis.nearest((axis.low + axis.high) / 2, 0) for path, axis in self._axes.items()
         } | {path: value for path, value in start.items() if spaces[path].holds(value)}
@@ -75,6 +82,8 @@ class AdaptiveSearch:
         if box and stage >= 4 and stage % 2 == 0:
             path = self._free[(stage // 2 - 2) % len(self._free)]
             rest = best | dict.fromkeys(self._better_off(ranked), 0.0)
+            if self._halvings(len(ranked)):  # fine values close in on the best sooner than it moves
+                box[path] = self._on_line(path, box[path], rest | {path: centre[path]}, ranked)
             return self._new(
                 self._split_gaps(path, box, rest | {path: centre[path]}, ranked), ranked, best, STAGE
             )
@@ -120,6 +129,18 @@ class AdaptiveSearch:
             return at, high
         return low, high
 
+    def _on_line(
+        self, path: str, ends: tuple[float, float], centre: Point, ranked: Sequence[Point]
+    ) -> tuple[float, float]:
+        """A bracket by the trials that differ from the centre in this field alone. Others may have lost by another."""
+        axis, (low, high) = self._axes[path], ends
+        at = axis.position(centre[path])
+        if axis.is_listed or not low < at < high:
+            return ends
+        tried = self._positions(path, (point for point in ranked if point | {path: centre[path]} == centre))
+        below = max((position for position in tried if position < at), default=min(low, at - LINE))
+        return below, min((position for position in tried if position > at), default=max(high, at + LINE))
+
     def _last_admitted(self, path: str, centre: Point, position: float) -> float:
         """The position nearest to this one, on the way from the centre, that the field allows."""
         axis = self._axes[path]
@@ -155,10 +176,13 @@ class AdaptiveSearch:
 
     # ---- configurations ----------------------------------------------------------------------------------------
 
+    def _halvings(self, tried: int) -> int:
+        return (tried // self._coarse).bit_length()
+
     def _draw(self, box: Box, rest: Point, number: int, tried: int) -> list[Point]:
         if not box:
             return []
-        halvings = _halvings(tried)
+        halvings = self._halvings(tried)
         return [
             rest
             | {
@@ -180,12 +204,14 @@ class AdaptiveSearch:
                 positions.append(
                     sum(max(itertools.pairwise(sorted([low, at, high, *positions])), key=worth)) / 2
                 )
-        return [centre | {path: axis.nearest(position, _halvings(len(ranked)))} for position in positions]
+        return [
+            centre | {path: axis.nearest(position, self._halvings(len(ranked)))} for position in positions
+        ]
 
     def _new(self, wanted: Sequence[Point], tried: Sequence[Point], near: Point, number: int) -> list[Point]:
         """So many configurations; for wanted ones that are known or invalid, the nearest new ones."""
         return self._take_new(
-            itertools.chain(wanted, self._around(near, _halvings(len(tried)))), tried, number
+            itertools.chain(wanted, self._around(near, self._halvings(len(tried)))), tried, number
         )
 
     def _take_new(self, points: Iterable[Point], tried: Sequence[Point], number: int) -> list[Point]:
@@ -212,10 +238,6 @@ class AdaptiveSearch:
                 if is_new and (self._axes[path].is_listed or self._admits(other)):
                     waiting.append(other)
                     yield other
-
-
-def _halvings(tried: int) -> int:
-    return (tried // COARSE).bit_length()
 
 
 def _name(point: Point) -> str:

@@ -211,12 +211,12 @@ class StudyTuning:
         sweeps, block = self.sweep.variants, next(iter(self.sweep.variants.values())).definition.block
         trials = self.numbers()["trials"]
         rows = tuple((label, self.sweep.values_text(label) or "–", str(trials[label])) for label in sweeps)
-        title = f"{self._name}: values chosen on other seeds, by {block.which} {units.label(block.metric)}"
+        title = f"{self._name}: values chosen on other seeds, by {ranking.measure_in_words(block.metric, block.at)}"
         sentences = [
             self._describe_held_out(),
             EDGE_NOTE * any(EDGE in self.sweep.values_text(label) for label in sweeps),
             *(
-                f'"{label}": {found.why_no_best()}'
+                f'"{label}": ' + found.why_no_best().replace("sweep.at", "study.target")
                 for label, found in sweeps.items()
                 if not self._has_best(found)
             ),

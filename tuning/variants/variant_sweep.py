@@ -36,7 +36,7 @@ from raysim.study.variants import naming_variant
 
 from ..definition import SweepDefinition
 from ..records import Run, group_by_trial
-from ..results import comparable, table as tables
+from ..results import comparable, ranking, table as tables
 from ..results.best import NoBest
 from ..results.progress import Tally
 from ..running import run_sweeps
@@ -295,7 +295,7 @@ class VariantSweep:
             )
         heads = ("variant", "best values", "trials", *map(units.label, [metric, *more]))
         best = [i for i, mean in enumerate(winners[metric]) if equal(mean, winners[metric].iloc[0])]
-        title = f"{self.name}: the winner of each variant, by {definition.block.which} {units.label(metric)}"
+        title = f"{self.name}: the winner of each variant, by {ranking.measure_in_words(metric, definition.block.at)}"
         table = WrittenTable(title, heads, tuple(rows), frozenset((i, 3) for i in best), notes=self.notes())
         return replace(table, title=f"{title}. {self.missing()}") if self.missing() else table
 

@@ -33,10 +33,12 @@ def test_known_laws_are_found(monkeypatch):
     assert table["iterations_sd"].to_numpy() == pytest.approx(np.zeros(7), abs=1e-9)
     (finding,) = found.findings.values()
     assert finding.fit.critical == pytest.approx([9.0], rel=0.05)
-    advice = "Use batch 16 with step size 1.5: up to here doubling the batch takes 0.64 times the iterations"
-    assert advice in text
+    advice = (
+        "Use batch 16 with learning rate 1.5. It needs 45.1 iterations. Going on to batch 32 saves only 17%."
+    )
+    assert text.endswith(advice)
     assert "m* = 9" in text
-    assert "saturated" in text
+    assert "saturation, under 10%: from batch 32" in text
     assert "law" in str(found.printed().title)
     assert len(found.figure().axes) == 2
 
@@ -73,7 +75,7 @@ def test_the_cost_may_be_simulated_time(monkeypatch):
     table = found.table()
     assert table["sim_seconds"].to_numpy() == pytest.approx(table["rounds"] / 2)
     assert found.findings["law"].fit.critical == pytest.approx([4.0], rel=0.1)
-    assert "simulated seconds, from 20 at 1 to" in text
+    assert "It needs 9.22 simulated seconds" in text
     assert found.figure().axes[0].get_ylabel() == "simulated seconds to test loss 0.01"
     assert "simulated time" in found.printed().columns
 
@@ -90,7 +92,7 @@ def test_costs_of_another_shape_have_no_regimes(monkeypatch):
     found, text = said(monkeypatch, needed, "regimes.along=local_steps")
     assert not found.findings["law"].fit.follows
     assert text.startswith("No regimes: the rounds do not follow a curve with a critical size")
-    assert "From 1 to 64 local steps the rounds go from 81 to 81" in text
+    assert "From 1 to 64 local steps the rounds go from 81.2 to 81.2" in text
     labels = [text.get_text() for text in found.figure().legends[0].get_texts()]
     assert labels == ["measured, range of seeds"]
 
@@ -98,7 +100,7 @@ def test_costs_of_another_shape_have_no_regimes(monkeypatch):
 def test_a_target_that_is_never_reached_is_said_and_drawn(monkeypatch):
     found, text = said(monkeypatch, lambda s: math.inf, "regimes.max_rounds=40")
     assert found.table()["iterations"].isna().all()
-    assert "No step size reached the target" in text
+    assert "No learning rate reached the target" in text
     assert found.figure().axes
     found.printed()
 
@@ -131,13 +133,13 @@ def test_the_last_value_that_its_predecessor_gains_from_is_used(monkeypatch):
     """With gaps between values a critical size lies between two of them: what counts is what the next one saves."""
     law = lambda star: lambda s: 30 * (1 + (star - 1) / s.local.batch_size)
     _, text = said(monkeypatch, law(3.1), "regimes.values=[1,4,16,64]")
-    assert text.startswith("Use batch 4 ")
+    assert "Use batch 4 " in text
     _, text = said(monkeypatch, law(5.0), "regimes.values=[4,16,64]")
     assert "Use batch 4 " in text
-    assert "the next value tried, 16, is already beyond linear scaling (60 iterations)" in text
+    assert "It needs 60 iterations. Going on to batch 16 saves only 38%." in text
     _, text = said(monkeypatch, law(1.2), "regimes.values=[1,4,16,64]")
     assert "Use batch 1 " in text
-    assert "doubling the batch saves little from the start" in text
+    assert "saturation, under 10%: from batch 1" in text
 
 
 def test_too_few_values_are_said(monkeypatch):
@@ -180,7 +182,7 @@ def test_sizes_that_are_not_told_apart_are_one_in_words(monkeypatch):
 def test_a_step_size_at_the_end_of_its_search_is_marked(monkeypatch):
     found, text = said(monkeypatch, lambda s: 1500 / s.local.optimizer.lr**0.3)
     assert set(found.findings["law"].edges.values()) == {"high"}
-    assert "the best step size is the last one tried" in text
+    assert "a best setting is the last one tried" in text
     assert "≥ " in str(found.printed().rows)
 
 

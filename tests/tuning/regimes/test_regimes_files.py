@@ -39,11 +39,11 @@ def commanded(*arguments, **options):
     [
         (["regimes.values=[4,2]"], r"values must increase.*got \[4, 2\]"),
         (["regimes.values=[4]"], "at least two"),
-        (["regimes.along=rounds"], r"along must be .*batch_size"),
+        (["regimes.along=rounds"], "neither along rounds"),
         (["regimes.target=nothing"], "target"),
         (["regimes.steps.log_grid=[2,1,4]"], "low < high"),
         (["regimes.stps=1"], "no field 'stps'. Did you mean 'steps'"),
-        (["local.steps=null", "local.epochs=1"], "write local.steps"),
+        (["local.steps=null", "local.epochs=1", "regimes.cost=iterations"], "write local.steps"),
         (["local.optimizer.lr={name: Step, lr: 0.1, drops: [3]}"], "."),
         (["regimes.examples_per_round=8", "partition.clients=2"], "with 2 clients is another method"),
         (["regimes.examples_per_round=8", "regimes.along=clients"], "belongs to along: batch_size"),
@@ -88,8 +88,8 @@ def test_from_python_mistakes_are_named_too():
         regimes(simulation, **block, vals=3)
     with refused("needs target"):
         regimes(simulation, values=[1, 4])
-    with refused("call regimes for each"):
-        regimes(simulation, **block, variants={"m": {}})
+    with refused("Variant 'm'.*no field 'steps'"):
+        regimes(simulation, **block, variants={"m": {"steps": 2}})
     with refused("low < high"):
         regimes(simulation, **block, steps={"log_grid": [2, 1, 3]})
     for show in ("table", "text", "printed", "figure"):
@@ -111,7 +111,7 @@ def test_the_command(monkeypatch):
         variants, "regimes.seeds=1", "--out", "a.png", "--table", "a.csv", "--quiet", catch_exceptions=False
     )
     assert said.exit_code == 0
-    assert "slow: Use batch" in said.stdout
+    assert "slow:\nRegimes" in said.stdout
     assert "fast: Use batch" in said.stdout
     assert Path("a.png").stat().st_size > 10_000
     assert set(pd.read_csv("a.csv")["variant"]) == {"slow", "fast"}

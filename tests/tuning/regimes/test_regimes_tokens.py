@@ -49,7 +49,7 @@ def test_the_server_has_the_step_size_if_clients_send_a_gradient(monkeypatch):
     found = regimes(language_model(4, local=local, rule=rule), **BLOCK)
     assert found.table()["lr"].to_numpy() == pytest.approx(0.04, rel=0.3)
     assert {lr for rates in asked for lr in rates} == {1.0}
-    assert "Step sizes are the server's." in found.text()
+    assert "Learning rates are the server's." in found.text()
 
 
 def test_one_client_that_forgets_its_moments_is_warned_of(monkeypatch):

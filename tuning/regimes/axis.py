@@ -1,0 +1,79 @@
+"""The axis of a probe: the experiment at each of its values, and its words."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from raysim.core.interfaces import Partition
+from raysim.core.plugin import ConfigError, fields_of, schedules_in, shown
+from raysim.data.partitions.shifted import Shifted
+from raysim.report.field_labels import field_label
+from raysim.simulation import Simulation
+from raysim.spec.fields import field_at
+
+PATHS = {"batch_size": "local.batch_size", "clients": "partition.clients", "local_steps": "local.steps"}
+"""The axes that have short names."""
+LIKE_A_BATCH = ("batch_size", "clients", "cohort")
+"""Axes along which more examples enter each step, so that theory expects saturation."""
+_WORDS = {"batch_size": "batch size", "clients": "clients", "local_steps": "local steps", "cohort": "cohort"}
+
+
+def short_name(along: str) -> str:
+    """Return the short name of an axis if it has one, else its path."""
+    return next((name for name, path in PATHS.items() if path == along), along)
+
+
+def axis_words(axis: str) -> str:
+    """Return an axis in words, such as "batch size"."""
+    return _WORDS.get(axis) or field_label(axis)
+
+
+def value_words(axis: str, value: float) -> str:
+    """Return a value with its axis: "batch 4", "1 client"."""
+    number = f"{value:,}" if isinstance(value, int) else f"{value:g}"
+    if axis in ("clients", "local_steps", "rounds"):
+        return f"{number} {axis.replace('_', ' ')[: None if value > 1 else -1]}"
+    if axis in ("batch_size", "cohort"):
+        return f"{axis.removesuffix('_size')} {number}"
+    return f"{axis_words(axis)} = {number}"
+
+
+def require_number(simulation: Simulation, axis: str) -> None:
+    """Refuse an axis that is no field of the experiment, or one that holds no number."""
+    if axis in PATHS:
+        return
+    try:
+        value = field_at(simulation, axis)[1]
+    except ConfigError as error:
+        raise ConfigError(
+            f"regimes.along is {shown(axis)}. {error} Short names: {', '.join(PATHS)}."
+        ) from None
+    if not (value is None or type(value) in (int, float)) or axis == "seed":
+        raise ConfigError(
+            f"regimes.along is {axis}, which is {shown(value)}. Name a size, such as model.hidden.0."
+        )
+
+
+def at_value(simulation: Simulation, axis: str, value: float) -> Simulation:
+    """Return the experiment at a value of an axis. Along rounds, its schedules are stretched with the run."""
+    if axis == "clients":
+        return with_clients(simulation, int(value))
+    changes = {PATHS.get(axis, axis): value}
+    if axis == "local_steps":
+        changes["local.epochs"] = None  # type: ignore[assignment]
+    for path, schedule in schedules_in(simulation) if axis == "rounds" else ():
+        for name in {"rounds", "steps", "every"} & {f.name for f in fields_of(type(schedule))}:
+            if isinstance(length := getattr(schedule, name), int):
+                changes[f"{path}.{name}"] = max(1, round(length * value / simulation.rounds))
+    return simulation.replaced(changes)
+
+
+def with_clients(simulation: Simulation, clients: int) -> Simulation:
+    """Return the experiment with another number of clients."""
+    return simulation.replaced(partition=_among(simulation.partition, clients))
+
+
+def _among(partition: Partition, clients: int) -> Partition:
+    if isinstance(partition, Shifted):
+        return dataclasses.replace(partition, partition=_among(partition.partition, clients))
+    return dataclasses.replace(partition, clients=clients)  # type: ignore[type-var]

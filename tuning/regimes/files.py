@@ -1,0 +1,83 @@
+"""The results of a probe, as files beside its stored runs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from importlib.metadata import version
+from pathlib import Path
+
+from raysim import spec
+from raysim.core.plugin import ConfigError
+from raysim.report.written_table import csv
+from raysim.stored import owner, storage
+from raysim.stored.storage import write
+
+from . import advice
+from .result import RegimesResult
+
+PREDICTED = "predicted"
+"""The folder with the predicted experiments."""
+HEAD = "# Predicted by raysim regimes. "
+"""Begins each of its files."""
+
+
+def require_room(folder: Path | str) -> None:
+    """Refuse a folder that holds other files with these names.
+
+    Raises:
+        ConfigError: the message lists the files.
+    """
+    names = [name for name in storage.entries(folder) if name in owner.PROBE]
+    if names and not owner.holds_probe(folder):
+        raise ConfigError(f"{owner.not_empty(folder, names)} Choose another with --folder.")
+
+
+def write_results(folder: Path, regimes: RegimesResult, predicted: Mapping[str, str]) -> None:
+    """Write the results beside the stored runs.
+
+    regimes.csv      the table as numbers
+    regimes.txt      the printed table, and advice
+    regimes.png      the figure
+    regimes.json     all of these as text, with the block `regimes`, the experiments and the version
+    predicted/       the experiments in ``predicted``, by their names; earlier predictions are removed
+
+    Raises:
+        ConfigError: the disk is full.
+    """
+    from .figure import figure
+
+    table, text = advice.table_with_units(regimes), advice.text(regimes)
+    facts = {
+        "raysim": version("raysim"),
+        "name": regimes.name,
+        "regimes": spec.to_plain(regimes.block, named=False),
+        "experiments": {
+            label: spec.picture(finding.simulation) for label, finding in regimes.findings.items()
+        },
+        "title": table.title,
+        "table": [table.columns, *table.rows],
+        "text": text,
+    }
+    try:
+        (folder / "regimes.csv").unlink(missing_ok=True)  # until all files are new
+        _write_predicted(folder / PREDICTED, predicted)
+        write(folder / "regimes.json", json.dumps(facts, indent=1))
+        write(folder / "regimes.txt", f"{table.text()}\n{text}\n")
+        figure(regimes).savefig(folder / "regimes.png", dpi=150)
+        write(folder / "regimes.csv", csv(advice.table(regimes)))
+    except OSError as error:
+        raise ConfigError(
+            f"Results cannot be written to {folder}: {error}. Free some disk space and repeat the command."
+        ) from None
+
+
+def _write_predicted(folder: Path, predicted: Mapping[str, str]) -> None:
+    for file in folder.glob("*.yaml"):
+        if file.read_bytes().startswith(HEAD.encode()):
+            file.unlink()
+    for name, text in predicted.items():
+        if (folder / name).exists():
+            raise ConfigError(f"{owner.not_empty(folder, [name])} Move it, and repeat the command.")
+        folder.mkdir(exist_ok=True)
+        write(folder / name, text)

@@ -1,0 +1,181 @@
+"""Tunes several fields at each value of an axis, by the search of tuned studies, starting from the values before."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+import pandas as pd
+
+from raysim.core.plugin import ConfigError
+from raysim.privacy.planned import plans_noise
+from raysim.simulation import Simulation
+from raysim.spec.fields import field_at, label
+
+from ..definition import fields_to_tune
+from ..field_spaces import read_spaces
+from ..search.adaptive import AdaptiveSearch, Outlook, is_learning_rate
+from ..search.axes import Axis, log_position
+from ..search.stages import LEARNT
+from ..spaces import Listed, Space
+from .regimes_config import RegimesConfig
+from .trials import Measure, Point, Trial
+
+FIRST = 32  # the first value is tried for max_rounds / FIRST rounds at first
+MARGIN = 1.5  # runs end after so many times the rounds of the best so far
+COARSE = 5  # trials with ten values to a decade: a law needs finer ones sooner than a comparison does
+COLD = 3  # further trials for each field at the first value, which has no neighbour to start from
+NEAR = 3.0  # positions, or a factor of 2, that a later value's ranges reach to either side at least
+
+
+@dataclass(frozen=True)
+class Runner:
+    """Runs trials of one variant.
+
+    Args:
+        make: returns the experiment for a value of the axis, settings, a seed and a number of rounds.
+        run_all: returns the metrics of experiments, in order.
+        measure: what counts of a run.
+    """
+
+    make: Callable[[float, Point, int, int], Simulation]
+    run_all: Callable[[Sequence[Simulation]], list[pd.DataFrame]]
+    measure: Measure
+
+    def trials(self, value: float, points: Sequence[Point], seeds: Sequence[int], rounds: int) -> list[Trial]:
+        """Return a trial for each of these settings."""
+        experiments = [self.make(value, point, seed, rounds) for point in points for seed in seeds]
+        tables, n = self.run_all(experiments), len(seeds)
+        return [
+            self.measure.trial(p, experiments[i * n], tables[i * n : (i + 1) * n])
+            for i, p in enumerate(points)
+        ]
+
+    def admits(self, value: float, point: Point) -> bool:
+        """Return whether settings give a valid experiment."""
+        with contextlib.suppress(ConfigError):
+            return bool(self.make(value, point, 0, 1))
+        return False
+
+
+def spaces_of(block: RegimesConfig, experiment: Simulation) -> dict[str, Space]:
+    """Return the spaces at the first value: those of the block, else those that the experiment's parts declare."""
+    over = block.over or {p: how for p, how in fields_to_tune(experiment).items() if p != block.path}
+    spaces = read_spaces(experiment, {path: how for path, how in over.items() if how is not None}, None)
+    if block.path in spaces or not spaces:
+        raise ConfigError(f"regimes.over must name fields other than the axis, {block.path}.")
+    return spaces
+
+
+class ValueSearch:
+    """Finds the best settings of one variant, value by value.
+
+    Args:
+        block: the ``regimes`` block.
+        experiment: the variant's, at the first value.
+        spaces: those of the first value.
+        runner: runs its trials.
+    """
+
+    def __init__(
+        self, block: RegimesConfig, experiment: Simulation, spaces: dict[str, Space], runner: Runner
+    ) -> None:
+        self._block, self._spaces, self._runner = block, spaces, runner
+        self._seeds = range(experiment.seed, experiment.seed + block.seeds)
+        self._start = {
+            path: space.encode_value(field_at(experiment, path)[1]) for path, space in spaces.items()
+        }
+        # A run may end early if it cannot win any more. With other costs of a round, a longer one still might.
+        same_rounds = all(
+            is_learning_rate(p) or p.startswith(("local.optimizer.", "rule.server.")) for p in spaces
+        )
+        is_fixed = block.target is None or plans_noise(experiment)  # a shorter run would get less noise
+        self._ends_early = not is_fixed and (same_rounds or block.cost_column == "rounds")
+
+    def each_value(self, tell: Callable[[float, str], object]) -> Iterator[tuple[float, list[Trial]]]:
+        """Yield each value of the axis with its trials, the best first."""
+        found: list[tuple[float, Trial]] = []
+        for value in self._block.values:
+            ranked = self._search(value, found, lambda line, v=value: tell(v, line))
+            found += [(value, ranked[0])] if math.isfinite(ranked[0].score) else []
+            yield value, ranked
+
+    def _search(
+        self, value: float, found: list[tuple[float, Trial]], tell: Callable[[str], object]
+    ) -> list[Trial]:
+        block, measure = self._block, self._runner.measure
+        spaces, start = self._around_neighbours(value, found) if found else (self._spaces, self._start)
+        is_on = lambda point: all(point[p] != 0 for p, space in spaces.items() if Axis(space).is_logarithmic)
+        admits = lambda point: is_on(point) and self._runner.admits(value, point)  # no law has a place for 0
+        search = AdaptiveSearch(spaces, start, 0, admits, COARSE if found else 2 * COARSE)
+        rounds = self._rounds_after(found[-1][1]) if found else self._limit(block.max_rounds // FIRST)
+        ranked: list[Trial] = []
+        points = search.first_stage()
+        count = block.trial_count + (0 if found else COLD * len(spaces))
+        while points := points[: count - len(ranked)]:
+            ranked = sorted(
+                [*ranked, *self._runner.trials(value, points, self._seeds, rounds)], key=measure.rank
+            )
+            ranked, rounds = self._until_one_arrives(value, ranked, rounds)
+            tell(f"{len(ranked)} of {count} trials: {self._describe(ranked[0])}")
+            points = search.next_stage([trial.point for trial in ranked], _outlook(ranked[0], block.metric))
+        if not ranked:
+            self._runner.make(value, start, 0, 1)  # raises the reason
+        return ranked
+
+    def _until_one_arrives(self, value: float, ranked: list[Trial], rounds: int) -> tuple[list[Trial], int]:
+        """Give the better half twice the rounds, repeatedly; return all trials, and the rounds for further ones."""
+        alive = [trial for trial in ranked if not trial.has_diverged]
+        while alive and math.isinf(ranked[0].score) and rounds < self._block.max_rounds:
+            rounds, better = self._limit(2 * rounds), alive[: (len(alive) + 1) // 2]
+            again = self._runner.trials(value, [trial.point for trial in better], self._seeds, rounds)
+            ranked = sorted([*again, *(t for t in ranked if t not in better)], key=self._runner.measure.rank)
+            alive = [trial for trial in ranked if trial in again and not trial.has_diverged]
+        return ranked, self._rounds_after(ranked[0]) if math.isfinite(ranked[0].score) else rounds
+
+    def _limit(self, rounds: int) -> int:
+        return min(max(1, rounds), self._block.max_rounds) if self._ends_early else self._block.max_rounds
+
+    def _rounds_after(self, best: Trial) -> int:
+        return self._limit(math.ceil(MARGIN * best.rounds.max()) + 1)
+
+    def _around_neighbours(
+        self, value: float, found: list[tuple[float, Trial]]
+    ) -> tuple[dict[str, Space], Point]:
+        """Ranges around the best settings of the value before, as wide as if these might grow in proportion."""
+        before, best = found[-1]
+        reach = max(NEAR, log_position(value / before))
+        spaces = dict(self._spaces)
+        for path, space in self._spaces.items():
+            if isinstance(space, Listed):
+                continue
+            axis = Axis(space)
+            low, high = (axis.value(axis.position(best.point[path]) + side * reach) for side in (-1, 1))
+            if low < high:
+                spaces[path] = type(space)(**vars(space) | {"low": float(low), "high": float(high)})
+        return spaces, best.point
+
+    def _describe(self, best: Trial) -> str:
+        if math.isinf(best.score):
+            return "none has a result yet"
+        return f"best {label(best.point)}, {self._block.describe(self._runner.measure.as_shown(best.score))}"
+
+
+def _outlook(best: Trial, metric: str) -> Outlook:
+    if best.has_diverged:
+        return "diverges"
+    losses = best.tables[0].get("val_loss" if metric.startswith("val_") else "loss")
+    is_stuck = losses is not None and math.isinf(best.score) and losses.iloc[-1] > LEARNT * losses.iloc[0] > 0
+    return "stuck" if is_stuck else "learns"
+
+
+def fields_at_edge(ranked: list[Trial]) -> dict[str, str]:
+    """Return "high" or "low" for each field whose best value is the largest or smallest of several that were tried."""
+    edges = {}
+    for path, best in ranked[0].point.items():
+        tried = {trial.point[path] for trial in ranked if type(trial.point[path]) in (int, float)}
+        if len(tried) > 1 and best != 0 and best in (min(tried), max(tried)):
+            edges[path] = "high" if best == max(tried) else "low"
+    return edges
