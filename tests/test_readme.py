@@ -8,6 +8,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 import raysim as rs
+from raysim import spec
 from tests import docs
 from tests.docs import ROOT
 
@@ -58,9 +59,14 @@ def test_the_python_example(tmp_path, monkeypatch):
 def test_the_yaml_example():
     """As printed, but with fewer clients and rounds."""
     sim = rs.Simulation.from_yaml(
-        blocks("yaml")[0], ["partition.clients=20", "data.copies=1", "cohort=10", "rounds=2"]
+        blocks("yaml")[-1], ["partition.clients=20", "data.copies=1", "cohort=10", "rounds=2"]
     )
     assert sim.run(None).metrics["sim_seconds"].iloc[-1] > 0
+
+
+def test_the_block_regimes_is_that_of_its_example():
+    whole = spec.read((ROOT / "examples" / "regimes_cohort.yaml").read_text())["regimes"]
+    assert spec.read(blocks("yaml")[0])["regimes"].items() <= whole.items()
 
 
 def test_the_four_families(tmp_path, monkeypatch):

@@ -2,10 +2,9 @@
 
 
 def check(namespace, folder):
-    measured = namespace["measured"]
-    iterations = measured.table()["iterations"].tolist()
-    assert (
-        iterations[0] / iterations[1] > 2
-    )  # four times the batch saves much at first, and little in the end
-    assert iterations[-2] / iterations[-1] < 2
-    assert "m*" in measured.text()
+    probe = namespace["probe"]
+    assert probe.table()["iterations"].is_monotonic_decreasing
+    assert "m*" in probe.text()
+    iterations = namespace["larger"].run(None).metrics["round"].iloc[-1]
+    _, low, high = probe.expected(256)
+    assert 0.8 * low < iterations < 1.25 * high  # one seed scatters around the mean that the interval is for
