@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import importlib.util
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import fields, replace
@@ -32,7 +31,6 @@ from raysim.stored import origin
 from raysim.stored.digests import Digests
 from raysim.stored.effects import field_of
 from raysim.stored.moved_files import with_moved_code, with_moved_paths
-from raysim.study.variants import require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
@@ -41,15 +39,18 @@ from .field_spaces import read_spaces, with_changes
 from .records import Run, by_validation
 from .results import comparable, ranking
 from .search.adaptive import AdaptiveSearch
-from .search.declared import AUTO, declared_spaces, with_starting_values
-from .spaces import Listed, Range, label
+from .search.declared import AUTO, fields_to_tune, with_starting_values
+from .spaces import Listed, label
 from .sweep_block import (
     FINALISTS,
     SAMPLES as SAMPLES,
     SweepConfig as SweepConfig,
+    drawn_points,
+    most_points,
     read_block as read_block,
     require_varied,
 )
+from .sweep_checks import SweepChecks
 from .sweep_folder import DATA, IN_DATA_LINE, OWNERS
 from .tune import schedulers
 from .tune.given_objects import OfRayTune
@@ -59,12 +60,6 @@ Key = tuple[int, int]
 """Number of a configuration, and a seed."""
 
 _RECENT = 32  # kinds of runs that another is compared with; a repeated kind only costs time
-_FIXED = {
-    "seed": "Every configuration runs with the same seeds: set their number with sweep.seeds.",
-    "name": "The name does not affect results.",
-    "placement": "Placement does not affect results.",
-    "loggers": "Loggers change no number.",
-}
 
 
 def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: bool) -> Simulation:
@@ -113,33 +108,6 @@ def _is_in_python_only(value: Any, path: str) -> bool:
     return not (value is None or isinstance(spec.to_plain(value), (bool, int, float, str)))
 
 
-def fields_to_tune(experiment: Simulation) -> dict[str, Any]:
-    """Return ``over`` for the learning rate and the fields that an experiment's parts declare.
-
-    Raises:
-        ConfigError: there is none.
-    """
-    if over := declared_spaces(experiment):
-        return over
-    raise ConfigError(
-        "There is nothing to tune: only your own code knows the learning rate. Give your training function or "
-        "optimiser a parameter lr, or name fields in over, such as over: [local.train.step]."
-    )
-
-
-def drawn_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[dict[str, Any]]:
-    """Return the configurations of a sweep that knows all of them in advance; [] for a search."""
-    if block.search not in ("random", "quasi"):
-        return []
-    return spaces.points(varied, block.samples or SAMPLES, block.seed, block.search == "quasi")
-
-
-def most_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> int:
-    """Return the number of configurations that a search tries. An adaptive one may leave a range, but no list."""
-    is_open = block.search == "adaptive" and any(isinstance(space, Range) for space in varied.values())
-    return int(min(block.samples or SAMPLES, math.inf if is_open else spaces.size(varied)))
-
-
 # ---- the sweep -------------------------------------------------------------------------------------------------
 
 
@@ -182,12 +150,13 @@ class SweepDefinition:
         self.block = block
         self.spaces = read_spaces(base, block.over, folder)
         self.scheduler: Scheduler | None = schedulers.read(block.scheduler)
-        self._require_few()
+        checks = SweepChecks(self.base, block, self.spaces, self.scheduler)
+        checks.require_few()
         self.search = self._adaptive_search() if block.search == "adaptive" else None
         self.points = drawn_points(block, self.spaces)
         self.restart()
-        self.how = self._route()
-        self._check()
+        self.how = checks.how
+        checks.check(len(self.points))
         self._kinds = self._distinct_runs()
         self._shared_metric = self._find_shared_metric()
         self.block = self.resolve_metrics(block)
@@ -538,100 +507,4 @@ class SweepDefinition:
                 raise ConfigError(
                     f"This sweep has a {given.kind}, which exists in Python only. Resume it from there: "
                     "raysim.tuning.sweep(experiment, over, folder=..., resume=True), with that object."
-                )
-
-    # ---- checks ------------------------------------------------------------------------------------------------
-
-    def _require_few(self) -> None:
-        """Refuse grids and draws with too many combinations before they are made."""
-        listed = [s for s in self.spaces.values() if isinstance(s, Listed) and not s.drawn]
-        listed = [] if self.block.search == "adaptive" else listed  # it draws from them
-        drawn = len(listed) < len(self.spaces) or self.block.is_proposed
-        number = math.prod(len(s.values) for s in listed) * (self.samples if drawn else 1)
-        require_few("This sweep", number, self.block.seeds)
-
-    def _route(self) -> str:
-        """Return "tune" if Ray Tune is needed or requested, otherwise "population", unless there are several GPUs."""
-        needs = self._needs_tune()
-        if self.block.how == "population" and needs:
-            raise ConfigError(
-                f"sweep.how is population, but {needs} needs Ray Tune. Write how: tune, or leave it out."
-            )
-        place = self.base.placement
-        # Earlier releases wrote gpus: 0 into every folder, and gave each stack a whole GPU.
-        as_released = place.device == "cuda" and self.block.gpus == 0
-        on_ray = self.block.gpus or (place.address is not None and not as_released)
-        on_ray = on_ray and self.search is None  # Ray Tune would start again for every stage
-        return (
-            "tune"
-            if needs or self.block.how == "tune" or (self.block.how == "auto" and on_ray)
-            else "population"
-        )
-
-    def _needs_tune(self) -> str:
-        if self.scheduler is not None:
-            return f"the scheduler {getattr(self.scheduler, 'kind', type(self.scheduler).__name__.lower())}"
-        if self.block.is_proposed:
-            return f"the search {getattr(self.block.search, 'kind', self.block.search)}"
-        actors = self.base.placement.actors
-        return f"an experiment with placement.actors={actors}" if actors else ""
-
-    def _check(self) -> None:
-        block, place = self.block, self.base.placement
-        for path in self.spaces:
-            reason = _FIXED.get(path.partition(".")[0])
-            if reason:
-                raise ConfigError(f"sweep.over.{path} cannot be varied. {reason}")
-        if "rounds" in self.spaces and self.scheduler is not None:
-            raise ConfigError(
-                "sweep.over.rounds cannot be varied with a scheduler, which compares trials after the same number of "
-                "rounds. Write scheduler: none."
-            )
-        self._require_effect()
-        if block.search == "optuna" and importlib.util.find_spec("optuna") is None:
-            raise ConfigError("sweep.search is optuna, which is not installed. Run: pip install optuna")
-        lacks_gpus = self.how == "tune" and place.device == "cuda" and block.gpus == 0
-        if not place.actors and (lacks_gpus or (block.gpus and place.device == "cpu")):
-            raise ConfigError(
-                f"sweep.gpus is {block.gpus:g}, but placement.device is {place.device}. Write sweep.gpus=null to go by "
-                "the device, or placement.device=auto."
-            )
-        if isinstance(self.scheduler, PBT):
-            self._check_pbt()
-
-    def _require_effect(self) -> None:
-        """Refuse options that would change nothing."""
-        block = self.block
-        here, listed = self.how == "population", not any(space.drawn for space in self.spaces.values())
-        if block.concurrent is not None and (here or self.revives):
-            why = (
-                "in pbt all trials wait for each other" if self.revives else "this sweep runs in one process"
-            )
-            more = ", or write how: tune." if here else "."
-            raise ConfigError(f"sweep.concurrent is {block.concurrent}, but {why}. Leave it out{more}")
-        if block.gpus and self.base.placement.actors:
-            raise ConfigError(
-                f"sweep.gpus is {block.gpus:g}, but this sweep has actors: see gpus_per_actor. Leave it out."
-            )
-        if block.samples is not None and block.search in ("random", "quasi") and listed:
-            raise ConfigError(
-                f"sweep.samples is {block.samples}, but nothing is drawn: every value of a grid is run. Leave it out."
-            )
-
-    def _check_pbt(self) -> None:
-        if self.block.is_proposed:
-            raise ConfigError("sweep.scheduler pbt changes values itself: use it with search: random.")
-        if len(self.points) < 2:
-            raise ConfigError("sweep.scheduler pbt needs at least two configurations. Raise sweep.samples.")
-        if self.base.stop:
-            raise ConfigError(
-                "In sweep.scheduler pbt, trials continue from each other's models, so none may end before the others. "
-                "Leave out Simulation.stop, or choose another scheduler."
-            )
-        for path, space in self.spaces.items():
-            numbers = isinstance(space, Range) or all(isinstance(v, (int, float)) for v in space.values)
-            if not numbers or path.partition(".")[0] not in ("local", "rule", "uplink", "downlink"):
-                raise ConfigError(
-                    f"sweep.scheduler pbt changes values during a run, which {path} does not allow. Vary numbers of "
-                    "local, rule, uplink and downlink."
                 )

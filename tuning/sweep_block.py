@@ -19,14 +19,17 @@ The block ``sweep`` of an experiment's YAML:
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from raysim import spec
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
 
+from . import spaces
 from .results import ranking
 from .search.declared import AUTO
+from .spaces import Range
 from .tune.given_objects import OfRayTune, with_own_terms
 
 SAMPLES = 16  # default number of draws
@@ -167,3 +170,16 @@ def read_block(tree: Any) -> SweepConfig:
         raise ConfigError(str(error).replace("sweep: SweepConfig", "sweep")) from None
     assert isinstance(built, SweepConfig)
     return built
+
+
+def drawn_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[dict[str, Any]]:
+    """Return the configurations of a sweep that knows all of them in advance; [] for a search."""
+    if block.search not in ("random", "quasi"):
+        return []
+    return spaces.points(varied, block.samples or SAMPLES, block.seed, block.search == "quasi")
+
+
+def most_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> int:
+    """Return the number of configurations that a search tries. An adaptive one may leave a range, but no list."""
+    is_open = block.search == "adaptive" and any(isinstance(space, Range) for space in varied.values())
+    return int(min(block.samples or SAMPLES, math.inf if is_open else spaces.size(varied)))

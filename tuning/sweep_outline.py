@@ -18,10 +18,11 @@ from raysim.report.units import Mode, direction
 from raysim.user_code.import_paths import imports_refused
 
 from . import spaces
-from .definition import SweepConfig, SweepDefinition, drawn_points, most_points, read_block
+from .definition import SweepDefinition
 from .records import Run, selection_bias_note
 from .results import comparable
 from .spaces import Listed, Space
+from .sweep_block import SweepConfig, drawn_points, most_points, read_block
 from .sweep_folder import Folder
 
 

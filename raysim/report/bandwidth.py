@@ -115,7 +115,8 @@ def draw_times(panel: Axes, runs: Runs, target: Mapping[str, float], looks: Sequ
     for variant, look in zip(runs, looks, strict=True):
         rate, mean, low, high = times[times["variant"] == variant].iloc[:, 1:].to_numpy(float).T
         label = plots.literal(look["label"])
-        panel.plot(rate, mean / per, **{"marker": "o", "markersize": 3} | look | {"label": label})
+        style: dict[str, Any] = {"marker": "o", "markersize": 3} | look | {"label": label}
+        panel.plot(rate, mean / per, **style)
         panel.fill_between(rate, low / per, high / per, color=look["color"], alpha=0.15, linewidth=0)
         missed += [label] if np.isnan(mean).all() else []
     seconds = times["seconds"].to_numpy(float)

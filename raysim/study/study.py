@@ -6,7 +6,6 @@ import contextlib
 import time
 import warnings
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
@@ -18,14 +17,13 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchor_paths
 from raysim.files.folder_names import require_folder_name
-from raysim.report.bandwidth import tables_of_times
-from raysim.report.headline import caution, headline, headlines, intended_column, notes
+from raysim.report.headline import caution, headline, intended_column
 from raysim.report.notebook import image
 from raysim.report.plots import literal
-from raysim.report.tables import all_tables, final_values, shown_columns, summarise_runs
-from raysim.report.units import is_cost, is_total, time_left
+from raysim.report.tables import all_tables
+from raysim.report.units import is_cost, time_left
 from raysim.report.view import Options, View
-from raysim.report.written_table import Format, WrittenTable, write
+from raysim.report.written_table import Format, write
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.logged_runs import open_loggers
 from raysim.runtime.listeners.warning_once import each_warning_once
@@ -33,8 +31,8 @@ from raysim.simulation import Simulation
 from raysim.spec.sweep_overrides import read_tree
 from raysim.stored.storage import as_place, entries
 from raysim.study import budgets, colours, run_folders, shipped, study_runs, summary, variants as written
-from raysim.study.differences import Comparison
 from raysim.study.study_runs import StudyRun
+from raysim.study.study_tables import StudyTables
 from raysim.study.summary import Grid
 from raysim.study.variants import Panel
 
@@ -427,18 +425,14 @@ class Study:
             adds the chosen values by field, ``trials``, and the fields whose value is at an ``edge``.
         """
         if format == "latex":
-            return write(self._final_values(self.panels), format)
+            return write(self._tables().final_values(), format)
         if format is not None:
-            return write(self._written_tables(), format)
-        numbers = self._metric_table()
+            return write(self._tables().all_tables(), format)
+        numbers = self._tables().numbers()
         if self._tuning is None:
             return numbers
         chosen = self._tuning.numbers()
         return numbers.join(chosen[[name for name in chosen if name not in numbers]])
-
-    def _metric_table(self) -> pd.DataFrame:
-        rounds = ("round",) if self.target else self._rounds
-        return summarise_runs(self._require_runs(), (*rounds, *self.columns), self.target)
 
     @overload
     def differences(self) -> pd.DataFrame: ...
@@ -461,43 +455,15 @@ class Study:
             Numbers are NaN if one of the runs diverged or missed the target.
         """
         if format is None:
-            return self._comparison(self.panels).numbers()
-        return write([self._differences(self.panels)], format)
+            return self._tables().comparison().numbers()
+        return write([self._tables().differences()], format)
 
-    def _comparison(self, panels: tuple[Panel, ...]) -> Comparison:
-        plain = self._untuned_comparison(panels)
-        return replace(plain, margins=self._tuning.margins(plain.columns)) if self._tuning else plain
-
-    def _untuned_comparison(self, panels: tuple[Panel, ...]) -> Comparison:
-        runs = self._require_runs()
-        if self.grid is None:
-            columns = shown_columns(self._metric_table(), all_tables(runs), self._named_columns(panels))
-            columns = [name for name in columns if name != "seconds"]
-            return Comparison(runs, dict.fromkeys(runs, self.baseline), columns, self.target)
-        labels = {(condition, variant): label for label, condition, variant in self.grid.cells()}
-        baselines = {label: labels[condition, self.baseline] for (condition, _), label in labels.items()}
-        return Comparison(runs, baselines, list(dict.fromkeys([*self._metrics(panels), *self._rounds])), None)
-
-    def _differences(self, panels: tuple[Panel, ...]) -> WrittenTable:
-        comparison = self._comparison(panels)
-        title = f'{self.name}: difference to "{self.baseline}", paired by seed (95 % interval)'
-        if self.grid is not None:
-            return comparison.difference_table(title, ())
-        if not self.target:
-            return comparison.difference_table(title, headlines(all_tables(self.runs)))
-        costs = [name for name in comparison.columns if is_total(name)]
-        return replace(comparison, columns=costs).difference_table(title, costs)
-
-    def _metrics(self, panels: tuple[Panel, ...]) -> list[str]:
-        return [panel.metric or self.headline for panel in panels]
-
-    def _named_columns(self, panels: tuple[Panel, ...]) -> list[str]:
-        """The columns that the study names anywhere."""
-        return [*self.columns, *self._metrics(panels), *(self.target or ())]
-
-    @property
-    def _rounds(self) -> tuple[str, ...]:
-        return ("round",) if any(simulation.stop for simulation in self.variants.values()) else ()
+    def _tables(self, panels: tuple[Panel, ...] | None = None) -> StudyTables:
+        tuning, runs = self._tuning, self._require_runs()
+        margins = lambda columns: tuning.margins(columns) if tuning else {}
+        chosen = lambda: [tuning.chosen_values()] if tuning else []
+        shown = panels or self.panels, self.columns, self.grid, self.target, self.budget, self.baseline
+        return StudyTables(self.name, self.variants, runs, self.seeds, *shown, margins, chosen)
 
     def printed(self, panels: tuple[Panel, ...] | None = None) -> Any:
         """Return the table for rich to print; with conditions, a two-way table of each panel's metric.
@@ -507,26 +473,7 @@ class Study:
         """
         from rich.console import Group
 
-        return Group(*self._written_tables(panels))
-
-    def _written_tables(self, panels: tuple[Panel, ...] | None = None) -> list[WrittenTable]:
-        panels = panels or self.panels
-        *tables, last = [*self._final_values(panels), *tables_of_times(self.runs, self.target, self.name)]
-        if len(self.grid.variants if self.grid else self.runs) < 2:
-            return [*tables, last]
-        if self.seeds > 1:
-            return [*tables, last, self._differences(panels)]
-        return [*tables, replace(last, notes=(*last.notes, "One seed cannot tell a difference from chance."))]
-
-    def _final_values(self, panels: tuple[Panel, ...]) -> list[WrittenTable]:
-        runs, named = all_tables(self._require_runs()), self._named_columns(panels)
-        if self.grid is None:
-            tables = [final_values(self._metric_table(), self.name, self.target, tables=runs, named=named)]
-        else:
-            tables = summary.tables(self.runs, self.grid, [*self._metrics(panels), *self._rounds], self.name)
-        said = [budgets.describe_budget(self.budget, self.runs, self.variants)] if self.budget else []
-        tables[-1] = replace(tables[-1], notes=(*notes(runs), *said))
-        return [*tables, self._tuning.chosen_values()] if self._tuning else tables
+        return Group(*self._tables(panels).all_tables())
 
     def figure(self, panels: tuple[Panel, ...] | None = None, **options: Unpack[Options]) -> Figure:
         """Draw curves of all variants, each in a band from its lowest to its highest seed; with conditions, heat maps.
@@ -544,7 +491,7 @@ class Study:
                 "A study with conditions is drawn as heat maps, which take a title but no scales, limits or labels. "
                 "For curves, give the folders of its runs to raysim plot."
             )
-        figure = summary.heat_maps(self._require_runs(), self.grid, self._metrics(panels or self.panels))
+        figure = summary.heat_maps(self._require_runs(), self.grid, self._tables(panels).metrics())
         if view.title:
             figure.suptitle(literal(str(view.title)), fontsize="large")
         return figure

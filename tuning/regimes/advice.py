@@ -249,7 +249,7 @@ def _regimes(regimes: RegimesResult, found: Finding, fit: Fit, values: Sequence[
     )
 
 
-def _value_to_use(fit: Fit, values: Sequence[float]) -> int:
+def _value_to_use(fit: Fit, values: Sequence[float]) -> float:
     """Return the largest value that pays: near-linear gain with two critical sizes, else a quarter per doubling."""
     two = len(fit.critical) == 2 and fit.apart
     use = values[0]

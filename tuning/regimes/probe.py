@@ -9,7 +9,7 @@ An experiment's YAML with one more block:
       target: 0.3                          # of the loss; or budget: {rounds: 100}
       predict: [400]
 
-At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``stepsize.py``). Regimes are
+At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``grid_search.py``). Regimes are
 fitted to the costs (``fits.py``), and shown beside theory and the gradient noise scale. Laws are fitted to the
 settings, and tested (``prediction.py``).
 
@@ -39,8 +39,6 @@ from raysim.core.plugin import ConfigError, shown
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import absolute, anchor_paths
 from raysim.files.folder_names import require_folder_name
-from raysim.optimizers.mass import MaSS
-from raysim.privacy.planned import plans_noise
 from raysim.report.headline import caution
 from raysim.report.written_table import WrittenTable
 from raysim.runtime.job_hardware import ManyRuns, choose_hardware
@@ -52,7 +50,6 @@ from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
 from raysim.spec.fields import field_at
 from raysim.spec.sweep_overrides import read_tree
-from raysim.stopping import Stop
 from raysim.stored import origin, owner, storage
 from raysim.stored.mirror import working_folder
 from raysim.study import budgets
@@ -60,7 +57,6 @@ from raysim.study.run_folders import slugs
 from raysim.study.variants import naming_variant, require_few, variant
 
 from ..earlier.runs import warn_of_earlier_costs
-from ..field_spaces import with_changes
 from ..population import stackable_groups
 from ..records import in_common
 from ..run_cache import RunCache
@@ -69,32 +65,28 @@ from ..search.declared import with_starting_values
 from ..spaces import Range, Space
 from . import advice, files, fits, law_texts, noise
 from .axis import LIKE_A_BATCH, at_value
+from .experiments import Experiments
+from .grid_search import GridSearch
 from .laws import FEWEST
 from .prediction import Laws
 from .regimes_config import (
     RegimesConfig,
-    may_shorten_rounds,
     read,
     require,
     require_examples,
     searches_grid,
     server_optimizer,
-    with_clients,
     with_every_evaluation,
 )
-from .result import FEW_ROUNDS, Finding, RegimesResult
-from .stepsize import Goal, StepSizeSearch
+from .result import Finding, RegimesResult
 from .theory import Theory, theory
-from .trials import Measure, Point
+from .trials import Measure
 from .value_search import Runner, ValueSearch, fields_at_edge, spaces_of
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
 
 
-FIRST = 32  # the first value is tried for max_rounds / FIRST rounds; later ones follow from the value before
-AIM = 10  # rounds to the target, once rounds are shortened
-MARGIN = 1.15
 ROOM = 1.5  # a predicted experiment has so many times the rounds that it should need at most, on average
 FINE = 100  # the fit of regimes needs sizes from 1 on; the smallest share becomes this
 NOISE_BATCH = 64  # examples in a batch of the noise scale, unless all values are smaller
@@ -131,7 +123,7 @@ class Regimes:
         self.variants = {label: with_every_evaluation(self.block, s) for label, s in unlogged.items()}
         self.name, self.result = name, RegimesResult(name, self.block, on_grid=self._on_grid)
         require_folder_name("The probe's name", name)
-        self._spaces = {}
+        self._experiments, self._spaces = Experiments(self.block, self._on_grid), {}
         for label, simulation in self.variants.items():
             with self._naming(label):
                 require(block, simulation, self._on_grid)
@@ -237,7 +229,8 @@ class Regimes:
                 say = lambda value, line, name=label: (
                     tell and tell(f"{name}, {self.block.along} {value}: {line}")
                 )
-                (self._search if self._on_grid else self._tune)(found, runner, say)
+                search = GridSearch(self.result, self._experiments).run if self._on_grid else self._tune
+                search(found, runner, say)
                 self._judge(found, there, hardware)
                 if self.block.predict or not self._on_grid:
                     self._fit_laws(found, runner)
@@ -251,7 +244,7 @@ class Regimes:
             found.client_updates += sum(int(table["client_updates"].max()) for table in tables)
             return tables
 
-        return Runner(functools.partial(self._experiment, found), run_and_count, Measure(self.block))
+        return Runner(functools.partial(self._experiments.make, found), run_and_count, Measure(self.block))
 
     def _choose_hardware(self, findings: list[Finding], tell: Callable[[str], object] | None) -> Hardware:
         """Return the hardware of all runs, unless variants have placements of their own."""
@@ -269,7 +262,9 @@ class Regimes:
                 for path, space in found.spaces.items()
             }
             for value in self.block.values:
-                first = self._experiment(found, value, own, found.simulation.seed, self.block.max_rounds)
+                first = self._experiments.make(
+                    found, value, own, found.simulation.seed, self.block.max_rounds
+                )
                 runs = [first] * self.block.steps.log_grid[2]
                 yield from [
                     [runs[i] for i in group] for group, _ in stackable_groups(runs)
@@ -308,9 +303,9 @@ class Regimes:
         label, laws = self._holding_laws(variant, value)
         found, given = self.findings[label], self._given[label]
         rounds = math.ceil(ROOM * laws.expected_rounds(value).high)
-        made = self._experiment(found, value, laws.point(value), given.seed, rounds)
+        made = self._experiments.make(found, value, laws.point(value), given.seed, rounds)
         return made.replaced(
-            stop=self._stop_at_target(made), loggers=given.loggers, name=f"{self.name}-{value}"
+            stop=self._experiments.stop_at_target(made), loggers=given.loggers, name=f"{self.name}-{value}"
         )
 
     def expected(self, value: float, variant: str | None = None) -> tuple[float, float, float]:
@@ -395,89 +390,6 @@ class Regimes:
             first = found.simulation.seed + self.block.seeds
             found.laws = Laws(self.block, found.spaces, tried, runner, range(first, first + self.block.seeds))
 
-    def _experiment(self, found: Finding, value: float, point: Point, seed: int, rounds: int) -> Simulation:
-        """Return the experiment at a value with some settings. It has so many rounds at most, if these are free."""
-        block = self.block
-        if plans_noise(found.simulation):  # a shorter run would get less noise
-            rounds = block.max_rounds
-        if self._on_grid:
-            return self._at(found, value, *point.values(), seed, rounds)
-        experiment = at_value(found.simulation, block.axis, value)
-        changes: dict[str, Any] = (
-            {"seed": seed} if block.axis == "rounds" else {"seed": seed, "rounds": rounds}
-        )
-        if block.examples_per_round:
-            changes["local.steps"] = block.steps_at(value, experiment.local.steps)
-        optimizer = experiment.local.optimizer
-        if isinstance(optimizer, MaSS) and found.theory is not None and self._by_theory(found.theory):
-            changes["local.optimizer"] = found.theory.mass(value, optimizer)
-        settings = {path: found.spaces[path].decode_value(coded) for path, coded in point.items()}
-        experiment = with_changes(experiment.replaced(changes), settings)
-        return budgets.within(experiment.replaced(stop=self._stop_at_target(experiment)), block.budget)
-
-    def _stop_at_target(self, experiment: Simulation) -> tuple[Stop, ...]:
-        block = self.block
-        if block.target is None:
-            return experiment.stop
-        stop = Stop(target={block.metric: block.target}, mode=block.mode)
-        return experiment.stop if stop in experiment.stop else (*experiment.stop, stop)
-
-    def _search(self, found: Finding, runner: Runner, tell: Callable[[float, str], object]) -> None:
-        """Search for the learning rate alone at each value, on a grid."""
-        block, simulation, known = self.block, found.simulation, found.theory
-        guess = self._first_guess(simulation, known)
-        horizon, before = max(1, block.max_rounds // FIRST), block.values[0]
-        for value in block.values:
-            guess *= self._growth(known, before, value)
-            say = functools.partial(tell, value)
-            search, lr = self._search_value(found, value, guess, horizon, runner.run_all, say)
-            before = value
-            if lr is None:
-                found.partly[value] = search.most()
-                continue
-            found.best[value] = (lr, search.rounds[lr], search.tables[lr])
-            [path], made = found.spaces, self._at(found, value, lr, 0, 1)
-            trials = (runner.measure.trial({path: rate}, made, search.tables[rate]) for rate in search.tables)
-            found.tried[value] = sorted(trials, key=lambda each: (each.point[path] != lr, each.score))
-            if search.edge:
-                found.edges[value] = search.edge
-            guess = lr
-            horizon = self._horizon(found, value)
-
-    def _search_value(
-        self,
-        found: Finding,
-        value: float,
-        guess: float,
-        horizon: int,
-        run_all: Callable[..., list[pd.DataFrame]],
-        tell: Callable[[str], object] | None,
-    ) -> tuple[StepSizeSearch, float | None]:
-        """Find the best step size at one value; again with shorter rounds, while too few lead to the target."""
-        block, simulation = self.block, found.simulation
-        seeds = range(simulation.seed, simulation.seed + block.seeds)
-        assert block.target is not None, "a grid needs one"
-        goal = Goal(block.metric, block.target, block.mode)
-        limit, make = block.max_rounds, functools.partial(self._at, found, value)
-        if plans_noise(simulation):  # a shorter run would get less noise
-            horizon = block.max_rounds
-        while True:
-            search = StepSizeSearch(make, goal, seeds, block.steps, limit, run_all, tell)
-            lr = search.run(guess, horizon)
-            steps = self.result.steps_per_round(found, value)
-            rounds = math.inf if lr is None else float(search.rounds[lr].mean())
-            if lr is None or rounds >= FEW_ROUNDS or steps == 1 or not may_shorten_rounds(block, simulation):
-                return search, lr
-            found.shortened[value] = max(1, int(steps * rounds / AIM))
-            limit = limit * steps // found.shortened[value]
-            guess, horizon = lr, 2 * AIM
-
-    def _at(self, found: Finding, value: float, lr: float, seed: int, rounds: int) -> Simulation:
-        """Return the experiment of ``at``, with shorter rounds if the search has chosen them."""
-        experiment = self.at(found.simulation, found.theory, value, lr, seed, rounds)
-        steps = found.shortened.get(value)
-        return experiment if steps is None else experiment.replaced({"local.steps": steps})
-
     def _judge(self, found: Finding, there: Processes, hardware: Hardware) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
@@ -491,7 +403,7 @@ class Regimes:
             best, seed = found.tried[values[0]][0], found.simulation.seed
             rounds = math.ceil(best.rounds[0])
             run = hardware.place_run(
-                self._experiment(found, values[0], best.point, seed, rounds).replaced(rounds=rounds)
+                self._experiments.make(found, values[0], best.point, seed, rounds).replaced(rounds=rounds)
             )
             try:
                 largest = min(int(block.values[-1]), NOISE_BATCH) if block.axis == "batch_size" else None
@@ -503,52 +415,7 @@ class Regimes:
         self, simulation: Simulation, known: Theory | None, value: float, lr: float, seed: int, rounds: int
     ) -> Simulation:
         """Return the experiment at one value of the axis, with one step size."""
-        block, local = self.block, simulation.local
-        optimizer = local.optimizer
-        if isinstance(optimizer, MaSS) and known is not None and self._by_theory(known):
-            optimizer = known.mass(value, optimizer)
-        steps, batch = local.steps, local.batch_size
-        if block.axis == "batch_size":
-            batch, steps = int(value), self.block.steps_at(value, steps)
-        elif block.axis == "local_steps":
-            steps = int(value)
-        else:
-            simulation = with_clients(simulation, int(value))
-        if server_optimizer(block, simulation):
-            simulation = simulation.replaced({"rule.server.lr": lr})
-        else:
-            optimizer = dataclasses.replace(optimizer, lr=lr)  # type: ignore[type-var]
-        local = dataclasses.replace(local, optimizer=optimizer, steps=steps, batch_size=batch)
-        return simulation.replaced(local=local, seed=seed, rounds=rounds)
-
-    def _by_theory(self, known: Theory) -> bool:
-        return self.block.momentum == "theory" or (self.block.momentum is None and known.exact)
-
-    def _first_guess(self, simulation: Simulation, known: Theory | None) -> float:
-        """1 / L_m if it is known, else the experiment's own step size."""
-        if known is not None and known.exact:
-            return known.lr(self.block.values[0])
-        lr = (server_optimizer(self.block, simulation) or simulation.local.optimizer).lr
-        assert isinstance(lr, (int, float))
-        return float(lr)
-
-    def _growth(self, known: Theory | None, before: float, value: float) -> float:
-        """The expected ratio of best step sizes from one value to the next.
-
-        Without theory it is the square root of the ratio of batch sizes or clients, or its inverse for local steps.
-        """
-        if known is not None and known.exact:
-            return known.lr(value) / known.lr(before)
-        return (value / before) ** (-0.5 if self.block.axis == "local_steps" else 0.5)
-
-    def _horizon(self, found: Finding, value: float) -> int:
-        """Rounds to try at the next value: as many steps as this value needed, or rounds along local steps."""
-        rounds = float(found.best[value][1].max())
-        later = [v for v in self.block.values if v > value]
-        if later and self.block.axis == "batch_size":
-            steps, next_steps = (self.result.steps_per_round(found, v) or 1 for v in (value, later[0]))
-            rounds *= steps / next_steps
-        return math.ceil(MARGIN * rounds) + 1
+        return self._experiments.at(simulation, known, value, lr, seed, rounds)
 
 
 def regimes(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pandas as pd
 
@@ -14,10 +14,10 @@ from raysim.privacy.planned import plans_noise
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at, label
 
-from ..definition import fields_to_tune
 from ..field_spaces import read_spaces
 from ..search.adaptive import AdaptiveSearch, Outlook, is_learning_rate
 from ..search.axes import Axis, log_position
+from ..search.declared import fields_to_tune
 from ..search.stages import LEARNT
 from ..spaces import Listed, Space
 from .regimes_config import RegimesConfig
@@ -154,7 +154,7 @@ class ValueSearch:
             axis = Axis(space)
             low, high = (axis.value(axis.position(best.point[path]) + side * reach) for side in (-1, 1))
             if low < high:
-                spaces[path] = type(space)(**vars(space) | {"low": float(low), "high": float(high)})
+                spaces[path] = replace(space, low=float(low), high=float(high))
         return spaces, best.point
 
     def _describe(self, best: Trial) -> str:

@@ -59,7 +59,9 @@ def as_study(
         raise ConfigError(f"No run of the sweep has a column {unknown[0]!r}. Known: {', '.join(known)}.")
     verbosity = optuna.logging.get_verbosity()
     optuna.logging.set_verbosity(optuna.logging.WARNING)
-    study = optuna.create_study(study_name=definition.name, directions=[f"{mode}imize" for mode in modes])
+    study = optuna.create_study(
+        study_name=definition.name, directions=["minimize" if mode == "min" else "maximize" for mode in modes]
+    )
     optuna.logging.set_verbosity(verbosity)
     points = {trial: group[-1].values for trial, group in group_by_trial(runs).items()}
     rows = summary_table(runs, definition, names).sort_values("trial").to_dict("records")

@@ -90,7 +90,7 @@ class AdaptiveSearch:
         off = self._take_new(self._with_a_field_off(best), ranked, 1) if stage > 2 else []
         drawn = self._draw(box, centre, STAGE - len(off), len(ranked))
         if len(box) == 1:
-            drawn = self._split_gaps(*box, box, centre, ranked)[: STAGE - len(off)]
+            drawn = self._split_gaps(self._free[0], box, centre, ranked)[: STAGE - len(off)]
         # A list may have no order, so its best value counts for more than its neighbours.
         listed = {path: best[path] for path in self._free if self._axes[path].is_listed}
         drawn[1:] = [point | listed for point in drawn[1:]]

@@ -156,3 +156,17 @@ def with_starting_values(tree: dict[str, Any]) -> dict[str, Any]:
             if is_tuned and is_missing and _is_number(example):
                 tree = merge_changes(tree, {f"{path}.{f.name}": example})
     return tree
+
+
+def fields_to_tune(experiment: Simulation) -> dict[str, Any]:
+    """Return ``over`` for the learning rate and the fields that an experiment's parts declare.
+
+    Raises:
+        ConfigError: there is none.
+    """
+    if over := declared_spaces(experiment):
+        return over
+    raise ConfigError(
+        "There is nothing to tune: only your own code knows the learning rate. Give your training function or "
+        "optimiser a parameter lr, or name fields in over, such as over: [local.train.step]."
+    )

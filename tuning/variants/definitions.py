@@ -20,9 +20,9 @@ from raysim.study.variants import LABEL, naming_variant, require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
-from ..definition import SweepDefinition, base_experiment, fields_to_tune
+from ..definition import SweepDefinition, base_experiment
 from ..results import comparable, ranking
-from ..search.declared import declared_spaces, number_inside
+from ..search.declared import declared_spaces, fields_to_tune, number_inside
 from ..sweep_block import SAMPLES, SweepConfig, read_block, read_over
 from ..tune.given_objects import with_own_terms
 

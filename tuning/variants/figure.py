@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -46,7 +47,7 @@ def draw_trials(name: str, sweeps: Mapping[str, Sweep], labels: Sequence[str]) -
     most = max(map(len, curves.values()))
     for label, curve in curves.items():
         whole = np.pad(curve, (0, most - len(curve)), "edge")  # more trials could not have helped it
-        style = {"marker": "o" if most == 1 else None} | plots.line_style(labels.index(label))
+        style: dict[str, Any] = {"marker": "o" if most == 1 else None} | plots.line_style(labels.index(label))
         panel.step(np.arange(1, most + 1), whole / divisor, where="post", label=plots.literal(label), **style)
     panel.set(
         xlabel="trials", ylabel=plots.literal(f"best {axis_label(definition.block.metric, unit)} so far")

@@ -1,0 +1,138 @@
+"""How a sweep runs, and what it must refuse."""
+
+from __future__ import annotations
+
+import functools
+import importlib.util
+import math
+from dataclasses import dataclass
+
+from raysim.core.plugin import ConfigError
+from raysim.simulation import Simulation
+from raysim.study.variants import require_few
+
+from .spaces import Listed, Range, Space
+from .sweep_block import SAMPLES, SweepConfig
+from .tune.schedulers import PBT, Scheduler
+
+_FIXED = {
+    "seed": "Every configuration runs with the same seeds: set their number with sweep.seeds.",
+    "name": "The name does not affect results.",
+    "placement": "Placement does not affect results.",
+    "loggers": "Loggers change no number.",
+}
+
+
+@dataclass
+class SweepChecks:
+    """The checks of a sweep's fields against each other and against its experiment.
+
+    Args:
+        base: the experiment.
+        block: the ``sweep`` block.
+        spaces: its spaces by field.
+        scheduler: its scheduler.
+    """
+
+    base: Simulation
+    block: SweepConfig
+    spaces: dict[str, Space]
+    scheduler: Scheduler | None
+
+    def require_few(self) -> None:
+        """Refuse grids and draws with too many combinations before they are made."""
+        listed = [s for s in self.spaces.values() if isinstance(s, Listed) and not s.drawn]
+        listed = [] if self.block.search == "adaptive" else listed  # it draws from them
+        drawn = len(listed) < len(self.spaces) or self.block.is_proposed
+        number = math.prod(len(s.values) for s in listed) * ((self.block.samples or SAMPLES) if drawn else 1)
+        require_few("This sweep", number, self.block.seeds)
+
+    @functools.cached_property
+    def how(self) -> str:
+        """The route: "tune" if Ray Tune is needed or requested, else "population", unless there are several GPUs."""
+        needs = self._needs_tune()
+        if self.block.how == "population" and needs:
+            raise ConfigError(
+                f"sweep.how is population, but {needs} needs Ray Tune. Write how: tune, or leave it out."
+            )
+        place = self.base.placement
+        # Earlier releases wrote gpus: 0 into every folder, and gave each stack a whole GPU.
+        as_released = place.device == "cuda" and self.block.gpus == 0
+        on_ray = self.block.gpus or (place.address is not None and not as_released)
+        on_ray = on_ray and self.block.search != "adaptive"  # Ray Tune would start again for every stage
+        return (
+            "tune"
+            if needs or self.block.how == "tune" or (self.block.how == "auto" and on_ray)
+            else "population"
+        )
+
+    def _needs_tune(self) -> str:
+        if self.scheduler is not None:
+            return f"the scheduler {getattr(self.scheduler, 'kind', type(self.scheduler).__name__.lower())}"
+        if self.block.is_proposed:
+            return f"the search {getattr(self.block.search, 'kind', self.block.search)}"
+        actors = self.base.placement.actors
+        return f"an experiment with placement.actors={actors}" if actors else ""
+
+    def check(self, configurations: int) -> None:
+        """Refuse fields that cannot be varied, and options that do not go together."""
+        block, place = self.block, self.base.placement
+        for path in self.spaces:
+            reason = _FIXED.get(path.partition(".")[0])
+            if reason:
+                raise ConfigError(f"sweep.over.{path} cannot be varied. {reason}")
+        if "rounds" in self.spaces and self.scheduler is not None:
+            raise ConfigError(
+                "sweep.over.rounds cannot be varied with a scheduler, which compares trials after the same number of "
+                "rounds. Write scheduler: none."
+            )
+        self._require_effect()
+        if block.search == "optuna" and importlib.util.find_spec("optuna") is None:
+            raise ConfigError("sweep.search is optuna, which is not installed. Run: pip install optuna")
+        lacks_gpus = self.how == "tune" and place.device == "cuda" and block.gpus == 0
+        if not place.actors and (lacks_gpus or (block.gpus and place.device == "cpu")):
+            raise ConfigError(
+                f"sweep.gpus is {block.gpus:g}, but placement.device is {place.device}. Write sweep.gpus=null to go by "
+                "the device, or placement.device=auto."
+            )
+        if isinstance(self.scheduler, PBT):
+            self._check_pbt(configurations)
+
+    def _require_effect(self) -> None:
+        """Refuse options that would change nothing."""
+        block = self.block
+        here, listed = self.how == "population", not any(space.drawn for space in self.spaces.values())
+        if block.concurrent is not None and (here or isinstance(self.scheduler, PBT)):
+            why = (
+                "in pbt all trials wait for each other"
+                if isinstance(self.scheduler, PBT)
+                else "this sweep runs in one process"
+            )
+            more = ", or write how: tune." if here else "."
+            raise ConfigError(f"sweep.concurrent is {block.concurrent}, but {why}. Leave it out{more}")
+        if block.gpus and self.base.placement.actors:
+            raise ConfigError(
+                f"sweep.gpus is {block.gpus:g}, but this sweep has actors: see gpus_per_actor. Leave it out."
+            )
+        if block.samples is not None and block.search in ("random", "quasi") and listed:
+            raise ConfigError(
+                f"sweep.samples is {block.samples}, but nothing is drawn: every value of a grid is run. Leave it out."
+            )
+
+    def _check_pbt(self, configurations: int) -> None:
+        if self.block.is_proposed:
+            raise ConfigError("sweep.scheduler pbt changes values itself: use it with search: random.")
+        if configurations < 2:
+            raise ConfigError("sweep.scheduler pbt needs at least two configurations. Raise sweep.samples.")
+        if self.base.stop:
+            raise ConfigError(
+                "In sweep.scheduler pbt, trials continue from each other's models, so none may end before the others. "
+                "Leave out Simulation.stop, or choose another scheduler."
+            )
+        for path, space in self.spaces.items():
+            numbers = isinstance(space, Range) or all(isinstance(v, (int, float)) for v in space.values)
+            if not numbers or path.partition(".")[0] not in ("local", "rule", "uplink", "downlink"):
+                raise ConfigError(
+                    f"sweep.scheduler pbt changes values during a run, which {path} does not allow. Vary numbers of "
+                    "local, rule, uplink and downlink."
+                )
