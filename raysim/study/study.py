@@ -376,9 +376,13 @@ class Study:
             return
         if self._tuning is None and run_folders.fits(root, self.experiments()):
             return
-        if earlier := next(
-            (each for each in self._earlier if run_folders.fits(root, each.experiments())), None
-        ):
+        earlier = next((each for each in self._earlier if run_folders.fits(root, each.experiments())), None)
+        if earlier is None and self._tuning is not None:
+            # Untuned runs with other settings are refused, before any time goes into tuning.
+            for _, name, simulation in self._earlier[0].experiments():
+                if run_folders.has_run(place := run_folders.inside(root, name)):
+                    run_folders.require_same(simulation, place)
+        if earlier is not None:
             self.variants, self.panels, self.columns = earlier.variants, earlier.panels, earlier.columns
             self.tune = self._tuning = None
             if tell:

@@ -158,7 +158,7 @@ class Regimes:
                 "batch_size, values: [1, 2, 4, 8], target: 0.1}), or run it alone with: raysim run"
             )
         built = read(block)
-        rates = len(built.values) * max(built.steps.log_grid[2], built.trial_count)
+        rates = len(built.values) * (built.trials or built.steps.log_grid[2])
         require_few("This probe", rates * max(1, len(built.variants)), built.seeds)
         if (
             built.axis == "clients"

@@ -112,7 +112,7 @@ def test_the_command(monkeypatch):
     )
     assert said.exit_code == 0
     assert "slow:\nRegimes" in said.stdout
-    assert "fast: Use batch" in said.stdout
+    assert "\nUse batch 16 with learning rate 0.1." in said.stdout.split("fast:\n")[1]
     assert Path("a.png").stat().st_size > 10_000
     assert set(pd.read_csv("a.csv")["variant"]) == {"slow", "fast"}
 
