@@ -21,7 +21,7 @@ from raysim import spec
 from raysim.cli import app
 from raysim.cli.common import read, read_study
 from raysim.spec.dotted_paths import merge_changes
-from raysim.tuning import Regimes, definition
+from raysim.tuning import Regimes, sweep_in
 from raysim.user_code.import_paths import looked_for_in
 from tests.docs import DOCS, ROOT, blocks, commands, prose
 
@@ -81,7 +81,7 @@ def load(path):
         if "study" in tree:
             return read_study(path)
         if "sweep" in tree:
-            return definition.SweepDefinition.from_yaml(text(path), [], path.stem, path.parent)
+            return sweep_in(text(path), [], None, path)
         if "regimes" in tree:
             return Regimes.from_yaml(text(path), [], path.stem)
         return read(path)
