@@ -167,6 +167,11 @@ def read_block(tree: Any) -> SweepConfig:
     try:
         built = spec.build(SweepConfig, tree, "sweep", named=False)
     except ConfigError as error:
+        if str(error).startswith("sweep.search must be"):
+            raise ConfigError(
+                "sweep.search must be random, quasi, adaptive, optuna or a searcher of Ray Tune, got "
+                f"{shown(tree['search'])}. With random, lists of values make a grid."
+            ) from None
         raise ConfigError(str(error).replace("sweep: SweepConfig", "sweep")) from None
     assert isinstance(built, SweepConfig)
     return built

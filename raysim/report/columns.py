@@ -845,7 +845,11 @@ _REGIMES = ColumnGroup(
             "lr",
             "the best learning rate: the first that is tuned. On a grid, the server's if clients only send a gradient.",
         ),
-        ColumnInfo("FIELD", "the best value of a tuned field.", when="unless the search is on a grid"),
+        ColumnInfo(
+            "FIELD",
+            "the best value of a tuned field, or that of the axis.",
+            when="unless the search is on a grid",
+        ),
         ColumnInfo("COLUMN", "the metric.", when="without a target"),
         ColumnInfo("COLUMN_sd", "its sample standard deviation over the seeds.", when="without a target"),
         ColumnInfo("iterations", "local steps of one client; NaN without ``local.steps``.", unit="steps"),
@@ -916,7 +920,7 @@ def _pattern(name: str, sets: tuple[str, ...] = ()) -> str:
         "SET": ["(?!)"],
         "COLUMN": list(METRICS),
         "FIELD": [r"\w+\.[\w.]+"],
-        "AXIS": ["batch_size", "clients", "local_steps", "cohort", "FIELD"],
+        "AXIS": ["batch_size", "clients", "local_steps", "cohort"],
     }
     either = lambda word: sets if word == "SET" and sets else map(_pattern, choices[word])
     return re.sub("[A-Z]+", lambda word: f"(?:{'|'.join(either(word[0]))})", name)
@@ -935,9 +939,12 @@ def descriptions_of(name: str, sets: tuple[str, ...] = ()) -> list[tuple[ColumnG
         name: the column.
         sets: names of the experiment's further test sets.
     """
-    return [
+    found = [
         (group, column)
         for group in GROUPS
         for column in group.columns
         if re.fullmatch(_pattern(column.name, sets), name)
     ]
+    # A table's own description of bits_up says more than that of any COLUMN.
+    named = [group for group, column in found if column.name == name]
+    return [(group, column) for group, column in found if column.name == name or group not in named]

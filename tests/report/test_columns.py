@@ -102,12 +102,17 @@ def tables():
     yield "study.table()", result.table()
     yield "study.table()", rs.Study("study", {"one": timed}, 2, target={"accuracy": 0.2}).run(None).table()
     over = {"local.optimizer.lr": [0.1, 0.2]}
+    tuned = rs.Study("study", {"one": BASE}, tune={"over": over, "search": "random"}).run(None)
+    yield "study.table()", tuned.table()
+    yield from (("sweep.table()", table) for table in (tuned.tuning.table(), tuned.tuning.winners()))
     for at in ({"accuracy": 0.2}, "best"):
         swept = sweep(timed, over, folder=None, metric="bits_up", at=at, how="population")
         yield from ((f"sweep.{name}()", getattr(swept, name)()) for name in ("table", "trials", "curves"))
     one = timed.replaced(data=text, partition=rs.partitions.IID(1), model=TEXT["model"], stop=(), name="one")
     block = "{values: [4, 8], target: 1.9, max_rounds: 20, seeds: 1, noise: false, steps: {log_grid: [0.5, 2, 2]}}"
     yield "regimes.table()", Regimes.from_yaml(f"{one.to_yaml()}\nregimes: {block}").run().table()
+    at_budget = {"values": [4, 8], "budget": {"rounds": 2}, "trials": 4, "seeds": 1}
+    yield "regimes.table()", rs.tuning.regimes(BASE, along="batch_size", **at_budget).table()
 
 
 @pytest.fixture(scope="module")
