@@ -167,12 +167,13 @@ def read_block(tree: Any) -> SweepConfig:
     try:
         built = spec.build(SweepConfig, tree, "sweep", named=False)
     except ConfigError as error:
-        if str(error).startswith("sweep.search must be"):
-            raise ConfigError(
+        message = str(error).replace("sweep: SweepConfig", "sweep")
+        if message.startswith("sweep.search must be"):
+            message = (
                 "sweep.search must be random, quasi, adaptive, optuna or a searcher of Ray Tune, got "
                 f"{shown(tree['search'])}. With random, lists of values make a grid."
-            ) from None
-        raise ConfigError(str(error).replace("sweep: SweepConfig", "sweep")) from None
+            )
+        raise ConfigError(message) from None
     assert isinstance(built, SweepConfig)
     return built
 
