@@ -1,4 +1,4 @@
-"""The table of all rules in docs/examples.md: ``python -m tests.pages`` writes it, in an hour of one core.
+"""The table of all rules in docs/examples.md: ``python -m tests.pages`` writes it, in 80 minutes of one core.
 
 A folder as its argument keeps the runs, so that it can be interrupted.
 

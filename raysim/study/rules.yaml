@@ -1,6 +1,6 @@
 # Every rule on the same task: 32 clients with skewed labels, 60 rounds of three passes over their data.
 #
-#   raysim compare --rules --seeds 3           tune each, compare them, draw rules.png: an hour of one core
+#   raysim compare --rules --seeds 3           tune each, compare them, draw rules.png: 80 minutes of one core
 #   raysim compare --rules study.tune=null     only run them with the values below, a second or two each
 #
 # Tuning starts from the values below. It varies the learning rates and what each rule declares, and judges by the clients'
