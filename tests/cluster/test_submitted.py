@@ -71,7 +71,7 @@ def test_a_sweep_waits_stops_resumes_and_is_fetched_and_so_is_a_probe(
     )  # whose data only the head has
     id = laptop("submit", probe.file, "--storage", tmp_path / "on_head").strip()
     laptop.until(id, states.FINISHED)
-    assert "best step size" in laptop("logs", id)
+    assert "best learning rate" in laptop("logs", id)
     probe.folder = laptop("fetch", id).strip()
     probe.require_healthy_result()
 
