@@ -125,6 +125,7 @@ def refused(kind, text, overrides=()):
         ),
         (SweepDefinition, SWEEP, "sweep.over={data: [{name: [a]}]}", "a name must be a word"),
         (SweepDefinition, SWEEP, "sweep.search=grid", "optuna or a searcher of Ray Tune, got 'grid'"),
+        (SweepDefinition, SWEEP, "sweep.trails=4", "Did you mean 'trials'"),
         (SweepDefinition, SWEEP, "sweep.metric=3", "sweep.metric must be string"),
         (Regimes, REGIMES, "regimes.steps={log_grid: [0.25, 4, 1000000000]}", "3000000000 experiments"),
         (Regimes, REGIMES, "regimes.seeds=1000000000", "21 experiments, each with 1000000000 seeds"),

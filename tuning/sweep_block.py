@@ -19,6 +19,7 @@ The block ``sweep`` of an experiment's YAML:
 
 from __future__ import annotations
 
+import difflib
 import math
 from dataclasses import dataclass, field
 from typing import Any, Literal
@@ -160,6 +161,9 @@ def read_block(tree: Any) -> SweepConfig:
     tree = with_own_terms(tree)
     if "trials" in tree and "samples" in tree:
         raise ConfigError("sweep.trials is another name of sweep.samples. Give one of them.")
+    for name in map(str, tree):
+        if name != "trials" and difflib.get_close_matches(name, ["trials"], cutoff=0.8):
+            raise ConfigError(f"sweep has no field {name!r}. Did you mean 'trials'?")
     tree = {"samples" if name == "trials" else name: value for name, value in tree.items()}
     tree["over"] = read_over(tree.get("over") or {})
     if isinstance(tree.get("variants"), dict):
