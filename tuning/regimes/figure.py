@@ -54,7 +54,7 @@ def figure(regimes: RegimesResult) -> Figure:
     for (label, finding), (upper, *lower) in zip(regimes.findings.items(), panels.T, strict=True):
         _costs(upper, regimes, finding)
         for panel, path in zip(lower, finding.spaces if regimes.on_grid else fields, strict=True):
-            _setting(panel, regimes, finding, path, "learning rate" if regimes.on_grid else fields[path])
+            _draw_setting(panel, regimes, finding, path, "learning rate" if regimes.on_grid else fields[path])
         tokens = regimes.in_tokens(finding)
         lower[-1].set_xlabel(
             "tokens in a step of all clients" if tokens else literal(axis_words(regimes.block.axis))
@@ -93,7 +93,7 @@ def _costs(panel: Axes, regimes: RegimesResult, found: Finding) -> None:
     look: dict[str, Any] = {"color": _MEASURED, "zorder": 4}
     look["fmt"] = "o" if found.fit is not None and found.fit.follows else "o-"
     panel.errorbar(values, mean, reach, markersize=5.5, capsize=2.5, label="measured, range of seeds", **look)
-    expected = _expected(panel, regimes, found)
+    expected = _draw_expected_costs(panel, regimes, found)
     if block.target is None:
         return
     panel.set_yscale("log")
@@ -117,19 +117,19 @@ def _all_values(regimes: RegimesResult) -> tuple[float, ...]:
     return tuple(sorted({*regimes.block.values, *regimes.block.predict}))
 
 
-def _expected(panel: Axes, regimes: RegimesResult, found: Finding) -> list[float]:
+def _draw_expected_costs(panel: Axes, regimes: RegimesResult, found: Finding) -> list[float]:
     """Draw what the predicted settings should give, and return the ends of its intervals."""
     shown, ends = Measure(regimes.block).as_shown, []
     for value in regimes.block.predict if found.laws and found.laws.hold else ():
         assert found.laws is not None
         middle, *interval = map(shown, found.laws.expected_score(value))
         if math.isfinite(middle):
-            _predicted(panel, value, middle, interval)
+            _draw_prediction(panel, value, middle, interval)
             ends += interval
     return ends
 
 
-def _predicted(panel: Axes, value: float, middle: float, interval: Sequence[float]) -> None:
+def _draw_prediction(panel: Axes, value: float, middle: float, interval: Sequence[float]) -> None:
     reach = [[max(0.0, middle - min(interval))], [max(0.0, max(interval) - middle)]]
     look: dict[str, Any] = {"color": _PREDICTED, "markersize": 11, "capsize": 2.5, "zorder": 6}
     panel.errorbar([value], [middle], reach, fmt="*", label="predicted, with interval", **look)
@@ -203,7 +203,7 @@ def _mathematical(symbol: str) -> str:
     return {"m*": "$m^*$", "m1*": "$m_1^*$", "m2*": "$m_2^*$"}.get(symbol, "$m_1^* = m_2^*$")
 
 
-def _setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str, words: str) -> None:
+def _draw_setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str, words: str) -> None:
     """The best values of a field and those that are nearly as good, with their law, and 1 / L_m if theory has it."""
     block, values, space = regimes.block, sorted(found.best), found.spaces.get(path)
     _axis(panel, _all_values(regimes), regimes.in_tokens(found))
@@ -230,7 +230,7 @@ def _setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str, wor
         panel.plot(grid, [law.at(v) for v in grid], color=_MEASURED, linewidth=1.6, alpha=0.75, label="fit")
         for value in block.predict:
             ends = [height(end) for end in setting.interval(value)]
-            _predicted(panel, value, height(found.laws.point(value)[path]), ends)
+            _draw_prediction(panel, value, height(found.laws.point(value)[path]), ends)
             heights += ends
     if found.theory is not None and found.theory.exact and path == "local.optimizer.lr":
         rates = [found.theory.lr(v) for v in grid]

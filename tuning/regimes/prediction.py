@@ -195,12 +195,12 @@ class Laws:
         return self.left_out_loss <= self._block.loss_allowed and len(self.misfits) <= 1
 
     @property
-    def _reached(self) -> dict[float, Trial]:
+    def _finite_trials(self) -> dict[float, Trial]:
         return {value: by_law for value, (by_law, _) in self.tested.items() if math.isfinite(by_law.score)}
 
     def expected_score(self, value: float) -> Estimate:
         """Return the mean cost, or score of the metric, that the predicted settings should have; NaN if unknown."""
-        scores = {measured: trial.scores for measured, trial in self._reached.items()}
+        scores = {measured: trial.scores for measured, trial in self._finite_trials.items()}
         signs = set(np.sign(np.concatenate(list(scores.values()))))
         if signs not in ({1}, {-1}):
             return Estimate(math.nan, math.nan, math.nan)
@@ -210,7 +210,9 @@ class Laws:
 
     def expected_rounds(self, value: float) -> Estimate:
         """Return the mean rounds of a run with the predicted settings."""
-        return self._extrapolate({measured: trial.rounds for measured, trial in self._reached.items()}, value)
+        return self._extrapolate(
+            {measured: trial.rounds for measured, trial in self._finite_trials.items()}, value
+        )
 
     def _extrapolate(self, measured: Mapping[float, np.ndarray], value: float) -> Estimate:
         """Its interval has three parts: the law's own, the seeds' luck, and the law's miss at the largest value."""

@@ -125,11 +125,11 @@ class Regimes:
         require_folder_name("The probe's name", name)
         self._experiments, self._spaces = Experiments(self.block, self._on_grid), {}
         for label, simulation in self.variants.items():
-            with self._naming(label):
+            with self._name_in_errors(label):
                 require(block, simulation, self._on_grid)
                 self._spaces[label] = self._spaces_of(simulation)
 
-    def _naming(self, label: str) -> contextlib.AbstractContextManager[None]:
+    def _name_in_errors(self, label: str) -> contextlib.AbstractContextManager[None]:
         return naming_variant(label) if len(self.variants) > 1 else contextlib.nullcontext()
 
     def _spaces_of(self, simulation: Simulation) -> dict[str, Space]:
@@ -359,7 +359,7 @@ class Regimes:
 
     def _ready(self, label: str, simulation: Simulation) -> Finding:
         """Check a variant's data, and compute what theory predicts for them."""
-        with self._naming(label):
+        with self._name_in_errors(label):
             shares_N = require_examples(self.block, simulation)
             known = theory(simulation, self.block.axis)
             if self.block.momentum == "theory" and known is None:

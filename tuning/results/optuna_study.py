@@ -71,7 +71,7 @@ def as_study(
     # A value that only diverges, however far away, would make all others look alike.
     for group in (list(filter(is_whole, rows)), [row for row in rows if not is_whole(row)]):
         tried = {
-            path: _tried(space, [points[row["trial"]][path] for row in group])
+            path: _distribution_of(space, [points[row["trial"]][path] for row in group])
             for path, space in definition.spaces.items()
             if group
         }
@@ -90,7 +90,7 @@ def as_study(
     return study
 
 
-def _tried(space: Space, values: list[Any]) -> BaseDistribution:
+def _distribution_of(space: Space, values: list[Any]) -> BaseDistribution:
     """A distribution that holds the values, which an adaptive search may have taken from outside the space."""
     if not all(type(value) in (int, float) for value in values):
         return CategoricalDistribution(list(dict.fromkeys(map(value_text, values))))
