@@ -124,6 +124,10 @@ class WithoutExperiment(SweepDefinition):
         """The experiment's evaluation, unless that is code too."""
         return self.outline.evaluation or self.base
 
+    def require_runnable(self) -> NoReturn:
+        """Refuse to run without the experiment."""
+        raise ConfigError(self._why)
+
     def cautions(self) -> list[str]:
         """Return those that do not depend on the experiment."""
         by_function = self.outline.evaluation is None
