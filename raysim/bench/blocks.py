@@ -84,6 +84,14 @@ def adapter(width: int, kernel: int = 0) -> nn.Module:
     )
 
 
+def inverted_residual(width: int, kernel: int) -> nn.Module:
+    """Return the block of a MobileNet for images: widen, filter each channel by itself, narrow; with hard swish."""
+    wide = 3 * width
+    depthwise = nn.Conv2d(wide, wide, kernel, padding=kernel // 2, groups=wide)
+    layers = nn.Conv2d(width, wide, 1), nn.Hardswish(), depthwise, nn.Hardswish(), nn.Conv2d(wide, width, 1)
+    return Block(lambda x, f: x + f(x), nn.Sequential(*layers))
+
+
 def twice(width: int, kernel: int = 0) -> nn.Module:
     """Return one layer that is applied twice."""
     return Block(lambda x, f: f(F.relu(f(x))), conv_or_linear(width, width, kernel))
@@ -106,4 +114,4 @@ UNUSUAL: dict[str, Callable[..., nn.Module]] = {
         nn.Conv2d(width, width, kernel, padding="same", groups=width) if kernel else nn.RMSNorm(width)
     ),
 }
-"""Those that it does not take."""
+"""Less usual ones. Of these it takes only the convolution."""

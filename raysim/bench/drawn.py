@@ -34,8 +34,8 @@ def draw_workload(seed: int, small: bool = False, unusual: bool = False, graph: 
     Args:
         seed: selects the workload.
         small: narrow layers, small images and few examples, for tests.
-        unusual: add a layer that the form ``fused`` does not take: one that is used twice, Softplus, RMSNorm
-            or a convolution in groups.
+        unusual: add a depthwise convolution, or a layer that the form ``fused`` does not take: one that is used
+            twice, Softplus or RMSNorm.
         graph: add residual or dense connections, branches, gates, adapters or PReLU, or freeze the first layers.
     """
     pick = Picker(seed, "network")

@@ -308,6 +308,7 @@ NETWORKS = {
     "mlp-prelu": SMALL(lambda: perceptron_with(lambda: nn.Sequential(nn.PReLU(), nn.Linear(128, 128)))),
     "cnn-residual": SMALL(lambda: cnn_with(blocks.basic)),
     "cnn-dense": SMALL(lambda: cnn_with(blocks.dense)),
+    "cnn-mobile": SMALL(lambda: cnn_with(blocks.inverted_residual)),
     "lenet-frozen": SMALL(lenet_frozen),
 }
 """The networks by name."""

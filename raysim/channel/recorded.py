@@ -34,14 +34,14 @@ def record(parts: tuple[Tensor, ...], cohort: Cohort, exchange: Exchange) -> Non
 def recorded_sum(cohort: Cohort, exchange: Exchange, weight_C: Tensor) -> Tensor:
     """Record the rows of a function that can sum them, and return the sum with the bits of an unrecorded run.
 
-    Single steps and gradients are summed without rows, and so rounded differently. They are computed twice, once in a
-    measurement, which changes nothing that clients keep.
+    Single steps, gradients and factored layers are summed without rows, and so rounded differently. They are computed
+    twice, once in a measurement, which changes nothing that clients keep.
     """
     end = cohort.begin + len(cohort)
     again = Cohort(cohort.host, cohort.plan, cohort.begin, end, measure=True, exchange=exchange.number)
     summed = lambda: exchange.function(again, *exchange.shared, weight_C=weight_C)
     with global_generators.restored():  # every call draws the same numbers
-        total = summed() if (cohort.steps_C == 1).all() else None
+        total = summed() if _may_sum_without_rows(again, exchange) else None
     with global_generators.restored():
         rows = exchange.function(cohort, *exchange.shared)
     record(parts_of(rows), cohort, exchange)
@@ -50,6 +50,15 @@ def recorded_sum(cohort: Cohort, exchange: Exchange, weight_C: Tensor) -> Tensor
     total = summed() if total is None else total
     cohort.reports |= again.reports
     return total
+
+
+def _may_sum_without_rows(cohort: Cohort, exchange: Exchange) -> bool:
+    if (cohort.steps_C == 1).all():
+        return True
+    if cohort.host.form_name != "fused":
+        return False
+    is_unknown = global_generators.has_own_code(exchange.function)  # it may train with other steps
+    return is_unknown or cohort.host.form.factors(cohort.batches(0, len(cohort)), cohort.step)
 
 
 def compare_with_step(cohort: Cohort, step_P: Tensor) -> None:

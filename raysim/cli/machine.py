@@ -116,7 +116,9 @@ def bench(
     form: Annotated[str, typer.Option(help="The form in which drawn networks train.")] = "auto",
     unusual: Annotated[
         bool,
-        typer.Option("--unusual", help="Give each drawn network a layer that the form fused does not take."),
+        typer.Option(
+            "--unusual", help="Give each drawn network a rare layer, which may rule out the form fused."
+        ),
     ] = False,
     graphs: Annotated[
         bool,

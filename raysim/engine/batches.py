@@ -134,6 +134,8 @@ class Batches:
         self.index_KCB = self._index(local, start, padded=self._has_padding() or self.width != batch)
         if not examples.in_memory:
             self.index_KCB = self.index_KCB.cpu()
+        self.trials = 1
+        """Trials of a sweep that train on these batches one after the other."""
         self.next: Callable[[], Batches | None] = lambda: None  # the next block's batches
 
     def _has_padding(self) -> bool:

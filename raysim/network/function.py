@@ -86,6 +86,8 @@ class NetworkFacts:
         state: what else a row holds in the form "own"; None in the other forms, with their limits on layers, and in
             runs that an earlier release began.
         keeps_form: an earlier release began the run, so it goes on as it is if an audit fails.
+        may_factor: the form "fused" may factor the first layer, which rounds differently; False in runs that began
+            without that.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()
@@ -102,6 +104,7 @@ class NetworkFacts:
     uncalled: str = ""
     state: SharedState | None = None
     keeps_form: bool = False
+    may_factor: bool = True
 
     @property
     def plain(self) -> str:
@@ -130,6 +133,7 @@ class NetworkFacts:
             labels=tuple(tree.get("labels", ())),
             uncalled=tree.get("uncalled", ""),
             keeps_form=tree.get("keeps_form", True),
+            may_factor=tree.get("may_factor", False),
         )
 
 

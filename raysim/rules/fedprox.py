@@ -57,6 +57,6 @@ class FedProx(Weighted):
         return cohort.train(server.x_P, term=proximal(self.mu, server.x_P))
 
 
-def proximal_update(cohort: Cohort, x_P: Tensor, mu: float) -> Tensor:
-    """Return each client's local update, [C, P]."""
-    return cohort.update(x_P, term=proximal(mu, x_P))
+def proximal_update(cohort: Cohort, x_P: Tensor, mu: float, *, weight_C: Tensor | None = None) -> Tensor:
+    """Return each client's local update, [C, P]; with weights, the sum of these rows, [P]."""
+    return cohort.update(x_P, term=proximal(mu, x_P), weight_C=weight_C)

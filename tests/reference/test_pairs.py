@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import raysim as rs
+from tests.engine.fused.factoring import always_factor
 from tests.reference.covering import Covering
 from tests.reference.features import FEATURES, IMPOSSIBLE, KNOWN, OWN_CODE, experiment
 from tests.reference.simulator import Simulator
@@ -69,6 +70,26 @@ def test_in_plain_copies(choice):
     result = looped.replaced({"execution.form": "own"}).run(None)
     found = list(itertools.islice(differences(result, Simulator(looped).run()), 5))
     assert not found, f"{choice}\n" + "\n".join(found)
+
+
+def beside_factoring():
+    """Each value of each feature, in an experiment that is otherwise as plain as a factored layer needs."""
+    plain = {name: next(iter(values)) for name, values in FEATURES.items()} | {"form": "fused"}
+    changed = {(name, value): plain | {name: value} for name in FEATURES for value in FEATURES[name]}
+    refused = {*IMPOSSIBLE, *KNOWN}
+    is_possible = lambda choice: refused.isdisjoint(itertools.permutations(choice.items(), 2))
+    return {" ".join(pair): each for pair, each in changed.items() if pair[0] != "form" and is_possible(each)}
+
+
+FACTORED = beside_factoring()
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.sample(20)
+@pytest.mark.parametrize("name", FACTORED)
+def test_with_a_factored_layer(name, monkeypatch):
+    always_factor(monkeypatch)
+    test_as_the_plain_simulator(FACTORED[name])
 
 
 @pytest.mark.filterwarnings("ignore")

@@ -79,6 +79,10 @@ class Form(Gradients):
 
     # ---- local training --------------------------------------------------------------------------------------
 
+    def factors(self, batches: Batches, step: LocalStep) -> bool:
+        """Return whether it would sum these updates from a common start without rows, by ``fused/factored.py``."""
+        return False
+
     def eager_form(self) -> Form:
         """This form, or one that computes the same without compiling: for an optimiser that exists for one round."""
         return self

@@ -11,8 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from functools import cache
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -33,6 +32,7 @@ from raysim.engine.forms.fused_formulas import (
     column,
     factors,
     has_formula,
+    linear_step,
     moments,
     numbers,
     rows_of,
@@ -52,7 +52,9 @@ from raysim.network.tracing.recording import NoStages, find_stages
 from raysim.network.tracing.stages import Dropout, Embedding, Gather, Graph, TokenShift
 
 if TYPE_CHECKING:
+    from raysim.engine.fused.factored import FactoredLayer, LinearStep
     from raysim.engine.fused.program import Program
+    from raysim.engine.fused.seen_examples import Steps
 
 _NO_STAGES = "Execution.form 'fused' cannot train this network: {}. Use 'auto' for the fastest form that can."
 
@@ -201,7 +203,7 @@ class Fused(Form):
         """Train the clients one after another, each through all of its steps."""
         if not self._supports(training.batches, training.step):
             return (super() if self._single else self._other).train(training)
-        if summed := self._summed_steps(training):
+        if summed := self._summed_steps(training) or self._factored_steps(training):
             return summed
         if not training.change:
             return super().train(training)
@@ -248,6 +250,58 @@ class Fused(Form):
             network = program.with_memory(max(TOGETHER, index_KCB.shape[2]))
             sum_gradients(network, tuple(arrays), (index_KCB[0], size_C), *given, clients)
         return Trained({"train_loss": torch.from_numpy(loss_C)}, torch.from_numpy(total_P))
+
+    def factors(self, batches: Batches, step: LocalStep) -> bool:
+        """See ``Form``."""
+        return self._supports(batches, step) and self._factoring(batches, step) is not None
+
+    def _factoring(self, batches: Batches, step: LocalStep) -> tuple[FactoredLayer, Steps, LinearStep] | None:
+        """Return the first layer and the training as it takes it, if it can be factored and that pays."""
+        from raysim.engine.fused.seen_examples import Steps
+
+        linear = linear_step(step) if self.features(step, batches) <= {"term", "factor_CKG"} else None
+        if linear is None or self._factored is None:
+            return None
+        size_CK, steps_C = _sizes(batches)
+        index_KCB = batches.index_KCB.contiguous().numpy()
+        steps = Steps(index_KCB, np.ascontiguousarray(size_CK), steps_C, batches.size_C, batches.trials)
+        return (self._factored, steps, linear) if self._factored.pays(steps) else None
+
+    @cached_property
+    def _factored(self) -> FactoredLayer | None:
+        from raysim.engine.fused.factored import FactoredLayer, can_factor
+
+        is_allowed = self.network.facts.may_factor and not self.network.statistics
+        return FactoredLayer(self._graph) if is_allowed and can_factor(self._graph) else None
+
+    def _factored_steps(self, training: LocalTraining) -> Trained | None:
+        """Return the weighted sum of updates from a common start by ``fused/factored.py``; None if that cannot."""
+        batches = training.batches
+        start = training.start
+        weight_C = training.weight_C
+        if weight_C is None or not training.change or training.kept is not None:
+            return None
+        if isinstance(start, Models) and (start.model_C == start.model_C[0]).all():
+            start = start.table.rows[start.model_C[0]]
+        if not isinstance(start, Tensor) or start.shape != (self.network.P,) or start.dtype != torch.float32:
+            return None
+        start_P = start.detach().contiguous()
+        found = self._factoring(batches, training.step)
+        if found is None or not _is_proximal(training.step.term, start_P):
+            return None
+        layer, steps, step = found
+        program = self._program(batches.keys)
+        assert program is not None  # see ``_supports``
+        layer.examples.read(batches.examples, steps, lambda: self._example_arrays(batches, program))
+        key_CKD = program.keys(_step_keys(batches, 1) if program.dropouts else None)
+        total_P, total_C = layer.summed_updates(start_P.numpy(), step, key_CKD, weight_C)
+        return Trained(mean_loss(total_C, batches), total_P)
+
+    def release(self) -> None:
+        """Free the memory for gradients, and the copied examples."""
+        super().release()
+        if layer := vars(self).get("_factored"):
+            layer.release()
 
     def _supports(self, batches: Batches, step: LocalStep) -> bool:
         """Return whether the compiled loops can take these steps on these examples."""
@@ -413,16 +467,7 @@ def _train(program: Program, examples: int, given: Sequence[Any], clients: tuple
     """Train a range of clients on batches of at most this many examples. Each thread takes the next client."""
     from raysim.engine.fused.training import train
 
-    left = np.array(clients, np.int64)
-    work = lambda: train(program.with_memory(examples), *given, left)
-    most = threads.for_clients()
-    others = [_pool(most - 1).submit(work) for _ in range(1, min(most, len(range(*clients))))]
-    try:
-        work()
-    finally:
-        for other in others:
-            if not other.cancel():
-                other.result()
+    threads.share_items(clients, lambda left: train(program.with_memory(examples), *given, left))
 
 
 def _real_examples(batch: Batch) -> np.ndarray | None:
@@ -435,14 +480,16 @@ def _real_examples(batch: Batch) -> np.ndarray | None:
     return size_C1.numpy() if torch.allclose(weight_CB, (torch.arange(B) < size_C1) / size_C1) else None
 
 
+def _is_proximal(term: Term | None, start_P: Tensor) -> bool:
+    """Return whether a term has no linear part, or is a multiple of the squared distance from the start."""
+    if term is None or term.linear is None:
+        return True
+    return not isinstance(term.scale, Tensor) and torch.equal(term.linear, start_P * -term.scale)
+
+
 def _sizes(batches: Batches) -> tuple[np.ndarray, np.ndarray]:
     """Number of examples of each client and step, [C, K] (padding comes last), and each client's steps, [C]."""
     K, C, B = batches.index_KCB.shape
     weight_CKB = batches.weight_CKB
-    size_CK = np.full((C, K), B) if weight_CKB is None else (weight_CKB > 0).sum(-1).numpy()
+    size_CK = np.full((C, K), B) if weight_CKB is None else np.count_nonzero(weight_CKB.numpy(), -1)
     return size_CK, batches.steps_C.astype(np.int64)
-
-
-@cache
-def _pool(number: int) -> ThreadPoolExecutor:
-    return ThreadPoolExecutor(number, thread_name_prefix="clients")

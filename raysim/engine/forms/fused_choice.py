@@ -89,5 +89,7 @@ def _time_saved(stages: Sequence[Stage], batch: float, moments: int) -> float:
             saved += APART * stage.products * (PASSES * vectors - batch)
         elif isinstance(stage, Convolution):
             saved += APART * stage.products * batch
+            if not stage.is_depthwise:  # three passes multiply by the zeros between groups
+                saved -= 6 * (stage.groups - 1) * stage.products * batch
             saved -= stage.weights * (REORDERING + LOADING * batch * (stage.weights > CACHED))
     return saved

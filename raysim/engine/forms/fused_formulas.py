@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import torch
@@ -11,9 +11,13 @@ from torch import Tensor
 
 from raysim.core.optimizer import Coefficient, Formula, Optimizer, Rows, Velocity
 from raysim.engine.formulas import declares, takes_any_lr
+from raysim.engine.terms import Term
 from raysim.engine.training.by_layer import ByLayer
 from raysim.engine.training.local_training import LocalStep
-from raysim.engine.training.per_row import cut
+from raysim.engine.training.per_row import VARIED, cut
+
+if TYPE_CHECKING:
+    from raysim.engine.fused.factored import LinearStep
 
 HELD, PLAIN, VELOCITY = -1, 0, 1
 SQUARES = ("", "", "mean", "bounded", "sum")
@@ -78,6 +82,28 @@ def factors(step: LocalStep | None) -> np.ndarray:
     return (
         np.ones((1, 1, 1), np.float32) if factor_CKG is None else np.ascontiguousarray(factor_CKG, np.float32)
     )
+
+
+def linear_step(step: LocalStep) -> LinearStep | None:
+    """Return a step of SGD that begins at rest and is the same for all clients; None for other steps.
+
+    The optimiser must have a formula. A term with a linear part is taken to be proximal to the start.
+    """
+    from raysim.engine.fused.factored import LinearStep
+
+    optimizer = step.optimizer
+    term = step.term or Term()
+    differs = getattr(optimizer, VARIED, ()) or isinstance(step.lr, Tensor) or isinstance(term.scale, Tensor)
+    if differs or isinstance(optimizer, ByLayer):
+        return None
+    state = optimizer.init(torch.zeros(1, 2))
+    formula = optimizer.formula(state, step.lr)
+    if not isinstance(formula, Velocity) or any(rows.any() for rows in state.values()):
+        return None
+    rule, numbers_15, _ = numbers(formula, step.lr, state, 1)
+    proximal = 0.0 if term.linear is None else float(term.scale)
+    decay = float(formula.decay) + (float(term.scale) - proximal)
+    return LinearStep((rule, numbers_15[0], factors(step)), decay, proximal)
 
 
 class Formulas:

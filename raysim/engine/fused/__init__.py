@@ -4,6 +4,8 @@ training.py       all local steps of some clients, or the sum of their gradients
 whole_gradient.py the same for steps with clipping, several batches or settings by layer
 passes.py         the forward and backward pass through the stages of a network; losses.py comes between them
 program.py        turns the stages of ``network/tracing/stages.py`` into records and memory, with builder.py
+factored.py       sums updates without copies of a wide first layer, by factored_loops.py; seen_examples.py copies and
+                  multiplies the examples for it, and sparse_inputs.py skips those inputs that are mostly the same
 layers/           the kinds of stages, each with a function that places it and a kernel for each pass
 
 tiles.py          small matrix products with a fixed order of summation, and loads into the cache

@@ -68,12 +68,14 @@ class Builder:
 
     Attributes:
         held: the first columns of parameters in the row that are not trained.
+        passes: whether the network's inputs need gradients.
         last: the inputs of the next stage, which it may overwrite. Its backward kernel is the first to write their dx.
         dropouts: the purposes of each dropout's key.
     """
 
     inputs: int
     held: frozenset[int] = frozenset()
+    passes: bool = False
     dropouts: list[tuple[tuple[int | str, ...], ...]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -81,6 +83,7 @@ class Builder:
         self.last = self.values(np.arange(self.inputs))
         self._first = self.last
         self._first.x.each = True
+        self._first.trained = self._first.dx.each = self.passes
 
     @property
     def size(self) -> int:
@@ -167,7 +170,9 @@ class Builder:
                 [tuple(number(stage.fields[n]) for n in stage.record.names or ())], stage.record
             )
             table.append([number(record), *(k.address if k else 0 for k in stage.kernels), stage.whole])
-        return Built(np.array(table, np.int64), shared, row, self.last.x.place - shared, arrays)
+        dx = self.last.x if self._first.dx is self.last.dx else self._first.dx
+        table_S4 = np.array(table, np.int64).reshape(-1, 4)
+        return Built(table_S4, shared, row, self.last.x.place - shared, dx.place - shared, arrays)
 
 
 @dataclass(frozen=True)
@@ -179,6 +184,7 @@ class Built:
         shared: numbers that examples use in turn.
         row: numbers of each example, which begin with its inputs.
         out: where its outputs are among them.
+        dx: where the gradients of its inputs are, if they have any.
         arrays: what the addresses in the table and the records point to.
     """
 
@@ -186,4 +192,5 @@ class Built:
     shared: int
     row: int
     out: int
+    dx: int
     arrays: list[np.ndarray]

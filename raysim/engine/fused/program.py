@@ -16,6 +16,7 @@ from raysim.engine.fused.builder import Builder, Values
 from raysim.engine.fused.layers import (
     activations,
     convolution,
+    depthwise,
     dropout,
     embedding,
     joining,
@@ -58,17 +59,24 @@ class Program:
         shape: of an example's inputs.
         statistics: running statistics at the end of a row.
         held: the first columns of parameters in the row that get no gradient.
+        passes: whether the inputs get a gradient, which then begins at ``dx`` among an example's numbers.
     """
 
     def __init__(
-        self, graph: Graph, shape: Sequence[int], statistics: int, held: frozenset[int] = frozenset()
+        self,
+        graph: Graph,
+        shape: Sequence[int],
+        statistics: int,
+        held: frozenset[int] = frozenset(),
+        passes: bool = False,
     ) -> None:
-        builder = Builder(math.prod(shape), held)
+        builder = Builder(math.prod(shape), held, passes)
         _place_graph(builder, graph)
         self._constants = torch.cat([torch.empty(0), *(t.detach().reshape(-1) for t in graph.constants)])
         arrange(builder, np.arange(builder.size))
         self.inputs, self.outputs, self.statistics = builder.inputs, builder.size, statistics
         self.dropouts, self._built = builder.dropouts, builder.finish()
+        self.dx = self._built.dx
 
     def with_memory(self, examples: int) -> tuple[Any, ...]:
         """Return the network for one thread of ``training.py``, with new memory for batches of this size.
@@ -127,10 +135,13 @@ def _place_chain(builder: Builder, chain: list[Stage], first: Values, *others: V
     more: list[Any] = list(others)
     while todo:
         stage = todo.pop(0)
+        if isinstance(stage, Convolution) and stage.is_depthwise:
+            depthwise.place(builder, stage)
+            continue
         if isinstance(stage, Convolution) and todo and _pools(todo[0], stage.outputs):
             more = [todo.pop(0)]
         elif isinstance(stage, LinearStage):
-            more = [_mostly_zeros(todo)]
+            more = [mostly_zeros(todo)]
         PLACE[type(stage)](builder, stage, *more)
         more = []
 
@@ -155,7 +166,7 @@ def _pooled_early(found: Sequence[Stage]) -> list[Stage]:
     return moved
 
 
-def _mostly_zeros(following: Sequence[Stage]) -> bool:
+def mostly_zeros(following: Sequence[Stage]) -> bool:
     """Return whether about half of the gradient that these stages pass back is zero."""
     near = itertools.takewhile(lambda stage: isinstance(stage, (Activation, Dropout)), following)
     return any(stage == Activation("relu") or getattr(stage, "p", 0) >= SPARSE for stage in near)

@@ -10,6 +10,7 @@ number and the distance between rows, in numbers.
 
 from __future__ import annotations
 
+import itertools
 from typing import Any
 
 from llvmlite import binding, ir
@@ -34,8 +35,12 @@ MARKS = 16
 """Rows whose factors ``marks`` has room for."""
 TALL, PLACES = 8 if WIDE else 6, 8
 """Rows in a tile of ``products`` with 16 columns, and with 8."""
+PIXELS = 9
+"""Rows in a tile of ``by_lane``: those of a 3 x 3 filter."""
 PIECES = 10
 """Pieces of 8 numbers in a tile of ``add_scaled``, or half as many."""
+LISTED = 4
+"""Vectors in a tile of ``listed_rows``."""
 
 
 @intrinsic
@@ -153,6 +158,19 @@ def products(
 
 
 @intrinsic
+def by_lane(
+    context: Any, rows: Any, number: Any, a: Any, a_at: Any, k_at: Any, y: Any, ly: Any, biased: Any, z: Any, z_at: Any
+) -> Any:  # fmt: skip
+    """As ``products`` for ``PIXELS`` rows of 8 columns, where a has a number for each column too."""
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        _products(b, PIXELS, SHORT, *arguments, is_by_lane=True)
+        return context.get_dummy_value()
+
+    return types.void(*[types.int64] * 10), emit
+
+
+@intrinsic
 def add_rows(context: Any, columns: Any, rows: Any, x: Any, y: Any) -> Any:
     """Add the rows of a contiguous matrix x to y, one after the other and 8 columns at a time."""
 
@@ -210,6 +228,27 @@ def add_scaled(
 
 
 @intrinsic
+def listed_rows(
+    context: Any, spreads: Any, vectors: Any, number: Any, rows: Any, factors: Any, one: Any, many: Any
+) -> Any:
+    """One += Σ_i factors[i] many[rows[i]], or if it ``spreads``, many[rows[i]] += factors[i] one for each i.
+
+    Rows have at most ``LISTED`` vectors, and are given as 32-bit distances from ``many``.
+    """
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        spreads, vectors, *others = arguments
+        for V, way in itertools.product(range(1, LISTED + 1), (0, 1)):
+            with b.if_then(
+                b.and_(b.icmp_signed("==", vectors, INT(V)), b.icmp_signed("==", spreads, INT(way)))
+            ):
+                _listed_rows(b, bool(way), V, *others)
+        return context.get_dummy_value()
+
+    return types.void(*[types.int64] * 7), emit
+
+
+@intrinsic
 def largest(context: Any, columns: Any, places: Any, number: Any, z: Any, lz: Any, h: Any, at: Any) -> Any:
     """H <- the largest of these rows of z in every column, 8 at a time, and at <- its place as a 32-bit integer."""
 
@@ -251,7 +290,7 @@ def prefetch(context: Any, rows: Any, row: Any, column: Any) -> Any:
 
 def _products(
     b: Builder, M: int, kind: Any, rows: Value, number: Value, a: Value, a_at: Value, k_at: Value, y: Value, ly: Value,
-    biased: Value, z: Value, z_at: Value,
+    biased: Value, z: Value, z_at: Value, *, is_by_lane: bool = False,
 ) -> None:  # fmt: skip
     """A tile of ``products`` with M rows."""
     has_bias, zeros = b.icmp_signed("!=", biased, INT(0)), ir.Constant(kind, [0.0] * kind.count)
@@ -262,7 +301,10 @@ def _products(
         row, k = _load(b, _behind(b, y, (ly, loop.index)), kind=kind), _integer(b, k_at, loop.index)
         for base, total in zip(bases, sums, strict=True):
             pointer = b.gep(b.inttoptr(base, FLOAT.as_pointer()), [k], source_etype=FLOAT)
-            total.add(_splat(b, b.load(pointer, typ=FLOAT), kind.count), row)
+            if is_by_lane:
+                total.add(b.load(b.bitcast(pointer, kind.as_pointer()), align=4, typ=kind), row)
+            else:
+                total.add(_splat(b, b.load(pointer, typ=FLOAT), kind.count), row)
     for m, total in enumerate(sums):
         with b.if_then(b.icmp_signed("<", INT(m), rows), likely=True):
             target = _behind(b, z, (_integer(b, z_at, m), 1))
@@ -290,6 +332,27 @@ def _add_scaled(
             sums[j].add(factor, _load(b, _behind(b, sources[j], (item, 1)), kind=SHORT))
     for j in range(J):
         _store(b, sums[j].value, targets[j])
+
+
+def _listed_rows(
+    b: Builder, spreads: bool, V: int, number: Value, rows: Value, factors: Value, one: Value, many: Value
+) -> None:
+    """A tile of ``listed_rows`` with V vectors."""
+    places = [_behind(b, one, (INT(LANES), j)) for j in range(V)]
+    sums = [_Sum(b, VECTOR, _load(b, place)) for place in places]
+    with cgutils.for_range(b, number) as loop:
+        distance = b.load(b.inttoptr(_behind(b, rows, (loop.index, 1)), LANE.as_pointer()), typ=LANE)
+        row = _behind(b, many, (b.zext(distance, INT), 1))
+        factor = _splat(b, _number(b, _behind(b, factors, (loop.index, 1))))
+        for j, total in enumerate(sums):
+            place = _behind(b, row, (INT(LANES), j))
+            if spreads:
+                _store(b, _fma(b, factor, total.value, _load(b, place)), place)
+            else:
+                total.add(factor, _load(b, place))
+    if not spreads:
+        for total, place in zip(sums, places, strict=True):
+            _store(b, total.value, place)
 
 
 def _number(b: Builder, address: Value) -> Value:

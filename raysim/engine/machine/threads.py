@@ -7,10 +7,12 @@ Forms that train clients in parallel, with the same bits on any number of thread
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
-from typing import TypeVar
+from functools import cache
+from typing import Any, TypeVar
 
+import numpy as np
 import torch
 
 from raysim.core.machine.cores import cores
@@ -24,12 +26,40 @@ def for_clients() -> int:
     return _clients
 
 
+def share_items(items: tuple[int, int], work: Callable[..., object], *given: Any) -> None:
+    """Call ``work(*given, left)`` in each thread for clients, to work on a range of items.
+
+    ``left`` holds the next item that no thread has taken, and the one after the last; see ``arrays.claim``.
+    """
+    left = np.array(items, np.int64)
+    number = min(_clients, len(range(*items)))
+    others = [_pool(_clients - 1).submit(work, *given, left) for _ in range(1, number)]
+    try:
+        work(*given, left)
+    finally:
+        for other in others:
+            if not other.cancel():
+                other.result()
+
+
+@cache
+def _pool(number: int) -> ThreadPoolExecutor:
+    return ThreadPoolExecutor(number, thread_name_prefix="clients")
+
+
 def run_jobs(jobs: Iterable[Callable[[], T]], number: int) -> list[T]:
     """Return the results of jobs of torch, from this many threads. If torch has several, they divide each job."""
     if number == 1 or torch.get_num_threads() > 1:
         return [job() for job in jobs]
-    with ThreadPoolExecutor(number, "jobs", torch.set_num_threads, (1,)) as pool:
-        return list(pool.map(lambda job: job(), jobs))
+    begun = [_job_pool(number).submit(job) for job in jobs]
+    wait(begun)  # none may go on after another's error
+    return [job.result() for job in begun]
+
+
+@cache
+def _job_pool(number: int) -> ThreadPoolExecutor:
+    """Return threads that stay, since BLAS allocates its buffers again in each new one."""
+    return ThreadPoolExecutor(number, "jobs", torch.set_num_threads, (1,))
 
 
 def use(asked: int | None) -> tuple[int, int]:

@@ -93,8 +93,8 @@ def _linear(call: Call, weight: Any, bias: Any = None) -> Stage:
 def _convolution(
     call: Call, weight: Any, bias: Any = None, stride: Any = 1, padding: Any = 0, dilation: Any = 1, groups: int = 1
 ) -> Stage:  # fmt: skip
-    _require(groups == 1, "in groups")
-    O, C, *kernel = weight.shape
+    O, _, *kernel = weight.shape
+    C = call.shape[0]
     n = len(kernel)
     size, dilation = _size(call, n), _each(dilation, n)
     if isinstance(padding, str):
@@ -108,7 +108,9 @@ def _convolution(
     inside_N, window_Q = grid(size, [1] * n, [a // 2 for a in added]), grid(call.after[1:], _each(stride, n))
     columns = call.column(weight, weight.shape), call.column(bias, (O,))
     kernel_RK = grid(kernel, dilation).reshape(-1, kernel[-1])
-    return Convolution(C, O, math.prod(padded), inside_N, window_Q, kernel_RK, call.after[-1], *columns)
+    return Convolution(
+        C, O, math.prod(padded), inside_N, window_Q, kernel_RK, call.after[-1], *columns, groups
+    )
 
 
 def _pooling_stage(call: Call, axes: list[np.ndarray], mean: bool) -> Stage:
@@ -368,6 +370,8 @@ STAGES: dict[str, Callable[..., Stage | list[Stage] | None]] = {
         "gelu" if approximate == "none" else "gelu_tanh", rising=False
     ),
     "silu": lambda _, inplace=False: Activation("silu", rising=False),
+    "hardswish": lambda _, inplace=False: Activation("hard_swish", rising=False),
+    "hardsigmoid": lambda _, inplace=False: Activation("hard_sigmoid"),
     "add": _add,
     "sub": partial(_sum, 1, -1),
     "rsub": partial(_sum, -1, 1),

@@ -38,7 +38,7 @@ class LinearStage:
 
 @dataclass(frozen=True, eq=False)
 class Convolution:
-    """A convolution without groups.
+    """A convolution.
 
     Args:
         channels: number of input channels.
@@ -50,6 +50,7 @@ class Convolution:
         across: places in a row of the output.
         weight: column of the filters.
         bias: column of the bias.
+        groups: number of equal shares of the channels, each of which only its share of the outputs reads.
     """
 
     channels: int
@@ -61,11 +62,17 @@ class Convolution:
     across: int
     weight: int
     bias: int
+    groups: int = 1
+
+    @property
+    def is_depthwise(self) -> bool:
+        """True if there are several channels, and each has one filter of its own."""
+        return 1 < self.groups == self.channels == self.outputs
 
     @property
     def weights(self) -> int:
         """Numbers in its filters."""
-        return self.outputs * self.channels * self.kernel_RK.size
+        return self.outputs * self.channels // self.groups * self.kernel_RK.size
 
     @property
     def products(self) -> int:

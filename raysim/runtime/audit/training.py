@@ -7,6 +7,7 @@ gradients by half.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import numpy as np
@@ -90,7 +91,7 @@ class TrainingAudit:
         if expected is None:
             return ""
         try:
-            off_L = self._distances(expected, self._by_form(x_P))
+            off_L = torch.stack([self._distances(expected, end) for end in self._by_form(x_P)]).amax(0)
         except ConfigError:  # a refusal, which the run itself gives if it meets such a batch
             return ""
         except Exception as error:  # PyTorch trained the network, so the form is the cause
@@ -181,19 +182,29 @@ class TrainingAudit:
             return None
         return torch.stack(losses).sum()
 
-    def _by_form(self, x_P: Tensor) -> _End:
-        """Train as ``Averaging`` does: with a sum of the changes, where rows allow that."""
+    def _by_form(self, x_P: Tensor) -> Iterator[_End]:
+        """Train as ``Averaging`` does: with a sum of the changes, where rows allow that.
+
+        A sum with a factored layer takes other loops than rows do, so then both are tried.
+        """
+        same = self._optimizer.same
+        step = LocalStep(same, same.lr, device=x_P.device)
+        sums = self._host.layout.plain
+        yield self._train(x_P, step, sums)
+        if sums and self._form.factors(self._batches, step):
+            yield self._train(x_P, step, sums=False)
+
+    def _train(self, x_P: Tensor, step: LocalStep, sums: bool) -> _End:
         clients = len(self._batches.steps_C)
         weight_C = None
-        if self._host.layout.plain:
+        if sums:
             weight_C = x_P.new_zeros(clients)
             weight_C[-1] = 0.5
-        same = self._optimizer.same
         training = LocalTraining(
             x_CP=self._host.buffer(clients),
             start=x_P,
             batches=self._batches,
-            step=LocalStep(same, same.lr, device=x_P.device),
+            step=step,
             change=True,
             weight_C=weight_C,
         )

@@ -52,5 +52,8 @@ def test_fused_has_the_same_bits_on_any_number_of_threads(seed):
 @pytest.mark.parametrize("seed", range(8))
 def test_a_layer_without_a_stage_is_named(seed):
     ready = prepare(simulation(draw_workload(seed, small=True, unusual=True), 0, "auto", None, 0))
-    assert lacks(ready.network).startswith("layer '")
-    assert ready.form != "fused"
+    if any(getattr(layer, "groups", 1) > 1 for layer in ready.network.module.modules()):
+        assert not lacks(ready.network)
+    else:
+        assert lacks(ready.network).startswith("layer '")
+        assert ready.form != "fused"

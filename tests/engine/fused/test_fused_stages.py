@@ -72,6 +72,8 @@ VECTORS = {
     "relu6": calling(lambda x: F.relu6(9 * x)),
     "gelu": S(nn.GELU(), nn.GELU("tanh")),
     "silu": nn.SiLU(),
+    "hardswish": S(calling(lambda x: 4 * x), nn.Hardswish(inplace=True)),
+    "hardsigmoid": calling(lambda x: F.hardsigmoid(4 * x)),
     "add": calling(lambda x: 1 + x + 0.5),
     "sub": calling(lambda x: x - 2),
     "mul": calling(lambda x: -3 * x),
@@ -186,6 +188,24 @@ def test_layers_on_images(name):
     assert_equals_torch(on_images(IMAGES[name]), (2, 8, 7))
 
 
+@pytest.mark.parametrize("seed", range(40))
+def test_convolutions_in_groups(seed):
+    pick = random.Random(seed).choice
+    groups, axes = pick([2, 3, 8, 11, 17]), pick([1, 2, 2])
+    channels, outputs = (groups * n for n in pick([(1, 1), (1, 1), (1, 1), (1, 2), (2, 1), (4, 3)]))
+    convolution = [nn.Conv1d, nn.Conv2d][axes - 1]
+    kernel, stride, dilation = pick([1, 2, 3, 3, 5]), pick([1, 1, 2]), pick([1, 1, 2])
+    grouped = convolution(
+        channels, outputs, kernel, stride, pick([0, 1, 2]), dilation, groups, pick([True, False])
+    )
+    pick([grouped.weight, nn.Identity(), nn.Identity(), nn.Identity()]).requires_grad_(False)
+    before = pick([convolution(channels, channels, 1), convolution(channels, channels, 1), nn.Identity()])
+    after = pick([nn.Hardswish(), [nn.MaxPool1d, nn.MaxPool2d][axes - 1](1 + (kernel < 5))])
+    shape = (channels, 12, 9)[: 1 + axes]
+    front = S(before, grouped, after, nn.Flatten())
+    assert_equals_torch(S(front, nn.Linear(front(torch.zeros(1, *shape)).shape[1], 4)), shape)
+
+
 @pytest.mark.parametrize("name", DROPPING)
 def test_dropout_has_the_masks_of_the_loop(name):
     draws = {"dropout": (0,), "dropout2d": (0, 0), "dropout1d": (0,)}.get(name, ())
@@ -290,7 +310,6 @@ def hooked():
 
 
 REFUSED = {
-    "layer '0.1' (Conv2d) calls conv2d in groups": nn.Conv2d(6, 6, 3, groups=2),
     "with weights that were used before": Calling(lambda l, x: l[0](l[0](x)), nn.Conv2d(6, 6, 1)),
     "does not use its parameter '0.1.": Calling(lambda l, x: x, nn.Conv2d(6, 6, 1)),
     "layer '0.1' (Softplus) calls softplus": nn.Softplus(),

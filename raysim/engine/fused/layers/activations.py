@@ -109,6 +109,23 @@ def silu(x, a, b):
     return x * s, s + x * s * (ONE - s)
 
 
+SIXTH = np.float32(1 / 6)
+
+
+@activation
+def hard_sigmoid(x, a, b):
+    """Return the nearest number to x / 6 + 1 / 2 from 0 to 1."""
+    y = ZERO if x < -THREE else (x + THREE) * SIXTH
+    return ONE if x > THREE else y, SIXTH if abs(x) < THREE else ZERO
+
+
+@activation
+def hard_swish(x, a, b):
+    """Return x hard_sigmoid(x) (Howard et al. 2019, arXiv:1905.02244)."""
+    s, slope = hard_sigmoid(x, a, b)
+    return x * s, s + x * slope
+
+
 @activation
 def elu(x, a, b):
     """Return b x above zero, and a b (e^x - 1) below."""

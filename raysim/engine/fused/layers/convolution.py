@@ -2,7 +2,7 @@
 
 The kernels contain no geometry: filters, strides and padding only decide which positions the tables list. After max
 pooling most gradients are zero, so that backward pass lists the others and sums only their contributions. The order of
-every sum is fixed (see ``tiles.py``).
+every sum is fixed (see ``tiles.py``). In a convolution with groups, filters have zeros for the other groups' channels.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ add_rows: Any = tiles.add_rows
 add_scaled: Any = tiles.add_scaled  # Numba supplies their first argument
 
 CONVOLUTION = record(
-    "outputs places padded kernel runs pitch weight bias "
+    "outputs places padded kernel weights runs pitch weight bias "
     "window reads run pixel down_window down_pixel count change_row "
     "panels panel_of filters filter_of changes change_of biases "
     "pooled of windows origins z pieces image_piece filter_piece items factors begins"
@@ -36,6 +36,7 @@ CONVOLUTION = record(
 outputs, places  channels and pixels of the output
 padded           numbers in the input
 kernel           numbers in a filter: ``runs`` of numbers that are adjacent in the input, ``pitch`` apart in ``filters``
+weights          numbers in torch's filters
 window, pixel    for each place: the first number that filters read, and where its outputs begin
 down_...         the same with places ordered down the columns, so that neighbours write to different numbers
 reads, run       where each number of a filter and each run is, from the window's first
@@ -62,8 +63,9 @@ def place(builder: Builder, stage: Convolution, pooling: Pooling | None = None) 
         kernel_RK = kernel_RK.reshape(-1, 1)
     run, length, K = C * kernel_RK[:, 0], C * kernel_RK.shape[1], C * kernel_RK.size
     pitch, columns, piece = whole_number(length, HALF), whole_number(O, HALF), np.arange(0, length, HALF)
-    o_O1, k_K = np.arange(O)[:, None], channels_last(C, kernel_RK.size)
-    filter_OK = (o_O1 * len(run) + k_K // length) * pitch + k_K % length
+    o_O1, k_GK = np.arange(O)[:, None], channels_last(C, kernel_RK.size).reshape(stage.groups, -1)
+    k_OK = k_GK.repeat(O // stage.groups, 0)
+    filter_OK = (o_O1 * len(run) + k_OK // length) * pitch + k_OK % length
     down_Q = np.arange(Q).reshape(-1, stage.across).T.reshape(-1)
     rows = {
         "window": C * stage.window_Q, "pixel": O * np.arange(Q), "reads": run[:, None] + np.arange(length),
@@ -71,9 +73,9 @@ def place(builder: Builder, stage: Convolution, pooling: Pooling | None = None) 
         "image_piece": run[:, None] + piece, "filter_piece": pitch * np.arange(len(run))[:, None] + piece,
     }  # fmt: skip
     weights = {
-        "panel_of": (o_O1 // LANES * (K + 1) + 1 + k_K) * LANES + o_O1 % LANES,
+        "panel_of": (o_O1 // LANES * (K + 1) + 1 + k_OK) * LANES + o_O1 % LANES,
         "filter_of": filter_OK,
-        "change_of": filter_OK if pooling else k_K * columns + o_O1,
+        "change_of": filter_OK if pooling else k_OK * columns + o_O1,
     }
     pooled = largest_of(pooling) if pooling else {"pooled": Q, "of": 0, "windows": 0, "origins": 0}
     listed = O * pooled["pooled"] if pooling else 0
@@ -81,7 +83,7 @@ def place(builder: Builder, stage: Convolution, pooling: Pooling | None = None) 
         CONVOLUTION, convolve, pooled_back if pooling else dense_back,
         builder.values(channels_last(O, pooled["pooled"])),
         outputs=O, places=Q, padded=C * stage.padded, kernel=K, runs=len(run), pitch=pitch, weight=stage.weight,
-        bias=stage.bias, run=run, count=np.arange(O), pieces=len(run) * len(piece),
+        bias=stage.bias, weights=stage.weights, run=run, count=np.arange(O), pieces=len(run) * len(piece),
         panels=Memory(whole_number(O, LANES) * (K + 1)), filters=Memory(O * len(run) * pitch),
         changes=Memory(columns * len(run) * pitch), biases=Memory(O), z=Memory(O * Q if pooling else 0),
         items=Memory(4 * listed + 2), factors=Memory(2 * listed), begins=Memory(2 * (O + Q + 2)), **pooled,
@@ -116,7 +118,8 @@ def convolve(stage, now, i):
     """Apply the filters, which the first example copies from the client's row."""
     O, K, panel = stage.outputs, stage.kernel, LANES * (stage.kernel + 1)
     if i == 0:
-        w, panels = numbers_at(weights_at(now, stage.weight), O * K), view_at(now, stage.panels, 0, O * panel)
+        w = numbers_at(weights_at(now, stage.weight), stage.weights)
+        panels = view_at(now, stage.panels, 0, O * panel)
         _scatter(w, stage.panel_of, panels)
         if stage.passes:
             _scatter(w, stage.filter_of, view_at(now, stage.filters, 0, O * K))
@@ -150,7 +153,7 @@ def _end_back(stage, now, i):
     """After the last example: target <- beta source + alpha gradient."""
     if i + 1 < now.examples:
         return
-    size, beta, alpha = stage.outputs * stage.kernel, now.beta, now.alpha
+    size, beta, alpha = stage.weights, now.beta, now.alpha
     changes, position = view_at(now, stage.changes, 0, size), positions_at(stage.change_of, size)
     source, target = (
         numbers_at(now.source + 4 * stage.weight, size),
