@@ -159,6 +159,20 @@ class Chain:
         """Return outputs [C, out, B] for inputs [C, B, ...]."""
         return self._forward(weights, x_CB)[1]
 
+    def outputs_of_models(self, x_TP: Tensor, x_n: Tensor) -> Tensor:
+        """Return outputs [T, out, n] of several models for the same inputs. Their first layers are a single product."""
+        (weight_THI, bias_TH), *others = self.views(x_TP)
+        h_THn = (weight_THI.flatten(0, 1) @ x_n.flatten(1).mT).view(*weight_THI.shape[:2], -1)
+        if bias_TH is not None:
+            h_THn.add_(bias_TH.unsqueeze(2))
+        for before, (weight, bias) in zip(self.layers, others, strict=False):
+            if before.activation is not None:
+                ACTIVATIONS[before.activation][0](h_THn)
+            h_THn = (
+                torch.bmm(weight, h_THn) if bias is None else torch.baddbmm(bias.unsqueeze(2), weight, h_THn)
+            )
+        return h_THn
+
     def value(self, weights: list[tuple[Tensor, Tensor | None]], batch: Batch) -> Tensor:
         """Return the loss [C] at the weights, with the same bits as from ``accumulate``."""
         out_COB = self._forward(weights, batch.x_CB)[1]

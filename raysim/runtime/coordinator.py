@@ -365,7 +365,11 @@ class Coordinator:
         return last or round % self.simulation.evaluate_every == 0
 
     def _evaluate(self, clients: Clients | Arrivals | None) -> None:
-        self._complete_layers()
+        self.complete_layers()
+        self.measure_model(clients)
+
+    def measure_model(self, clients: Clients | Arrivals | None) -> None:
+        """Add a row of metrics for the server's model, after ``complete_layers``; see ``record_metrics``."""
         if not self._guarantee.hides_clients:
             self.server = self.evaluator.with_statistics(self.server)
         with self._seed_generators(self.server.round, "evaluation"):
@@ -374,7 +378,7 @@ class Coordinator:
             self.tables.append(table)
         self.record_metrics(numbers, clients)
 
-    def _complete_layers(self) -> None:
+    def complete_layers(self) -> None:
         """Give the server's model values for the layers that clients keep."""
         if self._guarantee.hides_clients:
             self.server = self._guarantee.with_initial_layers(self.server)
@@ -428,7 +432,7 @@ class Coordinator:
         return times if ready.channel.group_N is None else times | top_bits(state)
 
     def _checkpoint(self, timed: bool = False) -> None:
-        self._complete_layers()
+        self.complete_layers()
         if self.record.needs_checkpoint(self.server):
             with self._timer.time_checkpoint():
                 self.tell(Saved(self.server.round, timed))

@@ -14,34 +14,31 @@ from raysim.core.kinds import ModelWithKinds
 from raysim.core.plugin import Plugin, Schedule, fields_of, shown
 from raysim.core.traits import trait
 from raysim.engine.forms import FORMS
+from raysim.report.headline import has_personal_models, tests_clients
 from raysim.rule import Rule
 from raysim.selection import Uniform
 from raysim.simulation import Simulation
+from raysim.stopping import Ending
 from raysim.stored.effects import NO_NUMBER, Effect, fields_without, has_effect
 
 T = TypeVar("T")
 
 _SUPPORTED = {
     "": "data partition public model loss local rule uplink downlink cohort selection rounds stop seed "
-    "evaluate_every evaluation execution",
-    "local.": "optimizer steps epochs batch_size shuffle keep_state head_steps objective work scheduler clip_norm "
+    "evaluate_every evaluation execution keep devices waiting",
+    "local.": "optimizer steps epochs batch_size shuffle keep_state objective work scheduler clip_norm "
     "accumulate",
-    "evaluation.": "validation models clients every test_sets better",
+    "evaluation.": "validation models clients every test_sets better test unseen metrics",
     "execution.": "form block precision deterministic",
 }
 """The fields that a stack follows, besides those that change no number."""
 
-_BY_CLIENT = "evaluation measures more than loss and accuracy, or each client by itself"
 _REASONS = {
-    "keep": "keep leaves layers with the clients, separately for each experiment",
-    "devices": "its clients' devices take simulated time, separately for each experiment",
+    "local.head_steps": "local.head_steps has two optimisers for each experiment",
     "local.privacy": "local.privacy counts the gradients of each experiment by itself",
     "local.layers": "local.layers has settings by layer, separately for each experiment",
     "evaluation.function": "evaluation.function measures one model after the other",
     "evaluation.statistics": "running statistics are estimated again for each experiment",
-    "evaluation.test": _BY_CLIENT,
-    "evaluation.unseen": _BY_CLIENT,
-    "evaluation.metrics": _BY_CLIENT,
 }
 """Why a stack does not follow other fields."""
 
@@ -135,9 +132,26 @@ def _unsupported_values(simulation: Simulation) -> Iterator[str]:
         yield "selection chooses clients separately for each experiment"
     if any(rule.seconds for rule in simulation.stop):
         yield "stop.seconds is the time that an experiment takes by itself"
+    yield from _unsupported_copies(simulation)
     for probe in simulation.probes:
         yield f"probe {type(probe).__name__} looks at one experiment at a time"
     yield from _unsupported_transforms(simulation.uplink)
+
+
+def _unsupported_copies(simulation: Simulation) -> Iterator[str]:
+    """Yield the reasons why the rows of one trial's clients would have to be copied."""
+    if simulation.devices and simulation.devices.ring_changes:
+        yield "its workers fail and join"
+    if _measures_kept_rows(simulation) and Ending(simulation).budgets:
+        yield "a round beyond its budget must be undone, in the models that clients keep too"
+
+
+def _measures_kept_rows(simulation: Simulation) -> bool:
+    """Return whether an evaluation may read what clients keep."""
+    models = simulation.evaluation.models
+    has_own = simulation.rule.own_models or has_personal_models(simulation)
+    reads = "tuned" in models or ("own" in models and has_own)
+    return bool(simulation.keep) or (reads and tests_clients(simulation))
 
 
 def _unsupported_transforms(uplink: Sequence[Transform]) -> Iterator[str]:

@@ -15,10 +15,10 @@ import torch
 from raysim.channel.exchange import Exchange
 from raysim.core.common.equality import same
 from raysim.core.server import Server
-from raysim.engine.examples.measured_sets import TEST, VALIDATION, named_sets
 from raysim.engine.machine import global_generators
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.round_plan import RoundPlan
+from raysim.engine.rows.personal_layers import whole_model
 from raysim.network.shared_state import NeedsPlainCopies
 from raysim.runtime.actors.local_fleet import pool_scores
 from raysim.runtime.audit.on_host import find_fault
@@ -28,9 +28,10 @@ from raysim.simulation import Simulation
 from raysim.stored import checkpoint
 from raysim.stored.manifest import CheckpointError
 
+from .evaluating import evaluate_models
 from .merging import NotStackable
 from .stack import StackedHost
-from .trial import Request, Trial
+from .trial import Measured, Request, Trial
 
 
 class Lockstep:
@@ -57,7 +58,8 @@ class Lockstep:
             raise NotStackable("its network trains one client after the other on this device")
         self._ready, start = replace(ready, block=block), Server(ready.initial())
         self.trials = [
-            Trial(replace(self._ready, simulation=s), i, start, plan) for i, s in enumerate(simulations)
+            Trial(replace(self._ready, simulation=s), i, start, plan, self._host)
+            for i, s in enumerate(simulations)
         ]
         self.round = 0
         self._has_own_code = global_generators.has_own_code(list(simulations))
@@ -96,13 +98,18 @@ class Lockstep:
                     trial.fleet.close()
                 raise
 
+    def release(self) -> None:
+        """Free the memory for training. The trials refer to each other, so they are collected only much later."""
+        self._host.host.release()
+
     def save(self, root: Path) -> None:
         """Write a checkpoint for each trial into a folder. The first has the rows of all trials' clients."""
         save_rows = lambda folder: checkpoint.save_rows(self._host.rows, folder / "rows-0.safetensors")
+        may_factor = self._host.host.network.facts.may_factor
         for trial in self.trials:
             place = root / str(trial.number)
             place.mkdir()
-            facts = trial.facts() | {"stack": [self.round, len(self.trials)]}
+            facts = trial.facts() | {"stack": [self.round, len(self.trials)], "may_factor": may_factor}
             checkpoint.save(place, trial.server, (lambda _: 0) if trial.number else save_rows, facts)
 
     @torch_defaults()
@@ -120,18 +127,23 @@ class Lockstep:
                 checkpoint.load_rows(
                     self._host.rows, saved.rows(), self._ready.shards.number * len(self.trials)
                 )
+                if not saved.manifest.get("may_factor"):  # it goes on as it began
+                    self._host.stop_factoring()
             trial.restore(saved)
         self.round = round
 
     def _evaluate(self, trials: list[Trial]) -> None:
-        if not trials:
-            return
-        x_TP = torch.stack([t.server.x_P for t in trials])
-        held = [VALIDATION] if VALIDATION in self._ready.shards.held else []
-        parts = (TEST, *held, *named_sets(self._ready.setup.dataset))
-        sums = {part: self._host.evaluate_all(x_TP, part) for part in parts}
+        """Add a row of metrics to each trial. All global models pass through a set when the first needs it."""
+        for trial in trials:
+            trial.coordinator.complete_layers()
+
+        @functools.cache
+        def measure(part: str) -> list[Measured]:
+            x_TP = torch.stack([whole_model(trial.server) for trial in trials])
+            return [pool_scores(sums) for sums in evaluate_models(self._host.host, x_TP, part)]
+
         for i, trial in enumerate(trials):
-            trial.record_metrics({part: pool_scores(sums[part][i]) for part in parts})
+            trial.record_metrics(lambda part, i=i: measure(part)[i])
 
     def _audit(self, trials: list[Trial]) -> None:
         """Audit the model of one of the trials that have come furthest, if that is due."""
@@ -171,8 +183,9 @@ def _stack(a: Request, b: Request) -> bool:
     """Return whether two requests form a stack, if their shared values can be merged."""
     if isinstance(a, Exchange) and isinstance(b, Exchange):
         kind = lambda e: (e.function, e.reduce, e.measure, len(e.shared), e.plan.round, e.name, e.uplink)
+        same_steps = same(a.plan.tasks.steps_C, b.plan.tasks.steps_C)
         same_cohort = same(a.plan.ids_C, b.plan.ids_C) and np.array_equal(a.plan.weight_C, b.plan.weight_C)
-        return same_cohort and same(kind(a), kind(b))
+        return same_cohort and same_steps and same(kind(a), kind(b))
     if isinstance(a, Exchange) or isinstance(b, Exchange):
         return False
     return type(a) is type(b) and a.name == b.name

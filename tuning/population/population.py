@@ -177,6 +177,7 @@ class Population:
                     self.simulations[0].rounds, part_of(watch, len(results), len(stack.trials), number)
                 )
                 results += [trial.result() for trial in stack.trials]
+                stack.release()
         return results
 
     @torch_defaults()

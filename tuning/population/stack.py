@@ -7,9 +7,8 @@ Since clients with fewer steps come last, a block is a rectangle: some clients t
 
 from __future__ import annotations
 
-import functools
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -26,18 +25,15 @@ from raysim.core.plugin import Rate, counts_steps
 from raysim.engine.batches import Batches
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
-from raysim.engine.examples.measured_sets import chunks
 from raysim.engine.host import Host, Setup
-from raysim.engine.machine import threads
 from raysim.engine.machine.stack_sizes import stack_size
 from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import RoundPlan
 from raysim.engine.rows.mixing import Mixing
 from raysim.engine.training.by_layer import with_layers
+from raysim.engine.training.local_training import LocalStep
 from raysim.engine.training.per_row import with_columns
 from raysim.engine.work import Work
-from raysim.network.chain import loss_and_gradient
-from raysim.network.function import NetworkFunction
 
 from .merging import NotStackable, Varied, differing_fields, merge_values, rows_of
 from .trial import Mix
@@ -72,13 +68,16 @@ class StackPlan:
         T, C = len(trials), len(base.ids_C)
         pieces = -(-T // rows)
         cuts = np.arange(pieces + 1) * T // pieces
-        if pieces == 1:
+        if T == 1 and base.blocks > 1:  # of a measurement, whose clients may be ordered only within these
+            bounds = base.bounds
+        elif pieces == 1:
             blocks = -(-C // max(1, rows // T))
             bounds = np.arange(blocks + 1) * C // blocks * T
         else:
             bounds = np.append((np.arange(C)[:, None] * T + cuts[:-1]).reshape(-1), C * T)
         ids, weight = np.repeat(base.ids_C, T), np.repeat(base.weight_C, T)
-        stacked = RoundPlan(base.round, ids, weight, bounds, 0, len(bounds) - 1, base.lr)
+        tasks = base.tasks.of(np.arange(C * T) // T)
+        stacked = RoundPlan(base.round, ids, weight, bounds, 0, len(bounds) - 1, base.lr, tasks)
         return cls(base, stacked, trials, every)
 
     def rectangle(self, begin: int, end: int) -> tuple[int, int, int, int]:
@@ -149,6 +148,7 @@ class StackedCohort(Cohort):
         T, begin, end = len(self.stack.trials), self.begin + a, self.begin + b
         first, last = begin // T, -(-end // T)
         clients = self.host.batches(self.stack.base, first, last)
+        clients.trials = self.stack.every if T == 1 else 1
         return self._resume_batches(clients.repeated(T).part(begin - first * T, end - first * T), a, b)
 
 
@@ -183,7 +183,11 @@ class Sums:
         return ()
 
     def note(self, result: BlockResult, rows: int) -> None:
-        """Keep the reports and bits of so many rows."""
+        """Keep the reports and bits of so many rows, and their sum if a single trial's function has made it."""
+        if result.parts:
+            (total,) = result.parts
+            self.shapes = [total.shape]
+            self.sums = [self.sums[0].add_(total) if self.sums else total.unsqueeze(0).clone()]
         for name, value_C in result.reports.items():
             if value_C.shape != (rows,):
                 raise NotStackable(f"metric {name!r} has shape {tuple(value_C.shape)} for {rows} rows")
@@ -234,7 +238,9 @@ class Sums:
         return partials
 
 
-MODELS = 32  # models evaluated at once; more are no faster and take more memory
+APART = (
+    2  # a trial that sums by itself has larger blocks, since it needs no copies of its model to start from
+)
 
 
 class StackedHost:
@@ -255,7 +261,14 @@ class StackedHost:
         self.optimizers = [with_layers(optimizer, self.host.layout.parameters) for optimizer in optimizers]
         self.block = rows
         self._plan: StackPlan | None = None
+        self._planned_rows = rows
         self._numbers: tuple[tuple[int, ...], Any] | None = None
+
+    def stop_factoring(self) -> None:
+        """Train with a copy of the first layer for each row from now on."""
+        host = self.host
+        host.network.set_facts(replace(host.network.facts, may_factor=False))
+        host.set_form(host.form_name)
 
     # ---- calls -----------------------------------------------------------------------------------------------
 
@@ -290,28 +303,54 @@ class StackedHost:
         return [self.host.mix(name, mixing)] * len(calls)
 
     def _together(self, calls: Sequence[Exchange], trials: Sequence[int]) -> list[Partial]:
-        """Run the same exchange of several trials as one stack."""
-        first, name = calls[0], name_of(calls[0].function)
+        """Run the same exchange of several trials, block by block."""
+        first = calls[0]
+        self.rows.admit((first.plan.ids_C[:, None] * len(self.optimizers) + np.array(trials)).reshape(-1))
         try:
-            each = zip(*[c.values for c in calls], strict=True)
-            values = [
-                on_device(merge_values(of_all, self.device, f"the input of {name}"), self.device)
-                for of_all in each
-            ]
-            lr = merge_values([c.plan.lr for c in calls], self.device)
-            numbers = self._optimizer(tuple(trials)), lr, [self.optimizers[t].lr for t in trials]
-            request = first.with_values(values, sums=False)  # a function's own sum would mix the trials
-            return self._run_stack(request, self._stack_plan(first.plan, np.array(trials)), numbers)
+            if self._factors(
+                first
+            ):  # each trial sums by itself, and all share the products of their examples
+                each = zip(calls, trials, strict=True)
+                stacks = [self._blocks([call], [t], first.plan, APART * self.block) for call, t in each]
+            else:  # a function's own sum would mix the trials
+                stacks = [
+                    self._blocks([replace(first, sums=False), *calls[1:]], trials, first.plan, self.block)
+                ]
+            *_, last = zip(*stacks, strict=True)
+            return [partial for sums in last for partial in sums.partials(bool(self.rows.tensors))]
         except (MemoryError, torch.OutOfMemoryError, NotStackable):
             raise
         except Exception as error:
             text = str(error).splitlines()[0] if str(error) else ""
             raise NotStackable(
-                f"{name} fails on a stack of trials: {type(error).__name__}: {text}"
+                f"{name_of(first.function)} fails on a stack of trials: {type(error).__name__}: {text}"
             ) from error
 
-    def _run_stack(self, request: Exchange, plan: StackPlan, numbers: Numbers) -> list[Partial]:
-        self.rows.admit(plan.kept_ids)
+    def _factors(self, call: Exchange) -> bool:
+        """Return whether the form would sum the updates of the middle block without rows."""
+        host = self.host
+        if not call.sums or host.form_name != "fused" or not host.layout.plain or host.local.keep_state:
+            return False
+        bounds = StackPlan.of(call.plan, np.zeros(1, np.int64), APART * self.block, 1).rows.bounds.tolist()
+        middle = len(bounds) // 2
+        batches = host.batches(call.plan, bounds[middle - 1], bounds[middle])
+        batches.trials = len(self.optimizers)
+        return host.form.factors(batches, LocalStep.of(host.local, 0.0, self.device))
+
+    def _blocks(
+        self, calls: Sequence[Exchange], trials: Sequence[int], base: RoundPlan, rows: int
+    ) -> Iterator[Sums]:
+        """Run the exchanges of some trials as one stack, in blocks of so many rows. Yield the sums after each."""
+        what = f"the input of {name_of(calls[0].function)}"
+        merged = (
+            merge_values(each, self.device, what) for each in zip(*[c.values for c in calls], strict=True)
+        )
+        request = calls[0].with_values(on_device(value, self.device) for value in merged)
+        lr = merge_values([c.plan.lr for c in calls], self.device)
+        numbers = self._optimizer(tuple(trials)), lr, [self.optimizers[t].lr for t in trials]
+        return self._run_stack(request, self._stack_plan(base, np.array(trials), rows), numbers)
+
+    def _run_stack(self, request: Exchange, plan: StackPlan, numbers: Numbers) -> Iterator[Sums]:
         host, sums, T = self.host, Sums(plan, request.reduce, self.device), len(plan.trials)
 
         def compute(begin: int, end: int) -> None:
@@ -337,10 +376,10 @@ class StackedHost:
         for begin, end in itertools.pairwise(plan.rows.bounds.tolist()):
             for _ in host.stacks.over(kind, begin, end, compute, most, together=T):
                 pass
-        return sums.partials(bool(self.rows.tensors))
+            yield sums
 
-    def _stack_plan(self, base: RoundPlan, trials: np.ndarray) -> StackPlan:
-        """The plan of the stack, built again only if cohort, weights or trials change."""
+    def _stack_plan(self, base: RoundPlan, trials: np.ndarray, rows: int) -> StackPlan:
+        """The plan of the stack, built again only if cohort, weights, trials or blocks change."""
         last = self._plan
         if (
             last is None
@@ -348,8 +387,10 @@ class StackedHost:
             or last.base.round != base.round
             or not np.array_equal(last.base.weight_C, base.weight_C)
             or not np.array_equal(last.trials, trials)
+            or rows != self._planned_rows
         ):
-            self._plan = last = StackPlan.of(base, trials, self.block, len(self.optimizers))
+            self._plan = last = StackPlan.of(base, trials, rows, len(self.optimizers))
+            self._planned_rows = rows
         return last
 
     def _optimizer(self, trials: tuple[int, ...]) -> Any:
@@ -363,45 +404,3 @@ class StackedHost:
             }
             self._numbers = trials, Varied(chosen[0], fields) if fields else chosen[0]
         return self._numbers[1]
-
-    # ---- evaluation ------------------------------------------------------------------------------------------
-
-    @with_gpu_arithmetic
-    @torch.no_grad()
-    def evaluate_all(self, x_TP: Tensor, part: str) -> list[list[tuple[float, float | None, int]]]:
-        """Return for each model the sum of losses, the sum of hits and the number of examples of each chunk."""
-        x_TP, numbers = x_TP.to(self.device), chunks(self.setup.dataset, self.setup.shards, part)
-        network = self.host.network
-        if network.chain is None:  # activations of many networks at once may be gigabytes
-            return [self.host.evaluate(x_P, numbers, part) for x_P in x_TP]
-        results: list[list[tuple[float, float | None, int]]] = []
-        for models in x_TP.split(MODELS):
-            pieces = self._by_chunk(numbers, part, functools.partial(_sums, network, models))
-            results += [list(of_trial) for of_trial in zip(*pieces, strict=True)]
-        return results
-
-    def _by_chunk(self, numbers: list[int], part: str, measure: Callable[[Tensor, Tensor], Any]) -> list[Any]:
-        """As ``Host.by_examples``, with a chunk for each core at a time."""
-        cores = min(threads.for_clients(), len(numbers))
-        if cores < 2 or self.device.type != "cpu":
-            return self.host.by_examples(numbers, part, measure)
-        pieces = []
-        for first in range(0, len(numbers), cores):
-            read = [self.host.measured.chunk(part, c) for c in numbers[first : first + cores]]
-            pieces += threads.run_jobs([functools.partial(measure, *chunk) for chunk in read], cores)
-        return pieces
-
-
-def _sums(
-    network: NetworkFunction, x_TP: Tensor, x_n: Tensor, y_n: Tensor
-) -> list[tuple[float, float | None, int]]:
-    """The sum of losses, the sum of hits and the number of examples of each model."""
-    T, n, chain = len(x_TP), len(y_n), network.chain
-    assert chain is not None
-    x_Tn, y_Tn = x_n.expand(T, *x_n.shape), y_n.expand(T, *y_n.shape)
-    out_TOn = chain.outputs(chain.views(x_TP), x_Tn)
-    # By column: reductions over a short last axis are slow.
-    loss_Tn = loss_and_gradient(chain.loss, out_TOn, y_Tn)[0]
-    hits = network.loss.hits(out_TOn.mT.flatten(0, 1), y_n.repeat(T, *[1] * (y_n.dim() - 1)))
-    sums = lambda value: value.view(T, -1).sum(1, dtype=torch.float64).tolist()
-    return list(zip(sums(loss_Tn), [None] * T if hits is None else sums(hits), [n] * T, strict=True))

@@ -12,17 +12,21 @@ from concurrent.futures import Executor, Future
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 from torch import Tensor
 
+from raysim.channel.arrivals import Arrivals
 from raysim.channel.clients import Clients
 from raysim.channel.exchange import Exchange, Partial
+from raysim.clock.kinds import NoMoreRounds
 from raysim.core.server import Server
-from raysim.engine.examples.measured_sets import TEST, EvalResults
+from raysim.engine.examples.measured_sets import TEST, EvalResults, chunks
+from raysim.engine.host import Host
 from raysim.engine.round_plan import RoundPlan, lr_of_round
 from raysim.engine.rows.mixing import Mixing
+from raysim.engine.rows.personal_layers import whole_model
 from raysim.report.events import Event, Warned
 from raysim.result import Result
 from raysim.rule_fit import warn_of_no_steps, warn_of_unread
@@ -67,16 +71,35 @@ Measured = tuple[float, float | None]
 """Loss and accuracy on a set."""
 
 
+class Stack(Protocol):
+    """The clients of all trials; see ``stack.py``."""
+
+    host: Host
+
+    def answers(self, calls: Sequence[Any], trials: Sequence[int]) -> list[Any]:
+        """Return the answers to requests of one kind, in order."""
+        ...
+
+
 class TrialFleet:
-    """The clients of a trial as its coordinator sees them. Forwards requests and waits for the answers."""
+    """The clients of a trial as its coordinator sees them.
+
+    During a round it forwards requests, and waits for the answers. Between rounds it asks the stack directly.
+
+    Args:
+        stack: the clients of all trials.
+        number: number of the trial.
+    """
 
     keeps_rows = False  # the stack keeps the rows in this process, so no dying actor can lose them
 
-    def __init__(self) -> None:
+    def __init__(self, stack: Stack, number: int) -> None:
+        self._stack, self._number = stack, number
         self.requests: SimpleQueue[Request | None] = SimpleQueue()
         self.answers: SimpleQueue[Any] = SimpleQueue()
         self.closed = False
-        self.measured: dict[str, Measured] = {}  # of the global model, while its row of metrics is made
+        self.in_round = False
+        self.measured: Callable[[str], Measured] | None = None  # while its row of metrics is made
 
     @property
     def kernels(self) -> list[dict[str, str]]:
@@ -84,6 +107,8 @@ class TrialFleet:
         return []
 
     def _ask(self, request: Request) -> Any:
+        if not self.in_round:
+            return self._stack.answers([request], [self._number])[0]
         if not self.closed:
             self.requests.put(request)
             answer = self.answers.get()
@@ -104,14 +129,18 @@ class TrialFleet:
         return self._ask(Fetch(name, ids))
 
     def evaluate(self, x_P: Tensor, part: str = TEST, kind: int | None = None) -> Measured:
-        """Return what the stack has measured for all trials together; refuse during a round."""
-        if part not in self.measured:
+        """Return what the stack measures for the global models of all trials together; refuse during a round."""
+        if self.measured is None:
             raise NotStackable("the rule evaluates models")
-        return self.measured[part]
+        return self.measured(part)
 
     def scores(self, x_P: Tensor, part: str, outputs: bool, kind: int | None = None) -> EvalResults:
-        """Refuse: the models of all trials are evaluated together."""
-        raise NotStackable("the rule evaluates models")
+        """Score a model on each example of a set; refuse during a round."""
+        if self.in_round:
+            raise NotStackable("the rule evaluates models")
+        host = self._stack.host
+        numbers = chunks(host.dataset, host.examples.shards, part)
+        return EvalResults.from_parts(host.scores(x_P, numbers, part, outputs))
 
     def find_fault(self, audit: Audit, x_P: Tensor) -> str:
         """Return nothing, since the stack is audited as a whole."""
@@ -141,15 +170,20 @@ class Trial:
         ready: the prepared experiment.
         number: number of the trial.
         start: the server with which all trials start.
-        plan: returns the cohort of a round, which is the same in all trials.
+        plan: returns the cohort of a round without simulated time, which is the same in all trials.
+        stack: the clients of all trials.
     """
 
-    def __init__(self, ready: Prepared, number: int, start: Server, plan: Callable[[int], RoundPlan]) -> None:
-        self.number, self.fleet, self._common_plan = number, TrialFleet(), plan
+    def __init__(
+        self, ready: Prepared, number: int, start: Server, plan: Callable[[int], RoundPlan], stack: Stack
+    ) -> None:
+        self.number, self.fleet, self._common_plan = number, TrialFleet(stack, number), plan
         self.coordinator = Coordinator(ready, self.fleet, EventLog(_pass_warning))
         self.coordinator.server = start
+        self.coordinator.rounds.ready = replace(ready, block=ready.cohort)  # the stack makes its own blocks
+        self.coordinator.rounds.recording = False
         self.diverged = False
-        self._clients: Clients | None = None
+        self._clients: Clients | Arrivals | None = None
         self._after: Future[Server] | None = None
         warn_of_unread(ready.simulation)
         Guarantee(ready).warn_of_measurements()
@@ -166,17 +200,28 @@ class Trial:
 
     def begin_round(self, threads: Executor) -> Request | None:
         """Start the next round; returns its first request to the clients, or None if the round has ended."""
-        plan = self._common_plan(self.server.round)
-        lr = lr_of_round(self.coordinator.simulation.local, self.coordinator.ready.shards, plan.round)
-        clients = self.coordinator.rounds.clients(replace(plan, lr=lr), self.server, recording=False)
-        self._clients, self._after = clients, threads.submit(self._step, clients)
+        self.fleet.in_round = True
+        self._after = threads.submit(self._step)
         return self.fleet.requests.get()
 
-    def _step(self, clients: Clients) -> Server:
+    def _step(self) -> Server:
         try:
-            return self.coordinator.step(clients=clients)
+            self._clients = self._next_clients()
+            return self.coordinator.step(clients=self._clients)
+        except NoMoreRounds as error:
+            raise NotStackable(f"the clients run out ({str(error).rstrip('.')})") from None
         finally:
+            self.fleet.in_round = False
             self.fleet.requests.put(None)
+
+    def _next_clients(self) -> Clients | Arrivals:
+        """Return the next cohort. In simulated time each trial has its own clock, and may count other clients."""
+        run = self.coordinator
+        if run.ready.times:
+            return run.clients()
+        plan = self._common_plan(self.server.round)
+        lr = lr_of_round(run.simulation.local, run.ready.shards, plan.round)
+        return run.rounds.clients(replace(plan, lr=lr), self.server)
 
     def resume_round(self, answer: Any) -> Request | None:
         """Answer the last request; returns the next one, or None if the round has ended."""
@@ -185,9 +230,9 @@ class Trial:
 
     def end_round(self, seconds: float) -> bool:
         """Count the round that has ended; returns whether the trial's model is to be evaluated."""
-        assert self._clients is not None
         assert self._after is not None
         after = self._after.result()
+        assert self._clients is not None
         if not self.server.round and self._clients.passed and not self._clients.stepped:
             warn_of_no_steps(self.coordinator.simulation, self.coordinator.ready.network.draws)
         verdict = self.coordinator.accept(after, self._clients, seconds)
@@ -200,12 +245,11 @@ class Trial:
             return self.coordinator.rows[-1]["round"] < self.server.round
         return self.coordinator.is_evaluated(after.round)
 
-    def record_metrics(self, measured: dict[str, Measured]) -> None:
-        """Record an evaluation of the model, from its loss and accuracy on each set."""
+    def record_metrics(self, measured: Callable[[str], Measured]) -> None:
+        """Record an evaluation of the model, given its loss and accuracy by the name of a set."""
         self.fleet.measured = measured
-        numbers, _ = self.coordinator.evaluator.measure(self.server, lambda _: False)
-        self.fleet.measured = {}
-        self.coordinator.record_metrics(numbers, self._clients)
+        self.coordinator.measure_model(self._clients)
+        self.fleet.measured = None
 
     def facts(self) -> dict[str, Any]:
         """Return what a checkpoint records besides the server."""
@@ -224,10 +268,18 @@ class Trial:
         """Return the result of a trial that has ended."""
         run = self.coordinator
         if self.diverged:
-            return Result(run.simulation, "diverged", run.rows, self.server.x_P, None, run.tally.seconds)
+            return Result(
+                run.simulation, "diverged", run.rows, whole_model(self.server), None, run.tally.seconds
+            )
         end = run.run(0)
         return Result(
-            run.simulation, end.status, end.rows, end.server.x_P, None, end.seconds, reason=end.reason
+            run.simulation,
+            end.status,
+            end.rows,
+            whole_model(end.server),
+            None,
+            end.seconds,
+            reason=end.reason,
         )
 
 
