@@ -1,21 +1,25 @@
-"""Time a sweep from the shell to its table, beside a plain PyTorch loop in Ray Tune. Both use all cores.
+"""Time a sweep from the shell to its table, beside a plain PyTorch loop in Ray Tune. All programs use all cores.
 
 The sweep tries six step sizes and four batch sizes of FedAvg on MNIST, with 1,000 clients: as a grid, and under ASHA.
+If JAX is installed, the grid is also timed as a program in JAX.
 """
 
 from __future__ import annotations
 
 import argparse
+import functools
+import importlib.util
 import itertools
 import json
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from raysim.bench.measuring import Row, Stopwatch, run_python
+from raysim.core.machine.cores import cores
 from raysim.simulation import Simulation
 
 from .sweep import Sweep
@@ -48,14 +52,20 @@ def by_raysim(experiment: dict[str, Any], scheduler: str | None, folder: Path) -
     return {"seconds": seconds, "rounds": sum(run.round for run in runs), "accuracy": accuracy}
 
 
-def by_hand(experiment: dict[str, Any], scheduler: str | None, folder: Path) -> Row:
-    """Return the same for ``plain_sweep.py``."""
+def by_hand(
+    experiment: dict[str, Any], scheduler: str | None, folder: Path, script: str = "plain_sweep.py"
+) -> Row:
+    """Return the same for a script beside this file."""
     asha = {"grace_period": tenth(None, experiment["rounds"]), "reduction_factor": Asha().reduction}
     settings = {name: experiment[name] for name in ("rounds", "cohort", "evaluate_every")}
-    settings |= {"points": list(itertools.product(*OVER.values())), "asha": scheduler and asha}
+    settings |= {
+        "points": list(itertools.product(*OVER.values())),
+        "asha": scheduler and asha,
+        "cores": cores(),
+    }
     (folder / "plain.json").write_text(json.dumps(settings))
     stopwatch = Stopwatch()
-    ran = run_python(["-c", _PLAIN, str(Path(__file__).with_name("plain_sweep.py"))], folder=folder)
+    ran = run_python(["-c", _PLAIN, str(Path(__file__).with_name(script))], folder=folder)
     return {"seconds": stopwatch.seconds(), **ran.result()}
 
 
@@ -73,6 +83,16 @@ def prepare(experiment: dict[str, Any], folder: Path) -> None:
     np.savez(folder / "examples.npz", sizes=shards.sizes_N, **arrays)
 
 
+def programs_for(name: str, rival: str | None) -> dict[str, Callable[..., Row]]:
+    """Return the programs that can run a kind of sweep, by name."""
+    programs: dict[str, Callable[..., Row]] = {"raysim": by_raysim}
+    if name == "grid" and rival != "torch" and importlib.util.find_spec("jax"):
+        programs["JAX by hand"] = functools.partial(by_hand, script="jax_sweep.py")
+    if rival != "jax":
+        programs["PyTorch in Ray Tune"] = by_hand
+    return programs
+
+
 def main(arguments: Sequence[str] | None = None) -> None:
     """Print a line for each scheduler and program."""
     parser = argparse.ArgumentParser("raysim bench sweep", description=__doc__)
@@ -81,13 +101,16 @@ def main(arguments: Sequence[str] | None = None) -> None:
         "--root", default="data", help="folder of MNIST, which is downloaded if it is missing"
     )
     parser.add_argument("--rounds", type=int, default=60)
+    parser.add_argument("--rival", choices=("jax", "torch"), help="default: both")
     given = parser.parse_args(arguments)
+    if given.rival == "jax" and not importlib.util.find_spec("jax"):
+        parser.error("--rival jax needs JAX: pip install jax")
     data = {"name": "MNIST", "root": str(Path(given.root).expanduser().resolve()), "download": True}
     experiment = EXPERIMENT | {"data": data, "rounds": given.rounds}
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
         prepare(experiment, Path(folder))
         for name in [given.only] if given.only else SCHEDULERS:
-            for program, measure in (("raysim", by_raysim), ("PyTorch in Ray Tune", by_hand)):
+            for program, measure in programs_for(name, given.rival).items():
                 row = measure(experiment, SCHEDULERS[name], Path(folder))
                 print(  # noqa: T201
                     f"{name}, {program}: {row['seconds']:.1f} s for {row['rounds']:,} rounds, "

@@ -1,5 +1,6 @@
 """The benchmark of sweeps: what it measures is what it says."""
 
+import importlib.util
 import re
 
 import pytest
@@ -31,7 +32,7 @@ def test_trivial_trials_are_a_hundred():
 
 
 @pytest.mark.slow
-def test_both_programs_of_the_sweep_learn_in_as_many_rounds(tmp_path, monkeypatch, capsys):
+def test_all_programs_of_the_sweep_learn_in_as_many_rounds(tmp_path, monkeypatch, capsys):
     raw = tmp_path / "MNIST" / "raw"
     write_idx(raw, train=100)
     for file in list(raw.glob("train*")):  # noise can only be learnt by heart
@@ -40,4 +41,5 @@ def test_both_programs_of_the_sweep_learn_in_as_many_rounds(tmp_path, monkeypatc
     monkeypatch.setitem(sweep_bench.EXPERIMENT, "cohort", 4)
     monkeypatch.setattr(sweep_bench, "OVER", {"local.optimizer.lr": [1e-4, 0.1], "local.batch_size": [5]})
     assert call("bench", "sweep", "grid", "--root", tmp_path, "--rounds", 12) == 0
-    assert capsys.readouterr().out.count("for 24 rounds, best accuracy 100.0 %") == 2
+    programs = 3 if importlib.util.find_spec("jax") else 2  # .ci/run has JAX in its newest environment
+    assert capsys.readouterr().out.count("for 24 rounds, best accuracy 100.0 %") == programs
