@@ -104,7 +104,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--rival", choices=("jax", "torch"), help="default: both")
     given = parser.parse_args(arguments)
     if given.rival == "jax" and not importlib.util.find_spec("jax"):
-        parser.error("--rival jax needs JAX: pip install jax")
+        parser.error("JAX is not installed. Install it with: pip install jax")
     data = {"name": "MNIST", "root": str(Path(given.root).expanduser().resolve()), "download": True}
     experiment = EXPERIMENT | {"data": data, "rounds": given.rounds}
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:

@@ -50,7 +50,7 @@ class EarlierRuns:
         faults: list[str] = []
         with contextlib.suppress(ConfigError, DataError):  # a table of devices may be gone
             faults += corrections.wrong_in_metrics(simulation)
-        stacked = may_stack and corrections.wrong_in_stacks(simulation) and not stackable([simulation])
+        stacked = may_stack and corrections.wrong_in_stacks(simulation) and _could_stack(simulation)
         if stacked and self._may_have_statistics(simulation):
             faults.append(
                 f"{type(simulation.rule).__name__} moved the running statistics of batch normalisation like weights, "
@@ -80,6 +80,13 @@ class EarlierRuns:
             return True
         self._without_statistics.append(parts)
         return False
+
+
+def _could_stack(simulation: Simulation) -> bool:
+    """Return whether an earlier release could train an experiment in a stack, which had fewer fields then."""
+    evaluation = simulation.evaluation
+    later = simulation.keep, simulation.devices, evaluation.test, evaluation.unseen, evaluation.metrics
+    return not any(later) and not stackable([simulation])
 
 
 def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:

@@ -3,6 +3,7 @@
 import itertools
 
 import pytest
+from torch import nn
 
 import raysim as rs
 from raysim.optimizers import SGD
@@ -51,6 +52,20 @@ def test_a_stack_has_the_metrics_of_separate_runs(time, measured, method):
         assert "must be undone" in stackable(stack)
     else:
         together(stack)
+
+
+def normalised():
+    return nn.Sequential(nn.Linear(5, 8), nn.BatchNorm1d(8), nn.Tanh(), nn.Dropout(0.2), nn.Linear(8, 3))
+
+
+@pytest.mark.sample(6)
+@pytest.mark.parametrize("form", ["stacked", "fused"])
+@pytest.mark.parametrize("keep", [(), ("1.*",), ("*.running_*",), ("4.*",)], ids=str)
+@pytest.mark.parametrize("measured", ["plain", "tuned", "metrics"])
+def test_with_batch_normalisation(measured, keep, form):
+    own = {"model": rs.models.Custom(normalised), "keep": keep, "execution": rs.Execution(form)}
+    whole_batches = {"partition": rs.partitions.IID(5), "batch_size": 8}
+    together(trials(TIMES["deadline"], MEASURED[measured], own, whole_batches))
 
 
 def test_own_models_of_gossip_are_measured_in_their_trial():
