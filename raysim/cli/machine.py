@@ -130,11 +130,11 @@ def bench(
     """Measure client updates per second.
 
     The table compares them with a hand-written PyTorch loop and the machine's sgemm rate. ``raysim bench networks``
-    trains 26 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
+    trains 27 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
     perceptrons and small convolutional networks that it draws from seeds, and prints the lowest and the median ratio.
 
     More benchmarks have their own options, which ``raysim bench NAME --help`` lists: ``sweep`` (a whole sweep, beside
-    PyTorch in Ray Tune), ``decoder`` (a language model), ``large`` (memory of large models), ``losses`` (MOON and
+    PyTorch and JAX), ``decoder`` (a language model), ``large`` (memory of large models), ``losses`` (MOON and
     FedProto), ``own_code`` (a training function), ``private`` (DP-SGD beside Opacus) and ``selection`` (selections
     among many clients).
     """

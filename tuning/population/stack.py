@@ -8,7 +8,8 @@ Since clients with fewer steps come last, a block is a rectangle: some clients t
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -26,6 +27,7 @@ from raysim.engine.batches import Batches
 from raysim.engine.client_state import ClientState
 from raysim.engine.cohort import Cohort
 from raysim.engine.host import Host, Setup
+from raysim.engine.machine import threads
 from raysim.engine.machine.stack_sizes import stack_size
 from raysim.engine.machine.stacks import out_of_memory
 from raysim.engine.round_plan import RoundPlan
@@ -34,6 +36,8 @@ from raysim.engine.training.by_layer import with_layers
 from raysim.engine.training.local_training import LocalStep
 from raysim.engine.training.per_row import with_columns
 from raysim.engine.work import Work
+from raysim.rules.averaging import local_update
+from raysim.rules.fedprox import proximal_update
 
 from .merging import NotStackable, Varied, differing_fields, merge_values, rows_of
 from .trial import Mix
@@ -113,6 +117,8 @@ class StackedCohort(Cohort):
         """The exchange with the values for these rows."""
         state = ClientState(host.rows, stack.kept_ids[begin:end], request.measure)
         super().__init__(host, stack.rows, begin, end, request.measure, self.request.statistics_S, state)
+        self.postponed: list[Callable[[], None]] | None = None
+        """See ``Batches``."""
         optimizer, lr, rates = numbers
         self._others = ", ".join(optimizer.fields) if isinstance(optimizer, Varied) else ""
         stepping, lr = self.value(optimizer), self.value(lr)
@@ -148,7 +154,9 @@ class StackedCohort(Cohort):
         T, begin, end = len(self.stack.trials), self.begin + a, self.begin + b
         first, last = begin // T, -(-end // T)
         clients = self.host.batches(self.stack.base, first, last)
-        clients.trials = self.stack.every if T == 1 else 1
+        if T == 1:
+            clients.trials = self.stack.every
+            clients.postponed = self.postponed
         return self._resume_batches(clients.repeated(T).part(begin - first * T, end - first * T), a, b)
 
 
@@ -170,6 +178,7 @@ class Sums:
         self.shapes: list[torch.Size] = []
         self.moved: int | None = None
         self.work: Work | None = None
+        self._totals: list[Tensor] = []
 
     def add(self, parts: Parts, cohort: Cohort, reduce: Reduce) -> Parts:
         """Add some rows to the sums of their trials: all of them, or none if memory runs out."""
@@ -184,10 +193,7 @@ class Sums:
 
     def note(self, result: BlockResult, rows: int) -> None:
         """Keep the reports and bits of so many rows, and their sum if a single trial's function has made it."""
-        if result.parts:
-            (total,) = result.parts
-            self.shapes = [total.shape]
-            self.sums = [self.sums[0].add_(total) if self.sums else total.unsqueeze(0).clone()]
+        self._totals += result.parts
         for name, value_C in result.reports.items():
             if value_C.shape != (rows,):
                 raise NotStackable(f"metric {name!r} has shape {tuple(value_C.shape)} for {rows} rows")
@@ -196,6 +202,13 @@ class Sums:
             self.bits.append(result.bits_C)
         self.moved = result.moved
         self.work = self.work or result.work  # the first clients take the most steps
+
+    def add_totals(self) -> None:
+        """Add the sums that ``note`` has kept, once any postponed jobs have filled them."""
+        for total in self._totals:
+            self.shapes = [total.shape]
+            self.sums = [self.sums[0].add_(total) if self.sums else total.unsqueeze(0).clone()]
+        self._totals.clear()
 
     def _add_weighted(self, parts: tuple[Tensor, ...], a: int, b: int, first: int, last: int) -> None:
         if not self.sums:
@@ -243,6 +256,16 @@ APART = (
 )
 
 
+def _can_postpone(call: Exchange, trials: int) -> bool:
+    """Return whether each of so many trials is to train on one core, beside others; the bits are the same.
+
+    That spares the cores most of their waiting for each other. The client function must not read its result.
+    """
+    cores = threads.for_clients()
+    busy = trials / (cores * math.ceil(trials / cores))
+    return call.function in (local_update, proximal_update) and trials >= cores > 1 and busy >= 0.75
+
+
 class StackedHost:
     """The clients of all trials.
 
@@ -262,6 +285,7 @@ class StackedHost:
         self.block = rows
         self._plan: StackPlan | None = None
         self._planned_rows = rows
+        self._postponed: list[Callable[[], None]] | None = None
         self._numbers: tuple[tuple[int, ...], Any] | None = None
 
     def stop_factoring(self) -> None:
@@ -316,8 +340,11 @@ class StackedHost:
                 stacks = [
                     self._blocks([replace(first, sums=False), *calls[1:]], trials, first.plan, self.block)
                 ]
-            *_, last = zip(*stacks, strict=True)
-            return [partial for sums in last for partial in sums.partials(bool(self.rows.tensors))]
+            self._postponed = [] if _can_postpone(first, len(stacks)) else None
+            so_far: Sequence[Sums] = ()
+            for so_far in zip(*stacks, strict=True):
+                self._finish_block(so_far)
+            return [partial for sums in so_far for partial in sums.partials(bool(self.rows.tensors))]
         except (MemoryError, torch.OutOfMemoryError, NotStackable):
             raise
         except Exception as error:
@@ -325,6 +352,14 @@ class StackedHost:
             raise NotStackable(
                 f"{name_of(first.function)} fails on a stack of trials: {type(error).__name__}: {text}"
             ) from error
+
+    def _finish_block(self, of_stacks: Sequence[Sums]) -> None:
+        """Run the postponed jobs side by side, and add up the results."""
+        if self._postponed:
+            threads.run_jobs(self._postponed, threads.for_clients())
+            self._postponed.clear()
+        for sums in of_stacks:
+            sums.add_totals()
 
     def _factors(self, call: Exchange) -> bool:
         """Return whether the form would sum the updates of the middle block without rows."""
@@ -355,6 +390,7 @@ class StackedHost:
 
         def compute(begin: int, end: int) -> None:
             cohort = StackedCohort(host, plan, begin, end, request, numbers)
+            cohort.postponed = self._postponed
             try:
                 sums.note(run_block(cohort, cohort.request, sums.add), end - begin)
             except Exception as error:

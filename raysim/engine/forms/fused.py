@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -292,10 +292,19 @@ class Fused(Form):
         layer, steps, step = found
         program = self._program(batches.keys)
         assert program is not None  # see ``_supports``
-        layer.examples.read(batches.examples, steps, lambda: self._example_arrays(batches, program))
+        if not layer.examples.holds(batches.examples, steps):
+            while batches.postponed:  # these jobs need the examples that are there
+                batches.postponed.pop()()
+            layer.examples.read(batches.examples, steps, self._example_arrays(batches, program))
         key_CKD = program.keys(_step_keys(batches, 1) if program.dropouts else None)
-        total_P, total_C = layer.summed_updates(start_P.numpy(), step, key_CKD, weight_C)
-        return Trained(mean_loss(total_C, batches), total_P)
+        total_P = torch.empty_like(start_P)
+        loss_C = torch.empty_like(weight_C)
+        job = partial(layer.sum_updates, start_P.numpy(), step, key_CKD, weight_C, (total_P, loss_C))
+        if batches.postponed is None:
+            job()
+        else:
+            batches.postponed.append(job)
+        return Trained({"train_loss": loss_C}, total_P)
 
     def release(self) -> None:
         """Free the memory for gradients, and the copied examples."""

@@ -85,11 +85,35 @@ class FactoredLayer:
         fits = 4 * (slots_C * (I + H + slots_C)).sum() <= MEMORY
         return bool(fits and slots_C[0] and added_C.sum() < saved_C.sum())
 
-    @np.errstate(all="ignore")  # the run itself reports that it has diverged
-    def summed_updates(
-        self, start_P: np.ndarray, step: LinearStep, key_CKD: np.ndarray, weight_C: Tensor
-    ) -> tuple[Tensor, Tensor]:
-        """Train on the ``examples``. Return the weighted sum of updates, [P], and each client's summed losses, [C]."""
+    def sum_updates(
+        self,
+        start_P: np.ndarray,
+        step: LinearStep,
+        key_CKD: np.ndarray,
+        weight_C: Tensor,
+        into: tuple[Tensor, Tensor],
+    ) -> None:
+        """Train on the ``examples``; several threads may do so at once.
+
+        Args:
+            start_P: the model that all clients start from.
+            step: their step.
+            key_CKD: see ``Program.keys``.
+            weight_C: their weights.
+            into: receives the weighted sum of their updates, [P], and each one's mean loss, [C].
+        """
+        with np.errstate(all="ignore"):  # the run itself reports that it has diverged
+            self._train(start_P, step, key_CKD, weight_C, into[0].numpy(), into[1].numpy())
+
+    def _train(
+        self,
+        start_P: np.ndarray,
+        step: LinearStep,
+        key_CKD: np.ndarray,
+        weight_C: Tensor,
+        total_P: np.ndarray,
+        loss_C: np.ndarray,
+    ) -> None:
         layer = self._layer
         own = self._columns
         block = self.examples
@@ -102,7 +126,7 @@ class FactoredLayer:
         d_MH = block.reuse("d", (len(block.seen.x_MI), self._padded))
         d_MH[:, H:] = 0
         small_CS = block.reuse("others", (C, 1 + H + len(start_R)))
-        loss_C = np.zeros(C, np.float32)
+        loss_C[:] = 0
         given = (
             self._rest.dx,
             block.seen,
@@ -117,13 +141,11 @@ class FactoredLayer:
         threads.share_items((0, C), lambda left: train_clients(self._rest.with_memory(batch), *given, left))
         sum_S = weighted_sum(torch.from_numpy(small_CS), weight_C).numpy()
         e, d_H, change_R = sum_S[0], sum_S[1 : 1 + H], sum_S[1 + H :]
-        total = torch.empty(len(start_P))
-        total_P = total.numpy()
         total_P[: own.start] = change_R[: own.start]
         total_P[own.stop :] = change_R[own.start :]
         total_P[own][layer.products :] = e * bias + d_H[: len(bias)]
         self._sum_changes(w_HI, e, d_MH, d_H, total_P[own][: layer.products].reshape(H, -1))
-        return total, torch.from_numpy(loss_C)
+        loss_C /= block.steps.steps_C.astype(np.float32)
 
     def _laid_out(self, w_HI: np.ndarray, bias: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Return the weights as ``train_clients`` takes them, and what it adds to their product with the inputs."""
@@ -153,7 +175,8 @@ class FactoredLayer:
         total_IH = block.reuse("weights", (I, self._padded))
         total_IH[:, :H] = block.usual * d_H
         lists = block.listed, block.seen.first_C, d_MH
-        threads.share_items((0, -(-I // INPUTS)), add_changes, *lists, total_IH, INPUTS)
+        inputs = INPUTS if threads.for_clients() > 1 else I
+        threads.share_items((0, -(-I // inputs)), add_changes, *lists, total_IH, inputs)
         total_HI[:] = total_IH[:, :H].T
         if e:
             total_HI += e * w_HI

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+import threading
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -108,15 +109,17 @@ class BlockExamples:
     def __init__(self, padded: int) -> None:
         self._padded = padded
         self._source: object = None
-        self._memory: dict[str, torch.Tensor] = {}
+        self._memory: dict[tuple[str, int], torch.Tensor] = {}
 
-    def read(self, source: object, steps: Steps, ranges: Callable[[], Ranges]) -> None:
-        """Take the examples of some steps from a training set, unless another trial has just taken them."""
-        if steps.trials > 1 and self._source is source and self.steps.equals(steps):
-            return
+    def holds(self, source: object, steps: Steps) -> bool:
+        """Return whether another trial has just read these examples."""
+        return steps.trials > 1 and self._source is source and self.steps.equals(steps)
+
+    def read(self, source: object, steps: Steps, ranges: Ranges) -> None:
+        """Take the examples of some steps from a training set."""
         self._source = None
         others_C = np.zeros(len(steps.steps_C), np.int64)
-        for clients, examples, place_KCB in ranges():
+        for clients, examples, place_KCB in ranges:
             if clients[0] == 0:
                 self.seen = self._allocate(steps, examples)
                 first_I = examples[0][place_KCB[0, 0, 0]]
@@ -130,11 +133,12 @@ class BlockExamples:
         self._source = source
 
     def reuse(self, name: str, shape: tuple[int, ...], dtype: torch.dtype = torch.float32) -> np.ndarray:
-        """Return an aligned array in the memory of this name. New memory would cost a page fault for each 4 kB."""
+        """Return an aligned array in this thread's memory of a name. New memory would cost a fault for each page."""
         size = int(math.prod(shape))
-        if name not in self._memory or len(self._memory[name]) < size:
-            self._memory[name] = torch.empty(size * 5 // 4, dtype=dtype)
-        return self._memory[name].numpy()[:size].reshape(shape)
+        key = name, threading.get_ident()
+        if key not in self._memory or len(self._memory[key]) < size:
+            self._memory[key] = torch.empty(size * 5 // 4, dtype=dtype)
+        return self._memory[key].numpy()[:size].reshape(shape)
 
     def _allocate(self, steps: Steps, like: Examples) -> SeenExamples:
         slots_C = steps.slots_C

@@ -6,6 +6,7 @@ Forms that train clients in parallel, with the same bits on any number of thread
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
@@ -19,11 +20,12 @@ from raysim.core.machine.cores import cores
 
 T = TypeVar("T")
 _clients = 1
+_here = threading.local()
 
 
 def for_clients() -> int:
-    """Number of threads that train clients in parallel."""
-    return _clients
+    """Number of threads that train clients in parallel; one within a job, since other jobs have the other cores."""
+    return 1 if getattr(_here, "is_job", False) else _clients
 
 
 def share_items(items: tuple[int, int], work: Callable[..., object], *given: Any) -> None:
@@ -32,7 +34,7 @@ def share_items(items: tuple[int, int], work: Callable[..., object], *given: Any
     ``left`` holds the next item that no thread has taken, and the one after the last; see ``arrays.claim``.
     """
     left = np.array(items, np.int64)
-    number = min(_clients, len(range(*items)))
+    number = min(for_clients(), len(range(*items)))
     others = [_pool(_clients - 1).submit(work, *given, left) for _ in range(1, number)]
     try:
         work(*given, left)
@@ -59,7 +61,12 @@ def run_jobs(jobs: Iterable[Callable[[], T]], number: int) -> list[T]:
 @cache
 def _job_pool(number: int) -> ThreadPoolExecutor:
     """Return threads that stay, since BLAS allocates its buffers again in each new one."""
-    return ThreadPoolExecutor(number, "jobs", torch.set_num_threads, (1,))
+    return ThreadPoolExecutor(number, "jobs", _begin_jobs)
+
+
+def _begin_jobs() -> None:
+    torch.set_num_threads(1)
+    _here.is_job = True
 
 
 def use(asked: int | None) -> tuple[int, int]:

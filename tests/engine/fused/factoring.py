@@ -7,14 +7,14 @@ def watch_factoring(patch):
     """Return the calls so far, by "dense" or "sparse" inputs. Those of an audit have at most two clients."""
     from raysim.engine.fused.factored import FactoredLayer
 
-    calls, summed = Counter(), FactoredLayer.summed_updates
+    calls, summed = Counter(), FactoredLayer.sum_updates
 
     def counting(self, *arguments):
         if len(self.examples.steps.steps_C) > 2:
             calls["sparse" if len(self.examples.listed.begin_CI) else "dense"] += 1
         return summed(self, *arguments)
 
-    patch.setattr(FactoredLayer, "summed_updates", counting)
+    patch.setattr(FactoredLayer, "sum_updates", counting)
     return calls
 
 

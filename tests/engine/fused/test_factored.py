@@ -310,6 +310,24 @@ def test_the_trials_of_a_stack_share_the_products_of_their_examples(inputs, monk
     assert listed.count(5) == 3
 
 
+@pytest.mark.parametrize("inputs", INPUTS)
+@pytest.mark.parametrize("shuffle", [True, "across rounds"])
+def test_a_stack_has_the_same_bits_on_any_threads(shuffle, inputs, monkeypatch):
+    """On two and three threads the trials train side by side, and on four the clients of each trial."""
+    monkeypatch.setattr("raysim.engine.forms.blocks.CPU_BLOCK", 2)
+    local = rs.Local(SGD(0.1), steps=9, batch_size=6, shuffle=shuffle)
+    stack = trials(inputs)
+    stack = [sim.replaced(local=replace(local, optimizer=sim.local.optimizer)) for sim in stack]
+    on = lambda n: Population([sim.replaced(placement=rs.Placement(threads=n)) for sim in stack]).run()
+    first, *others = map(on, (1, 2, 3, 4))
+    for results in others:
+        assert all(torch.equal(a.x_P, b.x_P) for a, b in zip(first, results, strict=True))
+        assert all(
+            a.metrics["train_loss"].equals(b.metrics["train_loss"])
+            for a, b in zip(first, results, strict=True)
+        )
+
+
 def test_a_stack_in_several_blocks_and_in_simulated_time(monkeypatch):
     calls = watch_factoring(monkeypatch)
     monkeypatch.setattr("raysim.engine.forms.blocks.CPU_BLOCK", 2)
