@@ -38,6 +38,8 @@ STEP, ROW = 5, 36
 """Time of a step of the layer's copy, and of its start and sum, in multiplications for each weight (measured)."""
 COPY, PRODUCT = 24, 1.25
 """The same for each number of an example: to copy it, and in a product x · x_j."""
+OUTPUT, CALLS = 60, 2e7
+"""The same for each output of the layer, which is copied several times; and for the further calls of a block."""
 
 
 class LinearStep(NamedTuple):
@@ -80,10 +82,10 @@ class FactoredLayer:
         slots_C = steps.slots_C
         pairs_C = slots_C * (slots_C - (visits_C == slots_C) * steps.size_CK[:, 0]) / 2
         added_C = I * (COPY * slots_C + PRODUCT * pairs_C) / steps.trials
-        added_C += H * slots_C * (visits_C - slots_C / 2 + STEP * steps.steps_C)
+        added_C += H * slots_C * (visits_C - slots_C / 2 + STEP * steps.steps_C) + H * OUTPUT * visits_C
         saved_C = I * H * (2 * (visits_C - slots_C) + STEP * steps.steps_C + ROW)
         fits = 4 * (slots_C * (I + H + slots_C)).sum() <= MEMORY
-        return bool(fits and slots_C[0] and added_C.sum() < saved_C.sum())
+        return bool(fits and slots_C[0] and added_C.sum() + CALLS / steps.trials < saved_C.sum())
 
     def sum_updates(
         self,

@@ -221,6 +221,9 @@ def _real_batches(host: Host, ids_C: np.ndarray, round: int) -> Batches:
     width = host.largest_batch() if host.form.stacks else None  # as beside larger clients
     batches = Batches(host.local, host.examples, ids_C, key_C, width, network.keyed, network.draws)
     batches.augment = None  # a user's transform would draw other numbers the second time
+    batches.trials = (
+        1000  # so that a first layer is factored if it can be, though that pays only for more clients
+    )
     steps = int(batches.steps_C[-1])
     size = int(batches.size_C[-1])
     in_epoch = -(-size // (host.local.examples_per_step or size))

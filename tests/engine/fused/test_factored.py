@@ -33,6 +33,12 @@ INPUTS = ("dense", "sparse")
 SIZES = (1, 2, 7, 8, 19, 33, 50)
 
 
+@pytest.fixture(autouse=True)
+def small_blocks_pay(monkeypatch):
+    """These blocks have a few clients, for which the further calls would take longer than the copies."""
+    monkeypatch.setattr("raysim.engine.fused.factored.CALLS", 0)
+
+
 def examples(number, features, background=None, seed=0):
     """Inputs and labels that can be learnt. With a background, four of five numbers have that value."""
     rng = np.random.Generator(np.random.PCG64(seed))
