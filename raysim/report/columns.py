@@ -765,7 +765,7 @@ _SWEEP = ColumnGroup(
             "COLUMN",
             "the sweep's ``metric``, taken as its ``at`` says, as the mean over the seeds. NaN if a seed "
             "diverged, failed or has no such value. If it measures the clients' models, the same metric of the "
-            "server's model follows. The sweep's ``columns`` and a private run's ε are taken at the same round.",
+            "global model follows. The sweep's ``columns`` and a private run's ε are taken at the same round.",
         ),
         ColumnInfo("COLUMN_sd", "sample standard deviation over the seeds; NaN for one seed."),
         ColumnInfo("runs", "runs that have ended, one for each seed.", unit="runs"),

@@ -369,7 +369,7 @@ class Coordinator:
         self.measure_model(clients)
 
     def measure_model(self, clients: Clients | Arrivals | None) -> None:
-        """Add a row of metrics for the server's model, after ``complete_layers``; see ``record_metrics``."""
+        """Add a row of metrics for the global model, after ``complete_layers``; see ``record_metrics``."""
         if not self._guarantee.hides_clients:
             self.server = self.evaluator.with_statistics(self.server)
         with self._seed_generators(self.server.round, "evaluation"):

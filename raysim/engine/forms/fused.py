@@ -253,22 +253,24 @@ class Fused(Form):
 
     def factors(self, batches: Batches, step: LocalStep) -> bool:
         """See ``Form``."""
-        return self._supports(batches, step) and self._factoring(batches, step) is not None
+        return self._supports(batches, step) and self._plan_factors(batches, step) is not None
 
-    def _factoring(self, batches: Batches, step: LocalStep) -> tuple[FactoredLayer, Steps, LinearStep] | None:
+    def _plan_factors(
+        self, batches: Batches, step: LocalStep
+    ) -> tuple[FactoredLayer, Steps, LinearStep] | None:
         """Return the first layer and the training as it takes it, if it can be factored and that pays."""
         from raysim.engine.fused.seen_examples import Steps
 
         linear = linear_step(step) if self.features(step, batches) <= {"term", "factor_CKG"} else None
-        if linear is None or self._factored is None:
+        if linear is None or self._first_layer is None:
             return None
         size_CK, steps_C = _sizes(batches)
         index_KCB = batches.index_KCB.contiguous().numpy()
         steps = Steps(index_KCB, np.ascontiguousarray(size_CK), steps_C, batches.size_C, batches.trials)
-        return (self._factored, steps, linear) if self._factored.pays(steps) else None
+        return (self._first_layer, steps, linear) if self._first_layer.pays(steps) else None
 
     @cached_property
-    def _factored(self) -> FactoredLayer | None:
+    def _first_layer(self) -> FactoredLayer | None:
         from raysim.engine.fused.factored import FactoredLayer, can_factor
 
         is_allowed = self.network.facts.may_factor and not self.network.statistics
@@ -286,7 +288,7 @@ class Fused(Form):
         if not isinstance(start, Tensor) or start.shape != (self.network.P,) or start.dtype != torch.float32:
             return None
         start_P = start.detach().contiguous()
-        found = self._factoring(batches, training.step)
+        found = self._plan_factors(batches, training.step)
         if found is None or not _is_proximal(training.step.term, start_P):
             return None
         layer, steps, step = found
@@ -309,7 +311,7 @@ class Fused(Form):
     def release(self) -> None:
         """Free the memory for gradients, and the copied examples."""
         super().release()
-        if layer := vars(self).get("_factored"):
+        if layer := vars(self).get("_first_layer"):
             layer.release()
 
     def _supports(self, batches: Batches, step: LocalStep) -> bool:
