@@ -34,8 +34,9 @@ def share_items(items: tuple[int, int], work: Callable[..., object], *given: Any
     ``left`` holds the next item that no thread has taken, and the one after the last; see ``arrays.claim``.
     """
     left = np.array(items, np.int64)
-    number = min(for_clients(), len(range(*items)))
-    others = [_pool(_clients - 1).submit(work, *given, left) for _ in range(1, number)]
+    most = for_clients()
+    number = min(most, len(range(*items)))
+    others = [_pool(most - 1).submit(work, *given, left) for _ in range(1, number)]
     try:
         work(*given, left)
     finally:
