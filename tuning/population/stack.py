@@ -251,9 +251,8 @@ class Sums:
         return partials
 
 
-APART = (
-    2  # a trial that sums by itself has larger blocks, since it needs no copies of its model to start from
-)
+APART = 2
+"""Factor for the blocks of a trial that sums by itself, and so needs no copies of its model to start from."""
 
 
 def _can_postpone(call: Exchange, trials: int) -> bool:
@@ -331,15 +330,13 @@ class StackedHost:
         first = calls[0]
         self.rows.admit((first.plan.ids_C[:, None] * len(self.optimizers) + np.array(trials)).reshape(-1))
         try:
-            if self._factors(
-                first
-            ):  # each trial sums by itself, and all share the products of their examples
+            if self._factors(first):
+                # Each trial sums by itself, and all share the products of their examples.
                 each = zip(calls, trials, strict=True)
                 stacks = [self._blocks([call], [t], first.plan, APART * self.block) for call, t in each]
             else:  # a function's own sum would mix the trials
-                stacks = [
-                    self._blocks([replace(first, sums=False), *calls[1:]], trials, first.plan, self.block)
-                ]
+                as_rows = [replace(first, sums=False), *calls[1:]]
+                stacks = [self._blocks(as_rows, trials, first.plan, self.block)]
             self._postponed = [] if _can_postpone(first, len(stacks)) else None
             so_far: Sequence[Sums] = ()
             for so_far in zip(*stacks, strict=True):

@@ -261,8 +261,10 @@ class Fused(Form):
         """Return the first layer and the training as it takes it, if it can be factored and that pays."""
         from raysim.engine.fused.seen_examples import Steps
 
-        linear = linear_step(step) if self.features(step, batches) <= {"term", "factor_CKG"} else None
-        if linear is None or self._first_layer is None:
+        if self._first_layer is None or not self.features(step, batches) <= {"term", "factor_CKG"}:
+            return None
+        linear = linear_step(step)
+        if linear is None:
             return None
         size_CK, steps_C = _sizes(batches)
         index_KCB = batches.index_KCB.contiguous().numpy()
