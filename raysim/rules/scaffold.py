@@ -16,6 +16,7 @@ from raysim.engine.cohort import Cohort
 from raysim.engine.formulas import keeps_state, needs_loss
 from raysim.engine.terms import correction
 from raysim.rule import Rule
+from raysim.rules.alignment import full_gradient
 
 
 @dataclass(frozen=True)
@@ -32,25 +33,39 @@ class Scaffold(Rule):
     All clients have the same weight, as in the paper. In a round with η = 0, which a schedule may reach, option II
     leaves all control variates unchanged.
 
+    Option "fresh" keeps nothing between rounds. In a first exchange clients send c_i = ∇f_i(x) and receive their mean
+    c over S; then they train as above. It sends as much as ``FedGA``, whose authors run SCAFFOLD in this way.
+
     Paper: Karimireddy, Kale, Mohri, Reddi, Stich, Suresh, SCAFFOLD: Stochastic Controlled Averaging for Federated
-    Learning, 2020, https://arxiv.org/abs/1910.06378
+    Learning, 2020, https://arxiv.org/abs/1910.06378; "fresh" as in github.com/epfml/GradientAlignment.
 
     Args:
         option: update of the control variates: "I", a full gradient at x (exact, one more pass over the data), or "II",
-            from the local update (no additional computation; for plain SGD only).
+            from the local update (no additional computation; for plain SGD only), or "fresh", full gradients of the
+            same round (two exchanges).
         server_lr: η_g, above 0, or a schedule over rounds.
     """
 
     stacks: ClassVar[bool] = True
     rows_sent: ClassVar[int] = 2
-    example_fields = ({}, {"option": "I"})
+    example_fields = ({}, {"option": "I"}, {"option": "fresh"})
 
-    option: Literal["I", "II"] = "II"
+    option: Literal["I", "II", "fresh"] = "II"
     server_lr: Rate = 1.0
+
+    @property
+    def exchanges(self) -> int:  # pyright: ignore[reportIncompatibleVariableOverride]
+        """See ``Rule``."""
+        return 2 if self.option == "fresh" else 1
+
+    @property
+    def kept_rows(self) -> int:  # pyright: ignore[reportIncompatibleVariableOverride]
+        """See ``Rule``."""
+        return 0 if self.option == "fresh" else 1
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
         """For option II, require plain SGD steps, whose change is -η times the sum of the gradients."""
-        if self.option == "I":
+        if self.option != "II":
             return
         optimizer = local.optimizer
         if needs_loss(optimizer) or keeps_state(optimizer):
@@ -71,15 +86,31 @@ class Scaffold(Rule):
 
     def round(self, clients: Clients, server: Server) -> Server:
         """One exchange: clients receive x and c, and send the changes of y_i and c_i."""
+        if self.option == "fresh":
+            return self._fresh_round(clients, server)
         c_P = control(server)
         delta_P, renewed_P = clients.mean(corrected_update, server.x_P, c_P, self.option, uniform=True)
         x_P = server.x_P + at_round(self.server_lr, server.round) * delta_P
         return server.at(x_P, control=c_P + clients.participation * renewed_P)
 
+    def _fresh_round(self, clients: Clients, server: Server) -> Server:
+        """Two exchanges: clients send gradients, receive their mean, and send their update."""
+        c_P = clients.mean(full_gradient, server.x_P, uniform=True)
+        delta_P = clients.mean(freshly_corrected_update, server.x_P, c_P, uniform=True)
+        return server.at(server.x_P + at_round(self.server_lr, server.round) * delta_P)
+
+    def informed(self, clients: Clients, server: Server) -> Server:
+        """Add the fresh c, which clients need to train."""
+        if self.option != "fresh":
+            return server
+        c_P = clients.mean(full_gradient, server.x_P, uniform=True, measure=True)
+        return server.at(server.x_P, control=c_P)
+
     def models(self, cohort: Cohort, server: Server) -> Tensor:
         """The clients' trained models y_i."""
         c_P = control(server)
-        return cohort.train(server.x_P, term=correction(c_P - client_controls(cohort, c_P)))
+        own_CP = cohort.gradient(server.x_P) if self.option == "fresh" else client_controls(cohort, c_P)
+        return cohort.train(server.x_P, term=correction(c_P - own_CP))
 
 
 def control(server: Server) -> Tensor:
@@ -90,6 +121,11 @@ def control(server: Server) -> Tensor:
 def client_controls(cohort: Cohort, c_P: Tensor) -> Tensor:
     """The clients' control variates c_i, [C, P]."""
     return cohort.state.rows("control", torch.zeros_like(c_P))
+
+
+def freshly_corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor) -> Tensor:
+    """Return each client's local update, [C, P]. Its gradient is computed again, which saves a row for each client."""
+    return cohort.update(x_P, term=correction(c_P - cohort.gradient(x_P, again=True)))
 
 
 def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> tuple[Tensor, Tensor]:
