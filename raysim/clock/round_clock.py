@@ -254,6 +254,12 @@ class RoundClock:
         self._send(np.where(chosen_C, self.times.upload_seconds(self.ids_C, bits), 0.0), bits * chosen_C)
         self.now = max(self.now, int(self.ready_C[chosen_C].max(initial=0)))
 
+    def relay(self, seconds: float) -> None:
+        """Advance the clock while the server passes a message over a further link, before clients can receive it."""
+        for other in self._others:
+            other.relay(seconds)
+        self.now += int(whole(np.array(seconds)))
+
     def _send(self, seconds_C: np.ndarray, bits: float | np.ndarray) -> None:
         times = self.times
         wait_C = self._wait(bits, times.up_N, times.devices.server_up, times.latency_N[self.ids_C])

@@ -12,8 +12,9 @@ from pydantic import Field
 from torch import Tensor
 
 from raysim.channel.clients import Clients
+from raysim.channel.encoding import FLOAT
 from raysim.core.local import Local
-from raysim.core.plugin import ConfigError, Count, NonNegative
+from raysim.core.plugin import ConfigError, Count, NonNegative, Positive
 from raysim.core.server import Server
 from raysim.engine.cohort import Cohort, Table
 from raysim.engine.terms import Pull, Term, proximal
@@ -60,6 +61,9 @@ class Leader(Rule):
         score: loss that determines the leaders: the "running" mean of training losses, or the "full" loss on all of a
             client's data.
         window: rounds in the running mean.
+        global_link: bits per second of a slow link between machines. In simulated time the global leader's model
+            crosses it whenever it is sent: with one group in every round, else in every ``global_every``-th. None if
+            there is no such link.
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"pull": "log", "global_pull": "log"}
@@ -78,6 +82,7 @@ class Leader(Rule):
     pull_at: Literal["communication", "step", "objective"] = "communication"
     score: Literal["running", "full"] = "running"
     window: Annotated[int, Field(ge=1, le=1_000_000)] = 1
+    global_link: Positive | None = None
 
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
@@ -116,7 +121,11 @@ class Leader(Rule):
             )
 
     def unused_fields(self, experiment: Experiment) -> Iterator[tuple[str, str]]:
-        """Yield the settings of a score or a pull that is not used."""
+        """Yield the settings of a score, a pull or a link that is not used."""
+        if not experiment.devices:
+            yield "global_link", "no time is simulated without Simulation.devices"
+        elif self.groups > 1 and not self.global_pull:
+            yield "global_link", "global_pull is 0"
         if self.score == "full":
             yield "window", "it belongs to score='running'"
         if not self.global_pull:
@@ -134,6 +143,8 @@ class Leader(Rule):
         clients.note("leader_loss", loss_G[first])
         meets = self.global_pull > 0 and (server.round + 1) % self.global_every == 0
         top_P = rows_GP[first].clone()
+        if self.global_link and clients.clock and (meets or self.groups == 1):
+            clients.clock.relay(FLOAT * len(top_P) / self.global_link)
         if self.pull_at != "communication":
             state = {"leaders": rows_GP, "groups": torch.from_numpy(group_N)}
             if self.global_pull > 0:
