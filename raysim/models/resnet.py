@@ -15,7 +15,7 @@ from raysim.experiment import Experiment
 from raysim.models.norms import check_groups, normalised, stem
 from raysim.models.shapes import image
 
-NARROW = {20: 3, 32: 5, 44: 7, 56: 9}
+NARROW = {8: 1, 20: 3, 32: 5, 44: 7, 56: 9}
 """Blocks in each of the three stages, by depth."""
 
 
@@ -25,7 +25,7 @@ class ResNet(Model):
 
     The layers are torchvision's. The first convolution is 3 x 3 with stride 1 and no max-pooling follows it, so images
     of 32 x 32 pixels keep their size up to the second stage. With 18 and 34 layers, four stages have 64 to 512
-    channels, as for ImageNet. With 20, 32, 44 and 56 layers, three stages have 16, 32 and 64 channels, as in the
+    channels, as for ImageNet. With 8, 20, 32, 44 and 56 layers, three stages have 16, 32 and 64 channels, as in the
     paper's section 4.2 on CIFAR-10, but with a convolution where a skip connection changes the size.
 
     Paper: He, Zhang, Ren, Sun, Deep Residual Learning for Image Recognition, 2015,
@@ -33,14 +33,14 @@ class ResNet(Model):
     https://arxiv.org/abs/1803.08494
 
     Args:
-        depth: layers with weights: 18 or 34, or 20, 32, 44 or 56 for a narrow network.
+        depth: layers with weights: 18 or 34, or 8, 20, 32, 44 or 56 for a narrow network.
         norm: "group", which does not depend on the batch; or "batch", which normalises by each client's own batches in
             training, and by running statistics, averaged like parameters, during evaluation.
         groups: groups of channels normalised together, a divisor of 64, or of 16 in a narrow network.
         stride: stride of the first convolution; 2 halves the image size and takes a quarter of the time.
     """
 
-    depth: Literal[18, 34, 20, 32, 44, 56] = 18
+    depth: Literal[18, 34, 8, 20, 32, 44, 56] = 18
     norm: Literal["group", "batch"] = "group"
     groups: Count = 32
     stride: Literal[1, 2] = 1
