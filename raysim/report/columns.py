@@ -932,6 +932,12 @@ def known_column(name: str) -> ColumnInfo | None:
     return KNOWN.get(AT_RATE if re.fullmatch(_pattern(AT_RATE), name) else name)
 
 
+def may_be_of_probe(name: str) -> bool:
+    """Return whether a column is that of a built-in probe, or unknown and so perhaps that of a user's probe."""
+    groups = [group for group, _ in descriptions_of(name) if group.table == RESULT_METRICS]
+    return not groups or _PROBES in groups
+
+
 def descriptions_of(name: str, sets: tuple[str, ...] = ()) -> list[tuple[ColumnGroup, ColumnInfo]]:
     """Return the descriptions of a column, one for each table that may have it; [] if raysim has no such column.
 

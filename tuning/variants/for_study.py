@@ -15,7 +15,7 @@ import pandas as pd
 from raysim.core.plugin import ConfigError, shown
 from raysim.core.traits import trait
 from raysim.report import units
-from raysim.report.columns import known_column
+from raysim.report.columns import known_column, may_be_of_probe
 from raysim.report.headline import intended_column, validates
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
@@ -128,7 +128,14 @@ class StudyTuning:
             stop = [_stop_on_validation(rule, experiment) for rule in stop]
         if (target := ranking.target_of(self._block.at)) and Stop(target=target) not in stop:
             stop.append(Stop(target=target))
+        if not self._needs_probes(stop):
+            changes["probes"] = ()  # they take time, and keep runs out of stacks
         return experiment.replaced(changes | {"stop": tuple(stop)})
+
+    def _needs_probes(self, stop: Sequence[Stop]) -> bool:
+        """Return whether tuning ranks, shows or stops by a column that a probe might measure."""
+        watched = [column for rule in stop for column in (*(rule.target or ()), rule.metric) if column]
+        return any(map(may_be_of_probe, (self._block.metric, *self._block.columns, *watched)))
 
     def run(
         self, folder: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None, further: int
