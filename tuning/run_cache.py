@@ -68,7 +68,7 @@ class RunCache:
         tell: Callable[[str], object] | None = None,
         shown: Path | str | None = None,
     ) -> None:
-        self.folder, self.found, self._tell = folder and folder / "tried", 0, tell
+        self.folder, self.found, self.fresh, self.tell = folder and folder / "tried", 0, fresh, tell
         self._digests = Digests()
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
@@ -115,8 +115,8 @@ class RunCache:
             for i, text in enumerate(texts)
             if (table := self._read(text, simulations[i], kept)) is not None
         }
-        if tables and not self.found and self._tell:
-            self._tell(f"Some runs are taken from {self._shown}; --fresh repeats them.")
+        if tables and not self.found and self.tell:
+            self.tell(f"Some runs are taken from {self._shown}; --fresh repeats them.")
         self.found += len(tables)
         left = [i for i in range(len(simulations)) if i not in tables]
         for j, table in _in_stacks([simulations[i] for i in left], there, hardware):

@@ -44,10 +44,16 @@ def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]
     mean = float(difference_n.mean())
     if n == 1:
         return MeanDifference(mean, math.nan, math.nan, n)
+    half = half_width(difference_n)
+    return MeanDifference(mean, mean - half, mean + half, n)
+
+
+def half_width(values_n: np.ndarray) -> float:
+    """Return t(0.975, n - 1) sd / √n: half of Student's 95 % interval for the mean of two or more values."""
     from scipy.special import stdtrit  # the quantile of Student's t; scipy.stats takes a second to import
 
-    half = float(stdtrit(n - 1, 0.975) * difference_n.std(ddof=1) / math.sqrt(n))
-    return MeanDifference(mean, mean - half, mean + half, n)
+    n = len(values_n)
+    return float(stdtrit(n - 1, 0.975) * values_n.std(ddof=1) / math.sqrt(n))
 
 
 def _unpaired_difference(a_n: np.ndarray, b_m: np.ndarray) -> MeanDifference:

@@ -78,7 +78,6 @@ def figure(
         )
     names, order = view.names(list(runs)), list(dict.fromkeys([*variants, *runs]))
     looks = [plots.line_style(order.index(v)) | {"label": name} for name, v in zip(names, runs, strict=True)]
-    means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
     from raysim.report.notebook_figure import Figure  # imported late, because it takes half a second
 
     out = Figure(figsize=(1.2 + 4.6 * len(pairs), 3.7), layout="constrained")
@@ -87,15 +86,24 @@ def figure(
         if target and against == BANDWIDTH:
             draw_times(panel, runs, target, looks)
             continue
-        for look, (variant, tables) in zip(looks, runs.items(), strict=True):
-            plots.draw_line(panel, means[variant], against, metric, means, look)
-            if len(tables) > 1:
-                _band(panel, tables, metric, against, means, look["color"])
-        plots.finish_panel(panel, means, against, [metric], view)
+        draw_curves(panel, runs, (metric, against), looks, view)
     # Use the legend of the panel with the most lines.
     panels.sort(key=lambda panel: -len(panel.get_legend_handles_labels()[0]))
     plots.add_titles(out, panels, names, view.title, _band_caption(runs))
     return out
+
+
+def draw_curves(
+    panel: Any, runs: Runs, pair: tuple[str, str], looks: Sequence[dict[str, Any]], view: View
+) -> None:
+    """Draw each variant's mean and band into a panel, whose vertical and horizontal column are ``pair``."""
+    metric, against = pair
+    means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
+    for look, (variant, tables) in zip(looks, runs.items(), strict=True):
+        plots.draw_line(panel, means[variant], against, metric, means, look)
+        if len(tables) > 1:
+            _band(panel, tables, metric, against, means, look["color"])
+    plots.finish_panel(panel, means, against, [metric], view)
 
 
 def _band_caption(runs: Runs) -> str:

@@ -2,7 +2,10 @@
 
 from . import paper_files as paper_files, results_page as results_page
 from .claims import Claim, Finding, Runs, best, final, reached, slope
-from .paper import Paper, Results, Size, curves
+from .figures import panels
+from .paper import Paper, Results, curves
+from .size import Size
+from .study_file import StudyFile
 
 __all__ = [
     "Claim",
@@ -11,9 +14,11 @@ __all__ = [
     "Results",
     "Runs",
     "Size",
+    "StudyFile",
     "best",
     "curves",
     "final",
+    "panels",
     "reached",
     "slope",
 ]

@@ -9,15 +9,14 @@ from dataclasses import dataclass
 import numpy as np
 import pandas as pd
 
+from raysim.report.paired import half_width
 from raysim.report.tables import has_diverged
 from raysim.report.targets import cost_to_target
+from raysim.report.units import direction
 from raysim.study.summary import over_seeds
 
 Runs = Mapping[str, pd.DataFrame]
 """Metrics by label of the experiment, for one seed."""
-
-LEVEL = 0.95  # of intervals
-DRAWS, OF_MEANS = 2000, 300  # bootstrap samples: of numbers, and of curves
 
 
 @dataclass(frozen=True)
@@ -33,6 +32,8 @@ class Claim:
         of_means: compute the number from curves averaged over seeds, if single runs are too noisy.
         published: the number that others published for this setting, if the claim is a row of their table.
         exact: the number does not depend on the seed, so that one seed decides the claim.
+        is_ratio: the number is a positive quotient. Its mean and interval are those of its logarithms, since a mean
+            of noisy quotients exceeds 1 for equal methods.
     """
 
     text: str
@@ -43,6 +44,7 @@ class Claim:
     of_means: bool = False
     published: float | None = None
     exact: bool = False
+    is_ratio: bool = False
 
     def holds(self, value: float) -> bool:
         """Return whether the claim is true for a number, which may be infinite."""
@@ -50,26 +52,37 @@ class Claim:
         return over and (self.below == math.inf or value < self.below) and not math.isnan(value)
 
     def tested(self, seeds: Sequence[Runs]) -> Finding:
-        """Compute the number and its bootstrap interval over seeds.
+        """Compute the number's mean over seeds, and Student's 95 % interval.
 
-        One seed says nothing about the spread, so its interval holds all numbers, unless the claim is ``exact``.
+        One seed says nothing about the spread, so its interval holds all numbers, unless the claim is ``exact``. If a
+        seed's number is infinite, the interval reaches from the lowest seed to the highest. For curves that are
+        averaged first, the spread is that of the jackknife, which leaves out one seed at a time.
 
         Args:
             seeds: runs of each seed.
-
-        Paper: Efron, Bootstrap Methods: Another Look at the Jackknife, 1979, https://doi.org/10.1214/aos/1176344552
         """
-        each_S = None if self.of_means else np.array([self.value(runs) for runs in seeds], float)
-        of = lambda at: self._of_means([seeds[i] for i in at]) if each_S is None else float(each_S[at].mean())
-        if len(seeds) == 1 and not self.exact:
-            return Finding(self, of(np.arange(1)), -math.inf, math.inf)
-        generator = np.random.Generator(np.random.PCG64(0))
-        drawn = generator.integers(len(seeds), size=(OF_MEANS if self.of_means else DRAWS, len(seeds)))
-        ends = (1 - LEVEL) / 2, (1 + LEVEL) / 2
-        values = [of(at) for at in drawn] if each_S is None else each_S[drawn].mean(1)
-        # No interpolation, since numbers may be infinite.
-        low, high = np.quantile(values, ends, method="inverted_cdf")
-        return Finding(self, of(np.arange(len(seeds))), float(low), float(high))
+        count = len(seeds)
+        if self.of_means and count > 1:
+            numbers = [self._of_means([*seeds[:i], *seeds[i + 1 :]]) for i in range(count)]
+        else:
+            numbers = [self.value(runs) for runs in seeds]
+        each_S = self._on_scale(numbers)
+        with np.errstate(invalid="ignore"):  # infinities of both signs
+            mean = self._on_scale([self._of_means(seeds)])[0] if self.of_means else each_S.mean()
+        if count == 1:
+            ends = (mean, mean) if self.exact else (-math.inf, math.inf)
+        elif np.isfinite(each_S).all():
+            half = half_width(each_S) * (count - 1 if self.of_means else 1)
+            ends = mean - half, mean + half
+        else:
+            ends = each_S.min(), each_S.max()
+        back = np.exp if self.is_ratio else float
+        low, high = ends if count == 1 and not self.exact else map(back, ends)
+        return Finding(self, float(back(mean)), float(low), float(high))
+
+    def _on_scale(self, numbers: Sequence[float]) -> np.ndarray:
+        with np.errstate(divide="ignore"):
+            return np.log(numbers) if self.is_ratio else np.array(numbers, float)
 
     def _of_means(self, seeds: Sequence[Runs]) -> float:
         return self.value({label: over_seeds([runs[label] for runs in seeds], "mean") for label in seeds[0]})
@@ -124,14 +137,17 @@ def _as_text(number: float, digits: int = 3) -> str:
     return "∞" if number == math.inf else f"{number:.{digits}g}"
 
 
-def final(table: pd.DataFrame, metric: str = "loss") -> float:
-    """Return the last value of a metric; infinite if the run diverged.
+def final(table: pd.DataFrame, metric: str = "loss", last: int = 1) -> float:
+    """Return the last value of a metric. If the run diverged it is infinite, and negative if higher is better.
 
     Args:
         table: metrics of a run.
         metric: one of its columns.
+        last: the number of evaluations whose mean counts.
     """
-    return math.inf if has_diverged(table) else float(table[metric].iloc[-1])
+    if has_diverged(table):
+        return -math.inf if direction(metric) == "max" else math.inf
+    return float(np.mean(table[metric].to_numpy()[-last:]))
 
 
 def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") -> float:

@@ -6,12 +6,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from raysim.core.interfaces import Data
 from raysim.core.plugin import ConfigError
-from raysim.data import Npz
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.study import summary
@@ -19,55 +16,14 @@ from raysim.study import summary
 from ..population.population import stackable_groups
 from ..run_cache import RunCache
 from .claims import Claim, Finding, Runs
+from .size import USUAL as USUAL, Size as Size
+from .study_file import StudyFile
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
 
 Experiments = Mapping[str, Simulation]
 T = TypeVar("T")
-
-
-class Size(NamedTuple):
-    """The size of experiments.
-
-    Args:
-        name: "short" for tests, "usual", or "full" for the scale of the paper.
-        data: folder with real data sets; None for those of raysim.
-    """
-
-    name: str = "usual"
-    data: Path | None = None
-
-    def pick(self, short: T, usual: T, full: T) -> T:
-        """Return the value for this size."""
-        return {"short": short, "usual": usual, "full": full}[self.name]
-
-    def folder(self, name: str) -> Path:
-        """Return the folder with real data sets, for experiments that make no sense without.
-
-        Args:
-            name: of the data set, for the message.
-
-        Raises:
-            ConfigError: no folder is given.
-        """
-        if self.data is None:
-            raise ConfigError(f"This needs {name}. Name the folder that holds it: --data DIR.")
-        return self.data
-
-    def images(self, data: Callable[..., Data], **fields: Any) -> Data:
-        """Return a data set of images from the folder.
-
-        Args:
-            data: class of the data set. Its files may be an archive for ``Npz`` instead, such as ``cifar10.npz``.
-            fields: of either class, such as ``augment``.
-        """
-        folder = self.folder(data.__name__)
-        archive = folder / f"{data.__name__.lower()}.npz"
-        return Npz(str(archive), **fields) if archive.exists() else data(str(folder), **fields)
-
-
-USUAL = Size()
 
 
 @dataclass(frozen=True)
@@ -82,6 +38,7 @@ class Paper:
         draws: pairs of columns, a panel for each; or a function that draws all runs.
         seeds: runs of each experiment, with seeds that count up from its own; or a function of the size.
         summary: what the experiments show, in one line for the overview of all papers.
+        studies: files that are tuned and run in place of ``experiments``; see ``of_studies``.
     """
 
     about: str
@@ -90,6 +47,24 @@ class Paper:
     draws: tuple[tuple[str, str], ...] | Callable[[list[Runs]], Figure] = (("loss", "round"),)
     seeds: int | Callable[[Size], int] = 5
     summary: str = ""
+    studies: tuple[StudyFile, ...] = ()
+
+    @classmethod
+    def of_studies(
+        cls,
+        about: str,
+        studies: Sequence[StudyFile],
+        claims: Sequence[Claim],
+        draws: tuple[tuple[str, str], ...] | Callable[[list[Runs]], Figure] = (("loss", "round"),),
+        seeds: int = 5,
+        summary: str = "",
+    ) -> Paper:
+        """Return a paper whose experiments are studies or searches of regimes. Arguments are those of the class.
+
+        Claims get the runs of all studies with their chosen values. ``experiments`` has them as the files write them.
+        """
+        written = lambda size: _join([study.experiments(size) for study in studies])
+        return cls(about, written, tuple(claims), draws, seeds, summary, tuple(studies))
 
     def seeds_at(self, size: Size) -> int:
         """Return the number of runs of each experiment of a size."""
@@ -104,13 +79,25 @@ class Paper:
             seeds: replaces the paper's own number.
         """
         begin = time.monotonic()
-        first = self.experiments(size)
+        first, cache = self.experiments(size), cache or RunCache(None)
         labels, numbers = list(first), range(seeds or self.seeds_at(size))
-        every = [first[label].replaced(seed=first[label].seed + i) for i in numbers for label in labels]
-        tables = (cache or RunCache(None)).run_all(every)
+        if self.studies:
+            by_label = _join([study.run(size, cache, len(numbers)) for study in self.studies])
+            tables, stacks = [by_label[label][i] for i in numbers for label in labels], 0
+        else:
+            every = [first[label].replaced(seed=first[label].seed + i) for i in numbers for label in labels]
+            tables, stacks = cache.run_all(every), len(stackable_groups(every))
         runs: list[Runs] = [dict(zip(labels, tables[i * len(labels) :], strict=False)) for i in numbers]
         findings = [claim.tested(runs) for claim in self.claims]
-        return Results(self, runs, findings, len(stackable_groups(every)), time.monotonic() - begin)
+        return Results(self, runs, findings, stacks, time.monotonic() - begin)
+
+
+def _join(of_studies: Sequence[Mapping[str, T]]) -> dict[str, T]:
+    """Return the entries of all studies by their labels, which must differ."""
+    counts = Counter(label for each in of_studies for label in each)
+    if twice := [label for label, count in counts.items() if count > 1]:
+        raise ConfigError(f"Two studies of this paper have a variant {twice[0]!r}. Rename one of them.")
+    return {label: entry for each in of_studies for label, entry in each.items()}
 
 
 @dataclass(frozen=True)
@@ -121,7 +108,7 @@ class Results:
         paper: the paper.
         runs: metrics by label of the experiment, for each seed.
         findings: results of the claims.
-        stacks: number of stacks in which the experiments trained.
+        stacks: number of stacks in which the experiments trained; 0 for studies.
         seconds: duration.
     """
 
@@ -167,9 +154,8 @@ class Results:
                 for f in self.findings
             ]
         number = len(self.runs) * len(self.runs[0])
-        title = (
-            f"{_many(number, 'experiment')} in {_many(self.stacks, 'stack')}, {_many(len(self.runs), 'seed')}"
-        )
+        stacks = f" in {_many(self.stacks, 'stack')}" * bool(self.stacks)
+        title = f"{_many(number, 'experiment')}{stacks}, {_many(len(self.runs), 'seed')}"
         return WrittenTable(title, heads, tuple(rows), numbers=False)
 
 

@@ -308,6 +308,25 @@ class Regimes:
             stop=self._experiments.stop_at_target(made), loggers=given.loggers, name=f"{self.name}-{value}"
         )
 
+    def tuned(self, value: float, variant: str | None = None) -> Simulation:
+        """Return the experiment at a measured value, with its best settings and a seed that the search has not used.
+
+        It ends at the target, or after ``max_rounds``.
+
+        Args:
+            value: one of ``values``.
+            variant: its label, if there are several.
+
+        Raises:
+            ConfigError: the value has no result.
+        """
+        found = self.findings[self._label_of(variant)]
+        if value not in found.tried:
+            raise ConfigError(f"There is no result at {shown(value)}. Values with one: {list(found.tried)}.")
+        seed = found.simulation.seed + 2 * self.block.seeds  # after those of the trials and of the laws' test
+        made = self._experiments.make(found, value, found.settings(value), seed, self.block.max_rounds)
+        return made.replaced(stop=self._experiments.stop_at_target(made))
+
     def expected(self, value: float, variant: str | None = None) -> tuple[float, float, float]:
         """Return the mean cost of ``predict``'s experiment, or its metric at the budget, with its interval."""
         middle, *ends = map(
@@ -330,13 +349,16 @@ class Regimes:
                 texts[name] = f"{files.HEAD}{comments}\n{origin.experiment_text(self.predict(value, label))}"
         return texts
 
-    def _holding_laws(self, variant: str | None, value: float) -> tuple[str, Laws]:
+    def _label_of(self, variant: str | None) -> str:
         labels = list(self._require_result().findings)
         if variant not in labels and (variant is not None or len(labels) > 1):
             raise ConfigError(f"Name a variant, one of {', '.join(labels)}; got {shown(variant)}.")
+        return variant or labels[0]
+
+    def _holding_laws(self, variant: str | None, value: float) -> tuple[str, Laws]:
+        label = self._label_of(variant)
         if type(value) not in (int, float) or not 0 < value < math.inf:
             raise ConfigError(f"The value to predict for must be a positive number, got {shown(value)}.")
-        label = variant or labels[0]
         found = self.findings[label]
         if found.laws is None:  # a search on a grid fits them only when they are needed
             with torch_defaults():

@@ -1,0 +1,49 @@
+"""A paper's figure: several panels, each with its own methods."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from raysim.report import plots
+from raysim.report.view import View
+from raysim.study import summary
+
+from .claims import Runs
+
+if TYPE_CHECKING:
+    from raysim.report.notebook_figure import Figure
+
+Drawing = tuple[str, str, Sequence[str] | Mapping[str, str], View]
+"""A panel: its vertical and horizontal column, the runs' labels or these by their names in the legend, and its view."""
+
+
+def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
+    """Draw panels in two columns. A line is the mean over seeds, and its name has the values that tuning chose.
+
+    Args:
+        seeds: runs of each seed.
+        drawings: the panels.
+    """
+    from raysim.report.notebook_figure import Figure
+
+    columns = min(2, len(drawings))
+    rows = math.ceil(len(drawings) / columns)
+    figure = Figure(figsize=(5.4 * columns, 4.3 * rows), layout="constrained")
+    for i, (metric, against, labels, view) in enumerate(drawings):
+        panel = figure.add_subplot(rows, columns, i + 1)
+        named = labels if isinstance(labels, Mapping) else {label: label for label in labels}
+        runs = {name: [each[label] for each in seeds] for name, label in named.items()}
+        looks = [
+            plots.line_style(k) | {"label": _with_values(name, tables[0].attrs.get("chosen_text", ""))}
+            for k, (name, tables) in enumerate(runs.items())
+        ]
+        summary.draw_curves(panel, runs, (metric, against), looks, view)
+        panel.set_title(view.title or "", loc="left", fontsize="medium")
+        panel.legend(loc="upper left", bbox_to_anchor=(0, -0.17), frameon=False, fontsize="small")
+    return figure
+
+
+def _with_values(name: str, values: str) -> str:
+    return plots.literal(f"{name}: {values}" if values else name)

@@ -1,0 +1,165 @@
+"""An experiment of a paper as a YAML file, which ``raysim compare`` or ``raysim regimes`` also runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+
+from raysim import spec
+from raysim.core.plugin import ConfigError
+from raysim.report.tables import Runs
+from raysim.report.units import is_total
+from raysim.simulation import Simulation
+from raysim.spec.sweep_overrides import read_tree
+from raysim.study.study import Study
+from raysim.user_code.import_paths import looked_for_in
+
+from ..regimes.axis import at_value
+from ..regimes.probe import Regimes
+from ..run_cache import RunCache
+from .size import Size
+
+REAL_DATA = ("MNIST", "FashionMNIST", "CIFAR10", "CIFAR100")
+"""Data sets that are read from the folder of ``--data``. Without one, ``Digits`` stands in."""
+
+
+@dataclass(frozen=True)
+class StudyFile:
+    """A file with the block ``study`` or ``regimes``, written at the usual size.
+
+    Runs are labelled by their variant. Under conditions the label is "variant, condition", and in a search of regimes
+    "variant, value". After tuning, the ``attrs`` of a run's metrics hold:
+
+    - "chosen": the chosen values by field, and "chosen_text", the same in short;
+    - "tuning": in a study, the totals of all runs that tuned the variant, such as "sim_seconds".
+
+    Args:
+        path: the file. Code that it names is looked for beside it.
+        short: overrides ``dotted.path=value`` for a trial of seconds. They also apply if digits stand in for its data.
+        full: overrides for the scale of the paper.
+    """
+
+    path: Path
+    short: tuple[str, ...] = ()
+    full: tuple[str, ...] = ()
+
+    def lacks_data(self, size: Size) -> bool:
+        """Return whether digits stand in for the data set that the file names."""
+        return size.data is None and any(_real_data_in(self._tree(())))
+
+    def _tree(self, overrides: tuple[str, ...]) -> dict[str, Any]:
+        try:
+            return read_tree(self.path.read_text(encoding="utf-8"), list(overrides))
+        except OSError as error:
+            raise ConfigError(f"The study {self.path} cannot be read: {error.strerror}.") from None
+
+    def _scale(self, size: Size) -> str:
+        return "short" if self.lacks_data(size) else size.name
+
+    def text(self, size: Size) -> str:
+        """Return the YAML at a size, with the place of its data."""
+        tree = self._tree(Size(self._scale(size)).pick(self.short, (), self.full))
+        for holder, key in list(_real_data_in(tree)):
+            holder[key] = _from_folder(holder[key], size)
+        return spec.write_yaml(tree)
+
+    def read(self, size: Size, seeds: int | None = None) -> Study | Regimes:
+        """Return the study or the search at a size; ``seeds`` replaces the number of a study's compared runs."""
+        text, folder = self.text(size), self.path.parent
+        with looked_for_in(folder):
+            if "regimes" in self._tree(()):
+                return Regimes.from_yaml(text, name=self.path.stem).anchored(folder)
+            return Study.from_yaml(text, name=self.path.stem, seeds=seeds).anchored(folder)
+
+    def experiments(self, size: Size) -> dict[str, Simulation]:
+        """Return the experiments by label, with the values from which tuning starts."""
+        job = self.read(size)
+        if isinstance(job, Study):
+            return job.variants
+        return {
+            _label(variant, value): at_value(each, job.block.axis, value).replaced(
+                rounds=job.block.max_rounds
+            )
+            for variant, each in job.variants.items()
+            for value in job.block.values
+        }
+
+    def tuning_runs(self, size: Size) -> int:
+        """Return about how many runs tune each experiment."""
+        job = self.read(size)
+        if isinstance(job, Regimes):
+            return job.block.trial_count * job.block.seeds
+        return 0 if job.tuning is None else job.tuning.total // len(job.variants)
+
+    def run(self, size: Size, cache: RunCache, seeds: int) -> Runs:
+        """Tune, and run the winners with new seeds. Finished runs are only read.
+
+        Args:
+            size: size of the experiments.
+            cache: its folder gets a sub-folder for this file and size.
+            seeds: runs of each winner.
+        """
+        name = "-".join([self.path.stem, self._scale(size), *["digits"] * self.lacks_data(size)])
+        folder = cache.folder and cache.folder.parent / name
+        job = self.read(size, seeds)
+        if isinstance(job, Regimes):
+            return _runs_of_winners(job.run(cache.tell, folder, cache.fresh), cache, seeds)
+        job.run(folder, fresh=cache.fresh, tell=cache.tell)
+        if cache.tell:
+            cache.tell(job.table("text"))
+        return _with_tuning(job)
+
+
+def _label(variant: str, value: float) -> str:
+    return f"{variant}, {value:g}"
+
+
+def _real_data_in(node: Any) -> Iterator[tuple[dict[str, Any], str]]:
+    """Yield each mapping and key, at any depth, whose value is a real data set."""
+    for key, value in node.items() if isinstance(node, dict) else ():
+        name = value.get("name") if isinstance(value, dict) else value
+        if str(key).rpartition(".")[2] == "data" and name in REAL_DATA:
+            yield node, key
+        else:
+            yield from _real_data_in(value)
+
+
+def _from_folder(written: str | dict[str, Any], size: Size) -> dict[str, Any]:
+    """Return a data set's fields with the folder of real data, or its archive there, or else the stand-in."""
+    if size.data is None:
+        return {"name": "Digits"}
+    fields = {"name": written} if isinstance(written, str) else written
+    if archive := size.archive(fields["name"]):
+        others = {key: value for key, value in fields.items() if key not in ("root", "download")}
+        return others | {"name": "Npz", "path": str(archive.absolute())}
+    return fields | {"root": str(size.data.absolute())}
+
+
+def _with_tuning(study: Study) -> Runs:
+    """Return a study's runs, each with what its tuning chose and cost."""
+    sweep = study.tuning
+    for label, tables in study.runs.items() if sweep else ():
+        assert sweep is not None
+        ends = pd.DataFrame([run.rows[-1] for run in sweep.variants[label].runs if run.rows])
+        totals = {column: float(ends[column].sum()) for column in ends if is_total(column)}
+        chosen = sweep.winner_runs(label)[0].values
+        for table in tables:
+            table.attrs |= {"chosen": chosen, "chosen_text": sweep.values_text(label), "tuning": totals}
+    return study.runs
+
+
+def _runs_of_winners(probe: Regimes, cache: RunCache, seeds: int) -> Runs:
+    """Run the best settings at each value again, since their own seeds flatter them."""
+    runs = {}
+    for variant, found in probe.findings.items():
+        for value in probe.block.values:
+            winner = probe.tuned(value, variant)
+            tables = cache.run_all([winner.replaced(seed=winner.seed + i) for i in range(seeds)])
+            for table in tables:
+                table.attrs["chosen"] = found.settings(value)
+            runs[_label(variant, value)] = tables
+    return runs
