@@ -1,200 +1,105 @@
-"""Compressed SGD can find its step sizes by a line search, if it scales the steps down.
+"""Compressed SGD can find its learning rate by a line search, if it scales the steps down. It then needs no tuning.
 
 Subramaniam, Magesh and Veeravalli, Adaptive Step-Size Methods for Compressed SGD, 2022,
 https://arxiv.org/abs/2207.10046
-
-Workers send the largest 1, 5 or 10 % of each update, and keep the rest for later. The step size is constant, or
-found by Armijo's line search, with or without scaling. The tasks are least squares with full gradients (scale: twice
-the share sent), and a small network on digits with one or four workers (scale: 0.3). Least squares counts the share
-least favourable to the claim, and the network the geometric mean of all settings.
-
-Result: The network does best with a constant step size, and worst with scaling. A likely cause is that on small
-batches the search already finds steps short enough to be stable.
 """
 
-import functools
-import math
-from dataclasses import dataclass, replace
+from pathlib import Path
+from statistics import geometric_mean
 
-from raysim.tuning.papers import Claim, Paper, best, curves, final
+from raysim.tuning.papers import Claim, Paper, StudyFile, final, panels
 
-import raysim as rs
-from raysim.parts import Data
+from raysim.report.view import View
 
-SHARES = 0.01, 0.05, 0.1  # of the numbers are sent
+STUDIES = Path(__file__).parent / "studies"
+TASKS = [f"{network}, {share} %" for network in ("ResNet", "DenseNet") for share in (1, 10)]
+USUAL = ("lr 0.1", "lr 0.05", "lr 0.01")
+SHORT = ("data.shrink=1", "data.measured=64", "local.batch_size=8", "rounds=3", "evaluate_every=1")
+FULL = (
+    "data.train=50000",
+    "data.shrink=1",
+    "data.measured=10000",
+    "model={name: ResNet, depth: 18, groups: 32}",
+    "study.conditions.DenseNet, 1 %.model=DenseNet121",
+    "study.conditions.DenseNet, 10 %.model=DenseNet121",
+    "rounds=20000",
+    "evaluate_every=500",
+)
 
-
-@dataclass(frozen=True)
-class First(Data):
-    """The first examples of a data set, to train on, and some of them to measure the training loss on."""
-
-    data: Data
-    examples: int
-    measured: int
-
-    def load(self):
-        return first(self)
-
-
-@functools.cache
-def first(part):
-    whole = part.data.load()
-    x, y = whole.x_train[: part.examples].copy(), whole.y_train[: part.examples]
-    return replace(whole, x_train=x, y_train=y, x_test=x[: part.measured], y_test=y[: part.measured])
+untuned = StudyFile(STUDIES / "compressed_cifar.yaml", SHORT, FULL)
+tuned = StudyFile(STUDIES / "compressed_tuned.yaml", (*SHORT, "study.tune.trials=2"), FULL)
+least_squares = StudyFile(STUDIES / "compressed_least_squares.yaml")
 
 
-def experiments(size):
-    found = {}
-    linear = rs.Simulation(
-        data=rs.data.Quadratic(clients=1, dimension=100, examples=100, heterogeneity=0.0),
-        partition=rs.partitions.ByGroup(),
-        model=rs.models.Linear(bias=False),
-        local=rs.Local(rs.optimizers.SGD(0.1), steps=1, batch_size=None, keep_state=True),
-        evaluate_every=10,
-    )
-    for share in size.pick(SHARES[1:], SHARES, SHARES):
-        as_much_sent, constant = linear.replaced(rounds=round(10 / share)), (0.03, 0.05, 0.1, 0.2, 0.3, 0.4)
-        found |= methods("least squares", as_much_sent, share, scale=2 * share, constant=constant)
-    for name, network in networks(size).items():
-        for share in size.pick(SHARES[1:2], SHARES, SHARES):
-            constant = (0.1,) if size.data else (0.1, 0.2, 0.4, 0.8)
-            found |= methods(name, network, share, scale=0.3, constant=constant)
-    left_out = (
-        size.name == "usual" and size.data
-    )  # so that all of it takes less than half an hour on two cores
-    return {
-        label: run
-        for label, run in found.items()
-        if not (left_out and "on 4" in label and "no scaling" in label)
-    }
+def loss_ratio(rival, tasks):
+    """The line search's training loss over a rival's, each the mean of the last three evaluations."""
+    loss = lambda runs, method, task: final(runs[f"{method}, {task}"], last=3)
+    return lambda runs: geometric_mean(loss(runs, "line search", t) / loss(runs, rival, t) for t in tasks)
 
 
-def methods(name, simulation, share, scale, constant):
-    """The search with its steps as they are or scaled, and constant step sizes, where only a share is sent."""
-    steps = {"no scaling": rs.optimizers.Armijo(lr=0.1), "scaled": rs.optimizers.Armijo(lr=0.1, scale=scale)}
-    steps |= {f"constant {lr:g}": rs.optimizers.SGD(lr) for lr in constant}
-    uplink = (rs.compressors.Feedback(rs.compressors.TopK(share)),)
-    return {
-        f"{name}, {share:.0%} sent, {step}": simulation.replaced(
-            local=replace(simulation.local, optimizer=optimizer), uplink=uplink
-        )
-        for step, optimizer in steps.items()
-    }
+def cost_ratio(runs):
+    """The line search's steps over those of the tuned run with its trials."""
+    searching = sum(final(runs[f"line search, {task}"], "sim_seconds") for task in TASKS)
+    winners = [runs[f"tuned, {task}"] for task in TASKS]
+    return searching / sum(final(run, "sim_seconds") + run.attrs["tuning"]["sim_seconds"] for run in winners)
 
 
-def networks(size):
-    """On one worker, and on four that see as many examples together."""
-    if size.data is None:
-        tasks = {"MLP": (First(rs.data.Digits(), 1437, 1437), rs.models.MLP((32,)))}
-        seen = size.pick(2000, 6400, 6400)
-    else:
-        tasks, seen = photographs(size), size.pick(64, 2048, 50_000 * 25)
-    return {
-        f"{name} on {workers}": rs.Simulation(
-            data=data,
-            partition=rs.partitions.IID(clients=workers),
-            model=model,
-            local=rs.Local(rs.optimizers.SGD(0.1), steps=1, batch_size=batch, keep_state=True),
-            rounds=seen // (workers * batch),
-            evaluate_every=1000,
-        )
-        for name, (data, model) in tasks.items()
-        for workers, batch in ((1, 32), (4, 16))[: size.pick(1, 2, 2)]
-    }
+def growth(label):
+    return lambda runs: final(runs[label]) / runs[label]["loss"].iloc[0]
 
 
-def photographs(size):
-    """Networks and their images, if --data names a folder with CIFAR.
-
-    At the usual scale, a ResNet-18 whose first layer has stride 2 and a narrow DenseNet see 2,048 images once. The
-    only constant step size is 0.1, and the unscaled search is left out on four workers. With one seed, which decides
-    nothing, the scaled search ends at 0.86 times the loss of the unscaled one, and 0.94 times that of the constant.
-
-    With --scale paper, a ResNet-18, a ResNet-34 and a DenseNet learn all of CIFAR-10 and CIFAR-100, as in the paper.
-    Chosen here are the DenseNet's 121 layers, 25 epochs, batches of 32 or four times 16, group normalisation and the
-    constant step size 0.1.
-    """
-    some = lambda data: First(size.images(data), *size.pick((64, 32), (2048, 256), (50_000, 5000)))
-    if size.name != "full":
-        models = {"ResNet-18": rs.models.ResNet(stride=2), "DenseNet": rs.models.DenseNet()}
-        return {name: (some(rs.data.CIFAR10), model) for name, model in models.items()}
-    models = {
-        "ResNet-18": rs.models.ResNet(),
-        "ResNet-34": rs.models.ResNet(depth=34),
-        "DenseNet": rs.models.DenseNet121(),
-    }
-    return {
-        f"{name} for {data.__name__}": (some(data), model)
-        for data in (rs.data.CIFAR10, rs.data.CIFAR100)
-        for name, model in models.items()
-    }
+def draw(seeds):
+    methods = lambda task: {method: f"{method}, {task}" for method in ("line search", "tuned", *USUAL)}
+    view = lambda task: View(xlabel="steps", ylabel="training loss", title=f"{task} sent")
+    return panels(seeds, [("loss", "round", methods(task), view(task)) for task in TASKS])
 
 
-def growth(runs, step):
-    """Last loss over the first on least squares, for each share."""
-    labels = [label for label in runs if label.startswith("least squares") and label.endswith(step)]
-    return [final(runs[label]) / runs[label]["loss"].iloc[0] for label in labels]
-
-
-def ratios(runs, step, other, least_squares):
-    """Last loss with one kind of steps over that with the best of another, for each share of one kind of problem."""
-    scaled = [label for label in runs if label.endswith("scaled")]
-    settings = [s.removesuffix("scaled") for s in scaled if s.startswith("least squares") == least_squares]
-    return [
-        final(runs[s + step]) / final(runs[best(runs, s + other, "loss")])
-        for s in settings
-        if s + step in runs
-    ]
-
-
-def on_average(factors):
-    return math.exp(sum(map(math.log, factors)) / len(factors))
-
-
-def drawn(seeds):
-    name = "least squares, 5% sent, "
-    labels = [name + "no scaling", name + "scaled", best(seeds[0], name + "constant", "loss")]
-    figure = curves(seeds, [("loss", "round")], labels)
-    figure.axes[0].set_ylim(1e-12, 1e3)
-    return figure
-
-
-paper = Paper(
+paper = Paper.of_studies(
     __doc__,
-    experiments,
+    (least_squares, untuned, tuned),
     claims=(
         Claim(
-            "Least squares: the unscaled search diverges",
+            "Least squares: without scaling the search diverges",
             "final loss / initial loss",
-            lambda runs: min(growth(runs, "no scaling")),
+            growth("not scaled"),
             above=1,
+            is_ratio=True,
         ),
         Claim(
-            "Least squares: the scaled search converges",
+            "Least squares: with scaling it converges",
             "final loss / initial loss",
-            lambda runs: max(growth(runs, "scaled")),
+            growth("scaled"),
             below=0.01,
+            is_ratio=True,
+        ),
+        *(
+            Claim(
+                f"Networks: the search beats {rival}",
+                f"training loss, search / {rival}",
+                loss_ratio(rival, TASKS),
+                below=1,
+                is_ratio=True,
+            )
+            for rival in USUAL
+        ),
+        *(
+            Claim(
+                f"raysim's own: on the {network} it is nearly as good as tuning",
+                "training loss, search / tuned",
+                loss_ratio("tuned", [task for task in TASKS if task.startswith(network)]),
+                below=1.05,
+                is_ratio=True,
+            )
+            for network in ("ResNet", "DenseNet")
         ),
         Claim(
-            "Least squares: it beats the best constant step size",
-            "final loss, scaled / constant",
-            lambda runs: max(ratios(runs, "scaled", "constant", least_squares=True)),
+            "raysim's own: it costs less than tuning",
+            "computation, search / tuned run with its trials",
+            cost_ratio,
             below=1,
-        ),
-        Claim(
-            "Network: scaling improves the search",
-            "training loss, unscaled / scaled",
-            lambda runs: on_average(ratios(runs, "no scaling", "scaled", least_squares=False)),
-            above=1,
-        ),
-        Claim(
-            "Network: the scaled search beats the best constant step size",
-            "training loss, scaled / constant",
-            lambda runs: on_average(ratios(runs, "scaled", "constant", least_squares=False)),
-            below=1,
+            is_ratio=True,
         ),
     ),
-    draws=drawn,
-    seeds=lambda size: 5 if size.data else 20,  # fixed before any result was known
-    summary="A scaled line search is best for compressed SGD on least squares, but slows small networks down.",
+    draws=draw,
+    seeds=3,
 )

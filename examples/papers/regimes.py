@@ -1,135 +1,157 @@
-"""Larger batches save steps in proportion up to a critical batch size, and little or nothing beyond it.
+"""Larger batches save steps in three regimes: in proportion, then with diminishing returns, and at last not at all.
 
-Liu and Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
-https://arxiv.org/abs/1810.13395, and for SGD Ma, Bassily and Belkin, The Power of Interpolation, 2017 (ICML 2018),
+Liu and Belkin, as above, and for SGD Ma, Bassily and Belkin, The Power of Interpolation, 2017 (ICML 2018),
 https://arxiv.org/abs/1712.06559
-
-SGD and [MaSS](#mass) solve least squares with Gaussian inputs until the loss has fallen to a thousandth. The theory
-predicts that the steps fall like 1 / batch size up to 16 examples. Beyond that SGD gains nothing, while MaSS gains
-like the square root up to 256. Slopes are those of log steps against log batch size, with the best step size for
-each batch size.
-
-Result: The last two claims go beyond the theory, which assumes its own step size. Large batches do best with nearly
-twice that step size, and this moves the critical sizes.
 """
 
-import numpy as np
-from raysim.tuning.papers import Claim, Paper, slope
-from raysim.tuning.regimes.fits import fit, scaling
-from raysim.tuning.regimes.stepsize import Goal
+import functools
+from pathlib import Path
+from statistics import geometric_mean
 
-import raysim as rs
-from raysim.optimizers import Constants
+import numpy as np
+from raysim.tuning.papers import Claim, Paper, Size, StudyFile, slope
+from raysim.tuning.regimes.fits import fit
+from raysim.tuning.regimes.stepsize import Goal
+from studies.recursion import Recursion
+
 from raysim.report import plots
 from raysim.report.notebook_figure import Figure
 
-OTHERS = 253  # coordinates beside the one with variance 1: together they have variance 13, so that
-THEORY = Constants(L=1.0, L1=2 + 1 + 13, mu=13 / OTHERS, kappa_tilde=OTHERS + 3)
-CRITICAL = {"SGD": (16,), "MaSS": (16, 256)}  # L1 / L, and kappa_tilde
-LINEAR, BETWEEN, BEYOND = (1, 4), (32, 128), (1024, 2048)  # sizes well within each regime
-SIZES = LINEAR + BETWEEN + BEYOND
+STUDIES = Path(__file__).parent / "studies"
+ON_MNIST, METHODS = "MaSS on MNIST", ("SGD", "MaSS")
+REGIMES = {"in proportion": (1, 4, 16), "less and less": (64, 256), "hardly anything": (1024, 4096)}
+SHORT = ("regimes.trials=3", "regimes.seeds=1")
+
+least_squares = StudyFile(
+    STUDIES / "regimes_least_squares.yaml",
+    short=(*SHORT, "data.examples=10000", "regimes.target=0.1"),
+    full=("data.examples=1000000", "regimes.trials=64"),
+)
+network = StudyFile(
+    STUDIES / "regimes_mnist.yaml",
+    short=(*SHORT, "model.hidden=[16]", "regimes.values=[4, 16, 256, 1024]", "regimes.target=0.5"),
+    full=("data.measured=10000", "regimes.target=0.01", "regimes.trials=32", "regimes.max_rounds=5000"),
+)
 
 
-def experiments(size):
-    data = rs.data.GaussianRegression(
-        (1.0, *[13 / OTHERS] * OTHERS), examples=size.pick(4000, 10_000, 100_000)
+def batches(runs, method):
+    return [int(label.partition(", ")[2]) for label in runs if label.startswith(f"{method}, ")]
+
+
+def measured_steps(runs, method, batch):
+    run = runs[f"{method}, {batch}"]
+    steps_per_round = run["examples_seen"].iloc[-1] / run["round"].iloc[-1] / batch
+    return steps_per_round * Goal("loss", run.attrs["target"]).rounds(run)
+
+
+@functools.cache
+def recursion():
+    data = least_squares.experiments(Size("short"))["SGD, 1"].data
+    return Recursion(np.array(data.variances), data.load().optimum)
+
+
+@functools.cache
+def _fewest_steps(target, batch, method):
+    return recursion().fewest_steps(target, batch, has_momentum=method == "MaSS")
+
+
+def exact_steps(runs, method, batch):
+    """The steps with the best settings, by the recursion."""
+    return _fewest_steps(runs[f"{method}, {batch}"].attrs["target"], batch, method)
+
+
+def regime(words):
+    sizes = REGIMES[words]
+
+    def difference(runs):
+        measured, exact = (
+            slope(sizes, [steps(runs, "MaSS", batch) for batch in sizes])
+            for steps in (measured_steps, exact_steps)
+        )
+        return measured - exact
+
+    text = f"From {sizes[0]:,} to {sizes[-1]:,}, MaSS gains {words}"
+    return Claim(text, "slope, measured − recursion", difference, above=-0.15, below=0.15)
+
+
+def critical_size(runs):
+    sizes = batches(runs, "SGD")
+    measured, exact = (
+        fit(sizes, [steps(runs, "SGD", batch) for batch in sizes], 1).shape[-1]
+        for steps in (measured_steps, exact_steps)
     )
-    factors = size.pick(
-        (1.0, 1.2, 1.7), (1.0, 1.2, 1.4, 1.7, 1.9), (0.7, 0.8, 1.0, 1.2, 1.4, 1.6, 1.7, 1.8, 1.9)
-    )
-    found = {}
-    for batch in SIZES:
-        mass = THEORY.mass(batch)
-        momentum, secondary = mass.coefficients()
-        for factor in factors:
-            for method, used in (("SGD", 0), ("MaSS", 1)):
-                optimizer = rs.optimizers.MaSS(
-                    factor * mass.lr, momentum=used * momentum, secondary=used * secondary
-                )
-                found[f"{method}, batch {batch}, step {factor:g} / L"] = rs.Simulation(
-                    data=data,
-                    partition=rs.partitions.IID(clients=1),
-                    model=rs.models.Linear(bias=False),
-                    local=rs.Local(optimizer, steps=steps(batch), batch_size=batch, keep_state=True),
-                    rounds=100,
-                )
-    return found
+    return measured / exact
 
 
-def steps(batch):
-    """Between two looks at the loss."""
-    return max(1, round(0.17 / THEORY.mass(batch).alpha))
+def agreement(runs):
+    """Measured steps over those of the recursion with the same settings."""
+
+    def ratio(method, batch):
+        attrs = runs[f"{method}, {batch}"].attrs
+        settings = {path.rpartition(".")[2]: value for path, value in attrs["chosen"].items()}
+        return measured_steps(runs, method, batch) / recursion().steps(attrs["target"], batch, **settings)
+
+    return geometric_mean(ratio(method, batch) for method in METHODS for batch in batches(runs, method))
 
 
-def needed(runs, method, batch, step=""):
-    """Steps to a thousandth of the first loss, with the best step size or a given one."""
-    tables = [runs[label] for label in runs if label.startswith(f"{method}, batch {batch}, step {step}")]
-    return steps(batch) * min(Goal("loss", 1e-3 * table["loss"].iloc[0]).rounds(table) for table in tables)
+def slope_on_mnist(ends):
+    def value(runs):
+        sizes = batches(runs, ON_MNIST)[ends]
+        return slope(sizes, [measured_steps(runs, ON_MNIST, batch) for batch in sizes])
+
+    return value
 
 
-def slopes(method, batches):
-    return lambda runs: slope(batches, [needed(runs, method, batch) for batch in batches])
-
-
-def critical(text, method, step):
-    """A claim about the largest critical size, fitted with the curve that theory says the steps lie on."""
-
-    def ratio(runs):
-        sizes = CRITICAL[method]
-        return (
-            fit(SIZES, [needed(runs, method, batch, step) for batch in SIZES], len(sizes)).shape[-1]
-            / sizes[-1]
-        )
-
-    return Claim(text, "critical size, measured / predicted", ratio, above=0.5, below=2)
-
-
-def drawn(seeds):
-    figure = Figure(figsize=(5.8, 4.2), layout="constrained")
-    panel, fine = figure.subplots(), np.geomspace(1, SIZES[-1])
-    for i, (method, sizes) in enumerate(CRITICAL.items()):
-        steps_SB = np.array([[needed(runs, method, batch) for batch in SIZES] for runs in seeds])
-        mean_B, look = steps_SB.mean(0), plots.line_style(i)
-        panel.loglog(SIZES, mean_B, "o", color=look["color"], label=f"{method}, best step size")
-        panel.fill_between(SIZES, steps_SB.min(0), steps_SB.max(0), color=look["color"], alpha=0.15)
-        mean_B = np.mean([[needed(runs, method, batch, "1 / L") for batch in SIZES] for runs in seeds], 0)
-        panel.loglog(
-            SIZES, mean_B, "o", color=look["color"], fillstyle="none", label=f"{method}, theory's step size"
-        )
-        panel.loglog(
-            fine, mean_B[0] * scaling(fine, sizes) / scaling(1, sizes), **look, label=f"{method}, theory"
-        )
-    panel.spines[["top", "right"]].set_visible(False)
-    panel.set(xlabel="batch size", ylabel="steps to a thousandth of the loss")
-    figure.legend(loc="outside lower center", ncols=2, frameon=False)
+def draw(seeds):
+    figure = Figure(figsize=(10.8, 4.0), layout="constrained")
+    for panel, title, methods in zip(
+        figure.subplots(1, 2), ("Least squares", "MNIST"), (METHODS, (ON_MNIST,)), strict=True
+    ):
+        for method in methods:
+            sizes, colour = batches(seeds[0], method), plots.line_style(method == "SGD")["color"]
+            steps_SB = np.array([[measured_steps(runs, method, batch) for batch in sizes] for runs in seeds])
+            panel.loglog(sizes, steps_SB.mean(0), "o", color=colour, label=f"{method}, measured")
+            panel.fill_between(sizes, steps_SB.min(0), steps_SB.max(0), color=colour, alpha=0.15, linewidth=0)
+            if method in METHODS:
+                exact = [exact_steps(seeds[0], method, batch) for batch in sizes]
+                panel.loglog(sizes, exact, color=colour, label=f"{method}, recursion")
+        plots.quieten(panel)
+        panel.set(xlabel="batch size", ylabel="steps to the target")
+        panel.set_title(title, loc="left", fontsize="medium")
+        panel.legend(frameon=False, fontsize="small")
     return figure
 
 
-paper = Paper(
+paper = Paper.of_studies(
     __doc__,
-    experiments,
+    (least_squares, network),
     claims=(
+        *map(regime, REGIMES),
         Claim(
-            "SGD gains in proportion below 16",
-            "slope",
-            slopes("SGD", LINEAR),
-            above=-1.2,
-            below=-0.8,
+            "SGD has one critical size",
+            "critical size, measured / recursion",
+            critical_size,
+            above=0.8,
+            below=1.25,
+            is_ratio=True,
         ),
-        Claim("SGD gains nothing far above 16", "slope", slopes("SGD", BEYOND), above=-0.2, below=0.2),
         Claim(
-            "MaSS gains like the square root from 16 to 256",
-            "slope",
-            slopes("MaSS", BETWEEN),
-            above=-0.7,
-            below=-0.3,
+            "raysim's own: runs follow the recursion",
+            "steps at the same settings, measured / recursion",
+            agreement,
+            above=0.9,
+            below=1.1,
+            is_ratio=True,
         ),
-        Claim("MaSS gains nothing far above 256", "slope", slopes("MaSS", BEYOND), above=-0.2, below=0.2),
-        critical("Theory's step size: SGD stops gaining at 16", "SGD", "1 / L"),
-        critical("Theory's step size: MaSS stops gaining at 256", "MaSS", "1 / L"),
-        critical("Best step size: SGD stops gaining at 16", "SGD", ""),
-        critical("Best step size: MaSS stops gaining at 256", "MaSS", ""),
+        Claim(
+            "MNIST: small batches gain in proportion", "slope, 4 to 16", slope_on_mnist(slice(2)), below=-0.75
+        ),
+        Claim(
+            "MNIST: large batches gain hardly anything",
+            "slope, 1,024 to 4,096",
+            slope_on_mnist(slice(-2, None)),
+            above=-0.25,
+        ),
     ),
-    draws=drawn,
-    summary="Larger batches stop helping where the theory says, if the step size is the theory's too.",
+    draws=draw,
 )

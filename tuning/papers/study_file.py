@@ -13,6 +13,7 @@ from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.report.tables import Runs
 from raysim.report.units import is_total
+from raysim.runtime.preparation.reuse import Reuse
 from raysim.simulation import Simulation
 from raysim.spec.sweep_overrides import read_tree
 from raysim.study.study import Study
@@ -35,7 +36,8 @@ class StudyFile:
     "variant, value". After tuning, the ``attrs`` of a run's metrics hold:
 
     - "chosen": the chosen values by field, and "chosen_text", the same in short;
-    - "tuning": in a study, the totals of all runs that tuned the variant, such as "sim_seconds".
+    - "tuning": in a study, the totals of all runs that tuned the variant, such as "sim_seconds";
+    - "target": in a search of regimes, its target.
 
     Args:
         path: the file. Code that it names is looked for beside it.
@@ -107,7 +109,9 @@ class StudyFile:
         folder = cache.folder and cache.folder.parent / name
         job = self.read(size, seeds)
         if isinstance(job, Regimes):
-            return _runs_of_winners(job.run(cache.tell, folder, cache.fresh), cache, seeds)
+            job.run(cache.tell, folder, cache.fresh)
+            with Reuse(seeds).active():
+                return _runs_of_winners(job, cache, seeds)
         job.run(folder, fresh=cache.fresh, tell=cache.tell)
         if cache.tell:
             cache.tell(job.table("text"))
@@ -160,6 +164,6 @@ def _runs_of_winners(probe: Regimes, cache: RunCache, seeds: int) -> Runs:
             winner = probe.tuned(value, variant)
             tables = cache.run_all([winner.replaced(seed=winner.seed + i) for i in range(seeds)])
             for table in tables:
-                table.attrs["chosen"] = found.settings(value)
+                table.attrs |= {"chosen": found.settings(value), "target": probe.block.target}
             runs[_label(variant, value)] = tables
     return runs
