@@ -1,4 +1,4 @@
-"""Papers: claims that docs/papers.md calls supported hold in short runs with fixed seeds."""
+"""Papers: claims that the manual calls supported hold in short runs with fixed seeds."""
 
 import math
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 
 from raysim.bench import reference, workloads
 from raysim.bench.one import measure
-from tests.docs.papers import answers
+from tests.docs.more_papers import answers
 from tuning.papers import Results, Size, paper_files
 
 pytestmark = pytest.mark.slow
@@ -17,18 +17,35 @@ ROOT = Path(__file__).parent.parent
 PAPERS = sorted((ROOT / paper_files.FOLDER).glob("*.py"))
 PUBLISHED = sorted((ROOT / paper_files.PUBLISHED).glob("*.py"))
 AT_SCALE = sorted((ROOT / paper_files.AT_SCALE).glob("*.py"))
-NOISY = ("gossip_pga", "local_sgd_relu", "stochastic_sign")
+TUNED = [file for file in PAPERS if "Paper.of_studies" in file.read_text(encoding="utf-8")]
+NOISY = ("gossip_pga", "stochastic_sign")
 """Papers with a claim that holds in the mean of three short runs, but barely or not in the first."""
 
 
 @pytest.mark.sample(4)
 @pytest.mark.ray
-@pytest.mark.parametrize("file", PAPERS, ids=lambda file: file.stem)
+@pytest.mark.parametrize("file", sorted({*PAPERS} - {*TUNED}), ids=lambda file: file.stem)
 def test_supported_claims_hold_in_short_runs(file, ray_session):
     paper, written = paper_files.read(file), answers(file.stem)
     for found in paper.run(Size("short"), seeds=3 if file.stem in NOISY else 1).findings:
         if written[found.claim.text] == "supported":
             assert found.claim.holds(found.value), (found.claim.text, found.measured_text)
+
+
+@pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
+def test_tuned_papers_run_to_their_table_and_figure(file):
+    """On digits and with few trials, which decides nothing. A wrong label would otherwise show after an hour."""
+    results = paper_files.read(file).run(Size("short"), seeds=1)
+    assert not any(math.isnan(found.value) for found in results.findings)
+    assert all(panel.lines for panel in results.figure().axes)
+
+
+@pytest.mark.parametrize("file", TUNED, ids=lambda file: file.stem)
+@pytest.mark.parametrize("size", ["usual", "full"])
+def test_tuned_papers_have_the_same_labels_at_every_size(file, size, tmp_path):
+    paper = paper_files.read(file)
+    methods = lambda size: {label.rstrip("0123456789") for label in paper.experiments(size)}
+    assert methods(Size(size, tmp_path)) == methods(Size("short"))
 
 
 def test_thousands_of_clients_train_far_faster_than_one_after_the_other():

@@ -2,6 +2,11 @@
 
 Subramaniam, Magesh and Veeravalli, Adaptive Step-Size Methods for Compressed SGD, 2022,
 https://arxiv.org/abs/2207.10046
+
+A ResNet-8 and a DenseNet with six dense layers learn 10,000 images of CIFAR-10, for 1,000 steps in batches of 64. One
+worker sends the largest 1 % or 10 % of each layer's update, and keeps the rest for later. The line search is scaled by
+0.3 and is not tuned; its constants are raysim's defaults, since no code of the authors was found. The tuned constant
+learning rate gets 6 trials on each task. Ratios are geometric means over the tasks.
 """
 
 from pathlib import Path

@@ -2,6 +2,11 @@
 
 Dandi, Barba, Jaggi, Implicit Gradient Alignment in Distributed and Federated Learning, 2022,
 https://arxiv.org/abs/2106.13897
+
+Ten of 500 clients with about two classes each train a small CNN on all of CIFAR-10, for 250 rounds. A round of FedGA
+has two exchanges, so its rivals are also tuned for 500 rounds. *Fresh* SCAFFOLD is the authors' form, which also has
+two. GradAlign trains an MLP on 2,000 images of MNIST in one batch, a task chosen because small batches do better on it.
+Every variant gets 10 trials.
 """
 
 from pathlib import Path

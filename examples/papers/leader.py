@@ -2,6 +2,11 @@
 
 Teng, Gao, Chalus, Choromanska, Goldfarb, Weller, Leader Stochastic Gradient Descent for Distributed Training of Deep
 Learning Models, 2019, https://arxiv.org/abs/1905.10395
+
+Workers of unequal speed train a small CNN on all of CIFAR-10 with plain SGD, for a fixed simulated time. First, four
+workers compare LSGD with asynchronous EASGD and DOWNPOUR, with 10 trials each. Bits count both directions, and are read
+from the same runs. Second, 16 workers in four machines with slow links follow one leader, or one in each machine; their
+12 trials also choose the steps between exchanges. Third, eight workers recover a matrix whose optima are symmetric.
 """
 
 from pathlib import Path
@@ -25,10 +30,15 @@ FULL = (
     "data.data.augment=[RandomCrop, RandomFlip]",
     "model={name: ResNet, depth: 20, groups: 4}",
     "study.budget.sim_seconds=720",
+    "rounds=20000",
     "study.tune.trials=32",
 )
 
-rivals = StudyFile(STUDIES / "leader_cifar.yaml", (*SHORT, "study.variants.LSGD.evaluate_every=1"), FULL)
+rivals = StudyFile(
+    STUDIES / "leader_cifar.yaml",
+    (*SHORT, "study.variants.LSGD.evaluate_every=1"),
+    (*FULL, "study.variants.LSGD.rounds=5000"),
+)
 groups = StudyFile(STUDIES / "leader_groups.yaml", SHORT, FULL)
 symmetry = StudyFile(STUDIES / "leader_symmetry.yaml", ("study.tune.trials=3", "study.tune.seeds=1"))
 

@@ -2,6 +2,10 @@
 
 Deng, Kamani and Mahdavi, Local SGD Optimizes Overparameterized Neural Networks in Polynomial Time, 2022,
 https://arxiv.org/abs/2107.10868
+
+Ten clients with about two digits each learn 10,000 images of MNIST, in batches of 16. The network is that of the
+theory, with three hidden layers of 32, 128 or 512 neurons. Each width and number of local steps gets 8 trials. The
+*distance* is that between a client's full gradients at its own model and at the averaged model.
 """
 
 from pathlib import Path

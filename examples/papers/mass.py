@@ -2,6 +2,10 @@
 
 Liu and Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
 https://arxiv.org/abs/1810.13395
+
+An MLP with three hidden layers of 100 learns all of MNIST for 40 epochs, in batches of 64. Each method gets 16 trials
+for its constant learning rate and its momentum, and MaSS for α and κ. Least squares is the paper's hard case for
+momentum, with 32 trials.
 """
 
 from pathlib import Path

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -25,7 +24,10 @@ def papers(
         ),
     ] = None,
     data: Annotated[
-        Path | None, typer.Option(help="Folder with MNIST or CIFAR, to use instead of the small data sets.")
+        Path | None,
+        typer.Option(
+            help="Folder with MNIST and CIFAR-10, or for their download. Without it, small data sets stand in."
+        ),
     ] = None,
     full: Annotated[bool, typer.Option("--full", help="The same as --scale paper.", hidden=True)] = False,
     short: Annotated[bool, typer.Option("--short", help="The same as --scale short.", hidden=True)] = False,
@@ -50,8 +52,8 @@ def papers(
     scale: Annotated[
         Literal["short", "usual", "paper"] | None,
         typer.Option(
-            help="short: a trial of seconds, too short for verdicts. usual (the default): small problems, minutes "
-            "each. paper: full scale, for GPUs; with --data, on the real data sets."
+            help="short: a trial of seconds, too short for verdicts. usual (the default): minutes each, and with "
+            "--data up to an hour. paper: full scale, for GPUs; with --data, on the real data sets."
         ),
     ] = None,
     check: Annotated[
@@ -63,8 +65,8 @@ def papers(
 ) -> None:
     """Test the claims of papers: print a table of verdicts and draw a figure for each.
 
-    If all papers run with their usual scale and seeds, the results also replace those in docs/papers.md. Without that
-    page, they go to a page of their own in the folder examples.
+    With the usual scale and seeds, results also replace those in the manual: a paper's own part of docs/papers.md if
+    it ran with --data, and docs/more_papers.md if all papers ran. Without that page, they go to the folder examples.
     """
     from raysim.tuning import papers as claims
 
@@ -77,6 +79,8 @@ def papers(
     size = claims.Size("full" if chosen == "paper" else chosen, data)
     source = paper_files.PUBLISHED if published else paper_files.FOLDER
     files = paper_files.find_papers(names or [], source)
+    for name in {Path(name).stem for name in names or ()} - files.keys():
+        typer.echo(f"The claims of {name} are now tested by {', '.join(paper_files.RETIRED[name])}.")
     if chosen == "paper" and data is not None:
         files = {name: paper_files.at_scale(file) for name, file in files.items()}
     asked = {name: paper_files.read(file) for name, file in files.items()}
@@ -86,38 +90,51 @@ def papers(
         _check(asked, size, seeds)
     if write is not None or check:
         return
-    whole = not names and size == claims.Size(data=data if published else None) and seeds is None
+    is_usual = size.name == "usual" and seeds is None
+    whole = is_usual and not names and (published or data is None)
     page = target(results_page.file_for(source), ".md", results_page.SIGN) if whole else None
-    place = source if whole else None
-    results = dict(_results(asked, size, seeds, place, folder, fresh))
+    counted = [name for name in asked if is_usual and not asked[name].lacks_data(size)]
+    apart = [name for name in counted if results_page.has_own_part(files[name])]
+    listed = [name for name in counted if whole and name not in apart]
+    pictures = {
+        name: figure_file(files[name].with_suffix(".png") if name in apart + listed else None, name)
+        for name in asked
+    }
+    results = {}
+    for name, paper in asked.items():
+        results[name] = _test(name, paper, size, seeds, folder / name, fresh)
+        save(results[name].figure(), pictures[name])
+        if name in apart:
+            results_page.write_own_part(files[name], results[name])
+            typer.echo(str(results_page.MANUAL))
     if page is not None:
-        results_page.write(page, source, results)
+        results_page.write(page, source, {name: results[name] for name in listed})
         typer.echo(str(page))
 
 
-def _results(
-    asked: dict[str, Paper], size: Size, seeds: int | None, place: Path | None, folder: Path, fresh: bool
-) -> Iterator[tuple[str, Results]]:
-    """Test papers one by one; print and draw the results."""
+def _test(name: str, paper: Paper, size: Size, seeds: int | None, folder: Path, fresh: bool) -> Results:
+    """Test a paper, and print its results."""
     from rich.console import Console
 
     from raysim.report.units import duration
     from raysim.tuning import run_cache
 
-    pictures = {name: figure_file(place / f"{name}.png" if place else None, name) for name in asked}
-    for name, paper in asked.items():
-        typer.echo(f"\n{name}: {paper.about.strip().splitlines()[0]}")
-        try:
-            result = paper.run(size, run_cache.RunCache(folder / name, fresh, typer.echo), seeds)
-        except KeyboardInterrupt:
-            typer.echo("Stopped. Repeat the command to continue.", err=True)
-            raise typer.Exit(STOPPED) from None
-        Console(highlight=False).print(result.table())
-        if len(result.runs) == 1 and any(f.answer == "inconclusive" for f in result.findings):
-            typer.echo("One seed gives no interval, and so no verdict. Use --seeds 5 or more.")
-        typer.echo(f"in {duration(result.seconds)}")
-        save(result.figure(), pictures[name])
-        yield name, result
+    typer.echo(f"\n{name}: {paper.about.strip().splitlines()[0]}")
+    try:
+        result = paper.run(size, run_cache.RunCache(folder, fresh, typer.echo), seeds)
+    except KeyboardInterrupt:
+        typer.echo("Stopped. Repeat the command to continue.", err=True)
+        raise typer.Exit(STOPPED) from None
+    Console(highlight=False).print(result.table())
+    if len(result.runs) == 1 and any(f.answer == "inconclusive" for f in result.findings):
+        typer.echo("One seed gives no interval, and so no verdict. Use --seeds 5 or more.")
+    if paper.lacks_data(size):
+        typer.echo(
+            "Short runs on digits stood in for MNIST or CIFAR-10, so those rows are no verdicts. For the real test, "
+            "add --data DIR; missing data are downloaded there."
+        )
+    typer.echo(f"in {duration(result.seconds)}")
+    return result
 
 
 def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
@@ -129,7 +146,14 @@ def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
     found = {}
     for name, paper in asked.items():
         tell = lambda line, name=name: typer.echo(f"{name}: {line}", err=True)
-        found[name] = dry_run.dry_run(paper.experiments(size), tell), seeds or paper.seeds_at(size)
+        runs = seeds or paper.seeds_at(size)
+        if not paper.studies:
+            found[name] = dry_run.dry_run(paper.experiments(size), tell), runs
+        for study in paper.studies:
+            found[study.path.stem] = (
+                dry_run.dry_run(study.experiments(size), tell),
+                runs + study.tuning_runs(size),
+            )
     Console(highlight=False).print(dry_run.table(found))
     typer.echo("Times on an H200 come from counted operations. No GPU was measured.")
     failed = [(name, *item) for name, (tried, _) in found.items() for item in tried.failed.items()]
@@ -142,15 +166,19 @@ def _check(asked: dict[str, Paper], size: Size, seeds: int | None) -> None:
 
 
 def _write(asked: dict[str, Paper], size: Size, folder: Path) -> None:
-    """Write the experiments of papers with their first seeds."""
+    """Write the studies of papers, or their experiments with the first seeds."""
     from raysim.stored import origin
     from raysim.study.run_folders import slugs
 
     for name, paper in asked.items():
         (folder / name).mkdir(parents=True, exist_ok=True)
-        experiments = paper.experiments(size)
-        names = slugs(list(experiments))
-        for label, experiment in experiments.items():
-            file = folder / name / f"{names[label]}.yaml"
-            file.write_text(origin.experiment_text(experiment), encoding="utf-8")
+        experiments = {} if paper.studies else paper.experiments(size)
+        texts = {
+            slug: origin.experiment_text(experiments[label])
+            for label, slug in slugs(list(experiments)).items()
+        }
+        texts |= {study.path.stem: study.text(size) for study in paper.studies}
+        for stem, text in texts.items():
+            file = folder / name / f"{stem}.yaml"
+            file.write_text(text, encoding="utf-8")
             typer.echo(str(file))

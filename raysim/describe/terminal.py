@@ -99,7 +99,12 @@ def examples(cls: type[Plugin]) -> list[str]:
     """Return commands that run examples with a part; [] if raysim was installed without its examples."""
     folder, commands = Path(__file__).parents[2] / "examples", []
     for file in sorted(folder.glob("papers/*.py")):
-        if re.search(rf"\.{cls.__name__}\b", file.read_text(encoding="utf-8")):
+        code = file.read_text(encoding="utf-8")
+        studies = [folder / "papers" / "studies" / name for name in re.findall(r'"(\w+\.yaml)"', code)]
+        is_named = any(
+            re.search(rf"[:\[] ?{cls.__name__}\b", each.read_text(encoding="utf-8")) for each in studies
+        )
+        if is_named or re.search(rf"\.{cls.__name__}\b", code):
             commands.append(f"raysim papers {file.stem}")
     for file in sorted(folder.glob("*.yaml")):
         text = file.read_text(encoding="utf-8")

@@ -135,7 +135,7 @@ def _without_floats(value: Any) -> Any:
 
 
 def table(papers: Mapping[str, tuple[Tried, int]]) -> WrittenTable:
-    """Return a row for each paper, from its dry run and its number of seeds."""
+    """Return a row for each paper, from its dry run and the runs of each experiment."""
     rows = [
         (
             name,
@@ -147,5 +147,5 @@ def table(papers: Mapping[str, tuple[Tried, int]]) -> WrittenTable:
         )
         for name, (tried, seeds) in papers.items()
     ]
-    heads = ("paper", "resumed", "timed", "seeds", "one core here", "one H200 (model)")
-    return WrittenTable("Predicted time of all seeds, if no stop rule ends a run early", heads, tuple(rows))
+    heads = ("paper", "resumed", "timed", "runs of each", "one core here", "one H200 (model)")
+    return WrittenTable("Predicted time of all runs, if no stop rule ends a run early", heads, tuple(rows))

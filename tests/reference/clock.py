@@ -157,6 +157,10 @@ class Clock:
         task = client, max(self.ready[client], self.now), None, 0, bits, None
         self.now = self.ready[client] = self.tasks({client: task})[client]
 
+    def relay(self, bits, rate):
+        """The server passes something over a further link."""
+        self.now += bits / exact(rate)
+
     def finish(self, cohort):
         """The round is over."""
         self.now = max(self.now, self.end)

@@ -79,6 +79,7 @@ FEATURES = {
         "FjORD": lambda w: R.FjORD(weighting=w),
         "SCAFFOLD": lambda w: R.Scaffold(server_lr=0.8),
         "SCAFFOLD I": lambda w: R.Scaffold("I"),
+        "SCAFFOLD, fresh": lambda w: R.Scaffold("fresh", 0.8),
         "Scaffnew": lambda w: R.Scaffnew(),
         "FedExP": lambda w: R.FedExP(eps=0.01, weighting=w),
         "FedDF": lambda w: R.FedDF(steps=2, lr=0.05, weighting=w, eps=0.03),
@@ -123,7 +124,7 @@ FEATURES = {
         "EASGD": lambda w: R.EASGD(),
         "gossip": lambda w: R.Gossip(T.Ring(), period=2),
         "gossip, mixing first": lambda w: R.Gossip(T.Ring(), "combine-then-adapt"),
-        "leader": lambda w: R.Leader(),
+        "leader": lambda w: R.Leader(global_link=700.0 if w == "uniform" else None),
         "gradient tracking": lambda w: R.GradientTracking(T.Ring()),
         "exact diffusion": lambda w: R.ExactDiffusion(T.Ring()),
         "CHOCO-SGD": lambda w: R.ChocoSGD(T.Ring(), C.TopK(0.5), consensus=0.5),
@@ -284,7 +285,7 @@ OWN_MODELS = ("FedMD", "alone", "EASGD", *EVERYONE)
 PERSONAL = ("Ditto", "APFL", "pFedMe")
 DO_NOT_WAIT = tuple(name for name in FEATURES["rule"] if name.startswith(("FedAsync", "FedBuff", "asynch")))
 ONE_GRADIENT = ("majority", "DeMo", "asynchronous SGD", *TRACKING)
-TWICE = ("AgnosticFL", "FedGA", "GradAlign", "step by step")
+TWICE = ("AgnosticFL", "SCAFFOLD, fresh", "FedGA", "GradAlign", "step by step")
 NOT_AVERAGED = (
     "APFL",
     "pFedMe",

@@ -56,7 +56,17 @@ def FedProx(w, rule):
     w.server_step(rule.server, w.mean(answers, rule.weighting))
 
 
+def _fresh_scaffold(w, rule):
+    x, own, mean = _gradients(w, "uniform")
+    answers = w.exchange(lambda c: [w.train(c, x, lambda y, g: g - own[c] + mean) - x])
+    change = w.mean(answers, "uniform")
+    w.x = w.x + torch.where(w.moved, rule.server_lr * change, change)
+
+
 def Scaffold(w, rule):
+    if rule.option == "fresh":
+        _fresh_scaffold(w, rule)
+        return
     control = w.state.get("control", torch.zeros_like(w.x))
     x, mean = w.down(w.x), w.down(control, "control")
     own = lambda c: c.kept.get("control", torch.zeros_like(x))
@@ -225,7 +235,7 @@ def Robust(w, rule):
 # ---- gradients that are aligned ------------------------------------------------------------------------------
 
 
-def _gradients(w, rule):
+def _gradients(w, weighting):
     """Each client's full gradient at the server's model, and their mean."""
     x, own = w.down(w.x), {}
 
@@ -233,11 +243,11 @@ def _gradients(w, rule):
         own[c] = w.full_gradient(c, x)
         return [own[c]]
 
-    return x, own, w.down(w.mean(w.exchange(work), rule.weighting), "gradient")
+    return x, own, w.down(w.mean(w.exchange(work), weighting), "gradient")
 
 
 def FedGA(w, rule):
-    x, own, mean = _gradients(w, rule)
+    x, own, mean = _gradients(w, rule.weighting)
 
     def work(c):
         start = x + (w.lr * (w.steps(c) - 1) / 2 if rule.beta == "neutral" else rule.beta) * (own[c] - mean)
@@ -247,13 +257,13 @@ def FedGA(w, rule):
 
 
 def GradAlign(w, rule):
-    x, own, mean = _gradients(w, rule)
+    x, own, mean = _gradients(w, rule.weighting)
     answers = w.exchange(lambda c: [w.full_gradient(c, x + rule.beta * (own[c] - mean))])
     w.server_step(rule.server, -w.lr * w.mean(answers, rule.weighting))
 
 
 def SequentialGradAlign(w, rule):
-    x, _, mean = _gradients(w, rule)
+    x, _, mean = _gradients(w, rule.weighting)
 
     def work(c):
         y, losses = x, []
@@ -465,7 +475,10 @@ def Leader(w, rule):
 
     scores = w.exchange(work, rows=True)
     first = min(scores, key=lambda c: scores[c][0].item())
-    leader = w.down(w.fetch(first))
+    model = w.fetch(first)
+    if w.clock and rule.global_link:
+        w.clock.relay(32 * len(model), rule.global_link)
+    leader = w.down(model)
     w.alone(lambda c: c.kept.update(model=c.kept["model"] - rule.pull * (c.kept["model"] - leader)))
     _look(w)
 

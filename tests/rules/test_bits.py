@@ -29,6 +29,7 @@ r = rs.rules
         (r.SharedStep(), 1, 1, 1),  # the step it found, the step it shall take
         (r.Scaffold(option="I"), 2, 0, 0),
         (r.Scaffold(option="II"), 2, 0, 0),
+        (r.Scaffold(option="fresh"), 2, 0, 0),
         (r.MimeLite(), 2, 0, 0),
         (r.GradAlign(beta=0.3), 2, 0, 0),
         (r.FedGA(beta="neutral"), 2, 0, 0),

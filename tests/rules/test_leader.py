@@ -7,6 +7,7 @@ import torch
 import raysim as rs
 from raysim.engine.terms import Pull
 from raysim.rules.leader import combine_pulls, groups_of
+from tests.experiments import digits
 from tests.workers import Stepwise, few, played, wells, wells_gradient, workers_of
 
 N = 7
@@ -275,3 +276,22 @@ def test_invalid_experiments_are_refused():
     with pytest.raises(rs.ConfigError, match=r"losses.*Local\.steps .*0"):
         few(rs.rules.Leader(), local=no_steps)
     few(rs.rules.Leader(score="full"), local=no_steps)
+
+
+@pytest.mark.parametrize(
+    ("fields", "crossings"), [({}, 6), ({"groups": 2, "global_pull": 0.1, "global_every": 3}, 2)]
+)
+@pytest.mark.parametrize("collectives", [False, True])
+def test_the_global_leader_crosses_the_slow_link(fields, crossings, collectives):
+    """It takes time at every bandwidth of the other links, and changes nothing else."""
+    devices = rs.Devices(step_seconds=0.1, up=1e6, down=1e6, bandwidths=(1e5,), collectives=collectives)
+    fast, slow = (
+        digits(rule=rs.rules.Leader(**fields, global_link=link), devices=devices, cohort=None, rounds=6).run(
+            None
+        )
+        for link in (None, 1e4)
+    )
+    more = (slow.metrics - fast.metrics).iloc[-1]
+    seconds = crossings * 32 * fast.x_P.numel() / 1e4
+    assert [more["sim_seconds"], more["sim_seconds_at_100kbit"]] == pytest.approx([seconds, seconds])
+    assert more["loss"] == more["bits_up"] == more["bits_down"] == 0

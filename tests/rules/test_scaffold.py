@@ -49,6 +49,23 @@ def test_equals_naive_with_partial_participation(option, form):
     assert c.norm() > 0.01
 
 
+def test_fresh_control_variates_equal_naive():
+    """As in the code of FedGA's authors: the cohort's own full gradients, and no state."""
+    sim = sampled(Scaffold(option="fresh"), model=SMOOTH)
+    hand = ByHand(sim)
+    x = hand.start
+    for round in range(sim.rounds):
+        own = {i: hand.gradient(i, x) for i in hand.cohort(round)}
+        c, trained = average(list(own.values())), []
+        for i, c_i in own.items():
+            y = x
+            for part in hand.batches(i):
+                y = y - 0.1 * (hand.gradient(i, y, part) - c_i + c)
+            trained.append(y)
+        x = average(trained)
+    torch.testing.assert_close(sim.run(None).x_P, x, rtol=1e-5, atol=1e-5)
+
+
 @OPTIONS
 def test_equals_naive_with_ragged_mini_batches_a_schedule_and_a_server_step(option):
     """K is each client's own number of batches, η that of the round."""

@@ -340,3 +340,20 @@ def test_variants_that_the_user_replaces_are_the_ones_that_are_tuned():
 def test_mistakes(override, said):
     with refused(said):
         rs.Study.from_yaml(TEXT, [override], "s")
+
+
+@pytest.mark.parametrize(
+    ("tune", "stop", "is_needed"),
+    [
+        ({}, (), False),
+        ({"metric": "accuracy"}, (rs.Stop(patience=9),), False),
+        ({"metric": "drift"}, (), True),
+        ({"columns": ["drift"]}, (), True),
+        ({}, (rs.Stop(target={"drift": 1e-12}),), True),
+    ],
+)
+def test_tuning_runs_probes_only_if_it_reads_them(tune, stop, is_needed):
+    probed = small(probes=(rs.probes.Drift(),), stop=stop)
+    study = rs.Study("probed", {"a": probed}, tune=FEW | tune).run(None)
+    assert ("drift" in study.tuning.variants["a"].curves()) == is_needed
+    assert "drift" in study.runs["a"][0]

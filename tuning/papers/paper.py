@@ -66,6 +66,10 @@ class Paper:
         written = lambda size: _join([study.experiments(size) for study in studies])
         return cls(about, written, tuple(claims), draws, seeds, summary, tuple(studies))
 
+    def lacks_data(self, size: Size) -> bool:
+        """Return whether digits stand in for the data of a study, so that its verdicts say nothing."""
+        return any(study.lacks_data(size) for study in self.studies)
+
     def seeds_at(self, size: Size) -> int:
         """Return the number of runs of each experiment of a size."""
         return self.seeds(size) if callable(self.seeds) else self.seeds

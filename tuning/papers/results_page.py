@@ -1,7 +1,8 @@
 """Write the results of all papers into a page.
 
-The manual's page has marked parts for each folder of papers: an overview, and a section for each paper. Only these are
-replaced. Where there is no such page, the results get one of their own beside that folder.
+The manual has marked parts for each folder of papers: an overview, and a section for each paper. A paper that takes
+long has a mark of its own instead. Only marked parts are replaced. Where there is no such page, the results get one of
+their own beside that folder.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from raysim.files.staging import staged_file
 from .paper import Results
 from .paper_files import PUBLISHED
 
-MANUAL = Path("docs") / "papers.md"
+MANUAL, MORE = Path("docs") / "papers.md", Path("docs") / "more_papers.md"
 SIGN = "<!-- written by `raysim papers`"
 """Beginning of every mark, by which the command knows a page that it may write to."""
 PARTS, END = ("overview", "sections"), "<!-- end -->"
@@ -31,9 +32,30 @@ PARTS, END = ("overview", "sections"), "<!-- end -->"
 
 def file_for(folder: Path) -> Path:
     """Return the page for the results of a folder of papers."""
-    if MANUAL.is_file() and _has_parts(MANUAL.read_text(encoding="utf-8", errors="replace"), folder):
-        return MANUAL
-    return (folder.parent / ("PUBLISHED" if folder == PUBLISHED else "RESULTS")).with_suffix(".md")
+    own = (folder.parent / ("PUBLISHED" if folder == PUBLISHED else "RESULTS")).with_suffix(".md")
+    return next((page for page in (MANUAL, MORE) if _has_parts(_text_of(page), folder)), own)
+
+
+def _text_of(page: Path) -> str:
+    return page.read_text(encoding="utf-8", errors="replace") if page.is_file() else ""
+
+
+def has_own_part(file: Path) -> bool:
+    """Return whether the manual has a marked part for the paper in this file alone."""
+    return _pattern(file, "results").search(_text_of(MANUAL)) is not None
+
+
+def write_own_part(file: Path, results: Results) -> None:
+    """Replace the manual's part for one paper, whose figure is beside its file.
+
+    Raises:
+        ConfigError: the page cannot be written.
+    """
+    if not has_own_part(file):
+        raise _lost_marks(MANUAL)
+    figure = Path(os.path.relpath(file.with_suffix(".png"), MANUAL.parent)).as_posix()
+    section = _section(file.stem, results, figure, f", by raysim {version('raysim')}")
+    _save(MANUAL, _with_part(MANUAL.read_text(encoding="utf-8"), file, "results", section))
 
 
 def write(page: Path, folder: Path, results: Mapping[str, Results]) -> None:
@@ -49,16 +71,31 @@ def write(page: Path, folder: Path, results: Mapping[str, Results]) -> None:
     """
     text = page.read_text(encoding="utf-8") if page.exists() else ""
     if not _has_parts(text, folder):
-        if page == MANUAL:  # it was edited while the experiments ran
-            raise ConfigError(
-                f"{page} has lost its marks for the results. Restore them and repeat the command."
-            )
+        if page in (MANUAL, MORE):
+            raise _lost_marks(page)
         text = _empty_page(folder)
     figures = Path(os.path.relpath(folder, page.parent)).as_posix()
-    sections = [_section(name, result, f"{figures}/{name}.png") for name, result in results.items()]
+    sections = [
+        f"### {name}\n\n{_section(name, each, f'{figures}/{name}.png')}" for name, each in results.items()
+    ]
     for part, content in zip(PARTS, (_overview(folder, results), "\n\n".join(sections)), strict=True):
-        new = f"{_mark(folder, part)}\n\n{content}\n\n{END}"
-        text = _pattern(folder, part).sub(lambda _, new=new: new, text, count=1)
+        text = _with_part(text, folder, part, content)
+    _save(page, text)
+
+
+def _lost_marks(page: Path) -> ConfigError:
+    return ConfigError(
+        f"{page} was edited while the experiments ran, and has lost the comments `{SIGN} ... -->` between which "
+        "their results go. Restore them and repeat the command; finished runs are not repeated."
+    )
+
+
+def _with_part(text: str, source: Path, part: str, content: str) -> str:
+    new = f"{_mark(source, part)}\n\n{content}\n\n{END}"
+    return _pattern(source, part).sub(lambda _: new, text, count=1)
+
+
+def _save(page: Path, text: str) -> None:
     with staged_file(page) as staged:
         staged.write_text(text, encoding="utf-8")
 
@@ -77,7 +114,7 @@ def _has_parts(text: str, folder: Path) -> bool:
 
 
 def _empty_page(folder: Path) -> str:
-    note = "Values have 95 % bootstrap intervals over seeds; with five seeds or fewer these tend to be too narrow."
+    note = "Values are means over seeds, with Student's 95 % intervals."
     return "\n\n".join(["# Papers", note, *(f"{_mark(folder, part)}{END}" for part in PARTS)]) + "\n"
 
 
@@ -92,10 +129,10 @@ def _overview(folder: Path, results: Mapping[str, Results]) -> str:
     return "\n".join(["| paper | verdict | count |", "| --- | --- | --- |", *rows, "", made])
 
 
-def _section(name: str, results: Results, figure: str) -> str:
+def _section(name: str, results: Results, figure: str, by: str = "") -> str:
     before, _, after = results.paper.about.strip().partition("\n\nResult: ")
     claim, _, setup = before.partition("\n")
     seeds = len(results.runs)
-    table = replace(results.table(), title=f"With {seeds} seed{'s' * (seeds != 1)}:").markdown()
-    paragraphs = f"### {name}", f"**{claim}**", setup.strip(), table, after, f"![Curves of {name}]({figure})"
+    table = replace(results.table(), title=f"With {seeds} seed{'s' * (seeds != 1)}{by}:").markdown()
+    paragraphs = f"**{claim}**", setup.strip(), table, after, f"![Curves of {name}]({figure})"
     return "\n\n".join(filter(None, paragraphs))

@@ -17,6 +17,7 @@ from raysim.runtime.preparation.reuse import Reuse
 from raysim.simulation import Simulation
 from raysim.spec.sweep_overrides import read_tree
 from raysim.study.study import Study
+from raysim.user_code.header import code_lines
 from raysim.user_code.import_paths import looked_for_in
 
 from ..regimes.axis import at_value
@@ -63,11 +64,11 @@ class StudyFile:
         return "short" if self.lacks_data(size) else size.name
 
     def text(self, size: Size) -> str:
-        """Return the YAML at a size, with the place of its data."""
+        """Return the YAML at a size, with the places of its data and code."""
         tree = self._tree(Size(self._scale(size)).pick(self.short, (), self.full))
         for holder, key in list(_real_data_in(tree)):
             holder[key] = _from_folder(holder[key], size)
-        return spec.write_yaml(tree)
+        return code_lines({}, [str(self.path.parent.absolute())]) + spec.write_yaml(tree)
 
     def read(self, size: Size, seeds: int | None = None) -> Study | Regimes:
         """Return the study or the search at a size; ``seeds`` replaces the number of a study's compared runs."""
@@ -82,12 +83,13 @@ class StudyFile:
         job = self.read(size)
         if isinstance(job, Study):
             return job.variants
+        block = job.block
         return {
-            _label(variant, value): at_value(each, job.block.axis, value).replaced(
-                rounds=job.block.max_rounds
+            _label(variant, value): at_value(each, block.axis, value).replaced(
+                {"rounds": block.max_rounds, "local.steps": block.steps_at(value, each.local.steps)}
             )
             for variant, each in job.variants.items()
-            for value in job.block.values
+            for value in block.values
         }
 
     def tuning_runs(self, size: Size) -> int:

@@ -5,12 +5,12 @@ partition: {name: IID, clients: 4}
 model: CNN
 local: {optimizer: {name: SGD, lr: 0.1}, steps: 16, batch_size: 32}
 devices: {step_seconds: 0.01, speed: {name: LogNormal, sigma: 0.2}, up: 1.0e+8, down: 1.0e+8, latency: 0.001}
-rounds: 1000000
+rounds: 2000
 evaluate_every: 80
 study:
   seeds: 5
   variants:
-    LSGD: {rule: {name: Leader, pull: 0.1}, local.work: equal time, evaluate_every: 20}
+    LSGD: {rule: {name: Leader, pull: 0.1}, local.work: equal time, rounds: 500, evaluate_every: 20}
     EASGD: {rule: {name: AsyncEASGD, beta: 0.43}}
     DOWNPOUR: {rule: AsyncDownpour, local.optimizer.lr: 0.03}
   budget: {sim_seconds: 64}

@@ -6,7 +6,7 @@ model: CNN
 local: {optimizer: {name: SGD, lr: 0.1}, steps: 16, batch_size: 32, work: equal time}
 rule: {name: Leader, pull: 0.1, global_link: 4.0e+6}
 devices: {step_seconds: 0.01, speed: {name: LogNormal, sigma: 0.2}, up: 1.0e+8, down: 1.0e+8, latency: 0.001}
-rounds: 1000000
+rounds: 1000
 evaluate_every: 8
 study:
   seeds: 5

@@ -65,7 +65,13 @@ class OneLargeVariance(Data):
         return (1.0, *[self.rest / self.others] * self.others)
 
     def load(self) -> Dataset:
-        return rs.data.GaussianRegression(self.variances, examples=self.examples).load()
+        drawn = _draw(rs.data.GaussianRegression(self.variances, examples=self.examples))
+        return replace(drawn, x_train=drawn.x_train.copy())
+
+
+@functools.lru_cache(maxsize=1)
+def _draw(data: Data) -> Dataset:
+    return data.load()
 
 
 @dataclass(frozen=True)

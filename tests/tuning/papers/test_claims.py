@@ -2,9 +2,9 @@
 
 import math
 
-import numpy as np
 import pandas as pd
 import pytest
+from scipy import stats
 
 from tuning.papers import Claim, final, reached, slope
 
@@ -55,14 +55,23 @@ def test_one_seed_decides_only_exact_claims(bounds, of_means, value):
     )
 
 
-def test_the_interval_covers_the_truth_as_often_as_it_says():
-    """Nearly: with few seeds percentile intervals are known to be too short, with twenty they cover some 93 %."""
-    generator = np.random.Generator(np.random.PCG64(1))
-    covered = []
-    for _ in range(400):
-        found = found_of(generator.normal(3.0, 1.0, 20), above=0)
-        covered.append(found.low <= 3.0 <= found.high)
-    assert 0.89 < np.mean(covered) < 0.97
+@pytest.mark.parametrize("of_means", [False, True])
+def test_the_interval_is_students(of_means):
+    """For a mean, the jackknife gives the same."""
+    values = [1.0, 2.5, 2.0, 4.0, 3.0]
+    found = found_of(values, above=0, of_means=of_means)
+    assert (found.low, found.high) == pytest.approx(stats.ttest_1samp(values, 0).confidence_interval())
+
+
+def test_quotients_of_equal_methods_are_not_above_one():
+    found = found_of([4.0, 0.25, 2.0, 0.5], above=1, is_ratio=True)
+    assert (found.value, found.low * found.high) == pytest.approx((1, 1))
+    assert found_of([0.0, 0.5], below=1, is_ratio=True).answer == "supported"
+
+
+def test_a_run_that_diverged_never_leads():
+    table = run(3.0, math.nan).assign(accuracy=0.1)
+    assert final(table, "accuracy") == -math.inf
 
 
 def test_a_number_without_meaning_decides_nothing():
@@ -80,6 +89,7 @@ def test_curves_are_averaged_where_the_claim_is_about_their_mean():
 
 def test_numbers_of_a_run():
     assert final(run(3.0, 2.0)) == 2.0
+    assert final(run(9.0, 3.0, 2.0), last=2) == 2.5
     assert final(run(3.0, math.nan)) == math.inf
     assert reached(run(3.0, 2.0, 1.0), {"loss": 2.5}) == 1
     assert reached(run(3.0, 2.0), {"loss": 0.5}) == math.inf

@@ -132,7 +132,7 @@ def test_a_page_that_lacks_a_mark_is_left_alone(here):
     file.write_text(damaged)
     assert call("papers") == 0
     assert Path("examples/RESULTS.md").exists()
-    with pytest.raises(rs.ConfigError, match="lost its marks"):
+    with pytest.raises(rs.ConfigError, match="lost the comments"):
         results_page.write(file, paper_files.FOLDER, {})
     assert file.read_text() == damaged
 
@@ -184,9 +184,11 @@ def test_two_rounds_at_the_scale_of_a_paper(tmp_path):
         x_test=noise[40:],
         y_test=labels[40:],
     )
-    file = Path(__file__).parents[3] / paper_files.AT_SCALE / "grad_align_at_scale.py"
+    file = Path(__file__).parents[3] / paper_files.FOLDER / "grad_align.py"
     found = paper_files.read(file).experiments(Size("full", tmp_path))
-    table = found["FedGA, 0.1, 0"].replaced(rounds=2, evaluate_every=1).run(None).metrics
+    table = (
+        found["FedGA"].replaced({"partition.clients": 10, "rounds": 2, "evaluate_every": 1}).run(None).metrics
+    )
     assert np.isfinite(table["loss"]).all()
 
 

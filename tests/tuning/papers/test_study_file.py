@@ -1,0 +1,196 @@
+"""Papers that consist of studies: their sizes, their data, their seeds, and their part of the manual."""
+
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import raysim as rs
+from raysim.report.view import View
+from tests.commands import call
+from tests.tuning.parts import LR
+from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, paper_files
+from tuning.run_cache import RunCache
+
+EXPERIMENT = """
+data: {name: CIFAR10, download: true}
+partition: {name: IID, clients: 2}
+model: Linear
+local: {optimizer: {name: SGD, lr: 0.1}, steps: 2, batch_size: 8}
+devices: {step_seconds: 1}
+rounds: 3
+"""
+STUDY = """
+study:
+  variants: {plain: {}, proximal: {rule: {name: FedProx, mu: 0.1}}}
+  tune: {trials: 3, recheck: 0}
+"""
+REGIMES = """
+regimes: {along: batch_size, values: [4, 8], target: 2.0, trials: 2, seeds: 1, noise: false, variants: {SGD: {}}}
+"""
+PAPER = '''"""Plain steps win.
+
+Nobody, 2026.
+"""
+from pathlib import Path
+from tuning.papers import Claim, Paper, StudyFile, final
+
+study = StudyFile(Path(__file__).parent / "study.yaml", short=("rounds=2",), full=("rounds=4",))
+lead = lambda runs: final(runs["plain"]) - final(runs["proximal"])
+paper = Paper.of_studies(__doc__, [study], [Claim("wins", "lead", lead, below=0)], seeds=2)
+'''
+FOLDER = Path("examples/papers")
+
+
+@pytest.fixture
+def here(tmp_path, monkeypatch):
+    """A folder with one such paper, and with a CIFAR-10 whose classes differ in brightness."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    for name in ("tuned", "beside"):  # another test's
+        monkeypatch.delitem(sys.modules, name, raising=False)
+    FOLDER.mkdir(parents=True)
+    (FOLDER / "tuned.py").write_text(PAPER)
+    (FOLDER / "study.yaml").write_text(EXPERIMENT + STUDY)
+    y = np.arange(120) % 3
+    x = (np.random.default_rng(0).integers(100, size=(120, 4, 4, 3)) + 50 * y[:, None, None, None]).astype(
+        "uint8"
+    )
+    np.savez("cifar10.npz", x_train=x[:90], y_train=y[:90], x_test=x[90:], y_test=y[90:])
+    return tmp_path
+
+
+def the_paper():
+    return paper_files.read(FOLDER / "tuned.py")
+
+
+def test_claims_get_what_compare_gives(here):
+    found = the_paper().run(Size(data=here))
+    study = rs.Study.from_yaml(EXPERIMENT + STUDY, ["data={name: Npz, path: cifar10.npz}"], "same", 2).run(
+        None
+    )
+    lead = study.differences().set_index("metric").loc["loss"]
+    [finding] = found.findings
+    assert (finding.value, finding.low, finding.high) == pytest.approx(
+        (-lead["difference"], -lead["high"], -lead["low"]), abs=1e-7
+    )
+    attrs = found.runs[1]["plain"].attrs
+    assert attrs["seed"] == 1
+    assert attrs["chosen"] == {LR: study.variants["plain"].local.optimizer.lr}
+    assert attrs["tuning"]["sim_seconds"] == 3 * 3 * 2  # trials, rounds, steps
+    legend = panels(found.runs, [("loss", "round", {"ours": "plain"}, View())]).axes[0].get_legend()
+    assert legend.get_texts()[0].get_text() == f"ours: {attrs['chosen_text']}"
+
+
+@pytest.mark.parametrize(
+    ("size", "has_data", "rounds"),
+    [("short", True, 2), ("usual", True, 3), ("full", True, 4), ("usual", False, 2), ("full", False, 2)],
+)
+def test_sizes_and_the_stand_in(here, size, has_data, rounds):
+    size = Size(size, here if has_data else None)
+    experiment = the_paper().experiments(size)["plain"]
+    assert experiment.rounds == rounds
+    assert experiment.data == (rs.data.Npz(str(here / "cifar10.npz")) if has_data else rs.data.Digits())
+    assert the_paper().lacks_data(size) != has_data
+
+
+def test_real_data_are_found_inside_others_and_in_variants(here):
+    Path("deep.yaml").write_text(
+        EXPERIMENT.replace("{name: CIFAR10, download: true}", "{name: UnitSphere, data: MNIST}")
+        + "study: {variants: {digits: {}, clothes: {data.data: {name: FashionMNIST, download: true}}}}"
+    )
+    found = StudyFile(Path("deep.yaml")).experiments(Size(data=here))
+    assert found["digits"].data.data == rs.data.MNIST(str(here))
+    assert found["clothes"].data.data == rs.data.FashionMNIST(str(here), download=True)
+
+
+def test_a_study_of_other_data_keeps_its_size_without_a_folder(here):
+    Path("own.yaml").write_text(EXPERIMENT.replace("{name: CIFAR10, download: true}", "Digits") + STUDY)
+    assert StudyFile(Path("own.yaml"), short=("rounds=1",)).experiments(Size())["plain"].rounds == 3
+
+
+def test_each_size_has_its_folder_and_is_read_again(here):
+    def run(size, fresh=False):
+        return the_paper().run(size, RunCache(Path("runs"), fresh)).runs[0]["plain"]["seconds"].iloc[-1]
+
+    sizes = Size(data=here), Size("short", here), Size()
+    first = [run(size) for size in sizes]
+    assert [run(size) for size in sizes] == first
+    assert run(Size(), fresh=True) != first[-1]
+
+
+def test_winners_of_regimes_run_on_new_seeds(here):
+    Path("sizes.yaml").write_text(EXPERIMENT + REGIMES)
+    file = StudyFile(Path("sizes.yaml"))
+    runs = file.run(Size(), RunCache(None), seeds=2)
+    assert list(runs) == list(file.experiments(Size())) == ["SGD, 4", "SGD, 8"]
+    probe = file.read(Size()).run()
+    best = probe.findings["SGD"].settings(8)
+    assert runs["SGD, 8"][0].attrs["chosen"] == best
+    winner = probe.tuned(8)
+    assert (winner.seed, winner.local.batch_size, winner.local.optimizer.lr) == (2, 8, best[LR])
+    alone = winner.replaced(seed=3).run(None).metrics
+    assert final(runs["SGD, 8"][1]) == pytest.approx(final(alone))
+    with pytest.raises(rs.ConfigError, match=r"no result at 5. Values with one: \[4, 8\]"):
+        probe.tuned(5)
+
+
+def test_mistakes_name_their_cause(here):
+    study, claims = StudyFile(FOLDER / "study.yaml"), [Claim("", "", len)]
+    with pytest.raises(rs.ConfigError, match="Two studies of this paper have a variant 'plain'"):
+        Paper.of_studies("Twice", [study, study], claims).run()
+    with pytest.raises(rs.ConfigError, match=r"gone\.yaml cannot be read: No such file"):
+        Paper.of_studies("Gone", [StudyFile(Path("gone.yaml"))], claims).run()
+
+
+def test_only_a_run_on_real_data_replaces_the_papers_part(here, capsys):
+    mark = "<!-- written by `raysim papers`: {} of examples/papers{} -->\nold\n<!-- end -->\n"
+    Path("docs").mkdir()
+    page, more = Path("docs/papers.md"), Path("docs/more_papers.md")
+    page.write_text(before := f"## Heading\n{mark.format('results', '/tuned.py')}by hand")
+    more.write_text(mark.format("overview", "") + mark.format("sections", ""))
+    for options in ((), ("--data", ".", "--short"), ("--data", ".", "--seeds", "1")):
+        assert call("papers", *options) == 0
+        assert ("no verdicts" in capsys.readouterr().out) == (not options)
+        assert page.read_text() == before
+        assert not (FOLDER / "tuned.png").exists()
+    assert "old" not in more.read_text()
+    assert "tuned" not in more.read_text()
+    assert call("papers", "tuned", "--data", ".") == 0
+    text = page.read_text(encoding="utf-8")
+    assert text.startswith("## Heading\n")
+    assert text.endswith("(../examples/papers/tuned.png)\n\n<!-- end -->\nby hand")
+    assert f"With 2 seeds, by raysim {rs.__version__}:" in text
+    assert (FOLDER / "tuned.png").exists()
+
+
+def test_written_studies_run_elsewhere_with_their_code(here, monkeypatch):
+    (FOLDER / "beside.py").write_text(
+        "from torch import nn\n\ndef net():\n    return nn.Sequential(nn.Flatten(), nn.Linear(48, 3))\n"
+    )
+    (FOLDER / "study.yaml").write_text(EXPERIMENT.replace("Linear", "beside:net") + STUDY)
+    assert call("papers", "tuned", "--data", ".", "--scale", "paper", "--write", "yaml") == 0
+    monkeypatch.delitem(sys.modules, "beside", raising=False)
+    monkeypatch.chdir("yaml")
+    assert call("compare", "tuned/study.yaml") == 0
+    assert rs.Result.read("runs/study/plain-0").metrics["round"].max() == 4
+
+
+def test_check_counts_the_runs_of_tuning(here, capsys):
+    assert call("papers", "tuned", "--data", ".", "--check") == 0
+    [row] = [line for line in capsys.readouterr().out.splitlines() if "2 of 2" in line]
+    assert [cell.strip() for cell in row.split("│")[1:5:3]] == ["study", "5"]
+
+
+def test_a_retired_paper_stands_for_its_heirs(here, capsys, monkeypatch):
+    for heir in paper_files.RETIRED["small_cifar"]:
+        (FOLDER / f"{heir}.py").write_text(PAPER)
+        monkeypatch.delitem(sys.modules, heir, raising=False)  # raysim's own, from another test
+    try:
+        assert call("papers", "small_cifar", "--published", "--data", ".", "--write", "yaml") == 0
+    finally:
+        for heir in paper_files.RETIRED["small_cifar"]:
+            sys.modules.pop(heir, None)
+    assert "now tested by grad_align, mass" in capsys.readouterr().out
+    assert {path.name for path in Path("yaml").iterdir()} == set(paper_files.RETIRED["small_cifar"])
