@@ -45,7 +45,7 @@ def assert_refused(words, make, fields):
         (r.DiLoCo, {"momentum": 1.0}, "DiLoCo.momentum must be less than 1"),
         (r.DiLoCo, {"lr": -0.7}, "DiLoCo.lr must be greater than 0"),
         (r.MimeLite, {"momentum": 1.0}, "MimeLite.momentum must be less than 1"),
-        (r.Scaffold, {"option": "III"}, "Scaffold.option must be 'I' or 'II', got 'III'"),
+        (r.Scaffold, {"option": "III"}, "Scaffold.option must be 'I', 'II' or 'fresh'"),
         (r.Scaffold, {"server_lr": 0.0}, "Scaffold.server_lr must be greater than 0"),
         (r.GradAlign, {"beta": -0.1}, "GradAlign.beta must be greater than or equal to 0, got -0.1"),
         (r.FedGA, {"beta": "netral"}, "FedGA.beta must be number or 'neutral', got 'netral'"),
