@@ -6,6 +6,10 @@ https://arxiv.org/abs/1810.13395
 An MLP with three hidden layers of 100 learns all of MNIST for 40 epochs, in batches of 64. Each method gets 16 trials
 for its constant learning rate and its momentum, and MaSS for α and κ. Least squares is the paper's hard case for
 momentum, with 32 trials.
+
+Result: On MNIST, MaSS and tuned SGD end at the same loss, 2.3e-5, while Adam never settles. The lead over Nesterov's
+momentum comes from the tuning: with a momentum near 0 that method is SGD, and its trials missed that corner. On least
+squares, tuning picks learning rates at which single runs swing widely, so five seeds decide little.
 """
 
 from pathlib import Path
@@ -49,7 +53,9 @@ def growth(runs):
 
 def draw(seeds):
     on_mnist = View(yscale="log", ylim=(None, None), xlabel="epochs", ylabel="training loss", title="MNIST")
-    on_squares = View(yscale="log", ylim=(1e-12, 1e3), xlabel="rounds of 20 steps", title="Least squares")
+    on_squares = View(
+        yscale="log", ylim=(1e-12, 1e3), xlabel="rounds of 20 steps", ylabel="loss", title="Least squares"
+    )
     return panels(
         seeds, [("loss", "round", ("MaSS", *RIVALS), on_mnist), ("loss", "round", ON_SQUARES, on_squares)]
     )

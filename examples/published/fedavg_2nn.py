@@ -8,7 +8,7 @@ each. Both hidden layers have 200 neurons, and pixels are divided by 255. As in 
 10^(1/3) apart, the best one counts, and so does the first round that reaches 97 %. The other rows vary the set-up.
 
 Result: Initial weights and rarer tests do not explain the difference. Only a smaller step size gives the published
-rounds, but the paper reports a search over step sizes. All runs take 19 minutes of one core.
+rounds, but the paper reports a search over step sizes. All runs take 17 minutes of one core.
 """
 
 from raysim.tuning.papers import Claim, Paper, curves, reached

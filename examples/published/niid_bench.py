@@ -7,7 +7,7 @@ https://github.com/adap/flower/tree/main/baselines/niid_bench.
 
 All clients train LeNet in each of 50 rounds, for ten epochs in batches of 64, with step size 0.01 and momentum 0.9.
 The best accuracy of any round counts. The authors stop giving images to a client that has a tenth of them, so their
-clients differ less in size than those here. A run takes 21 minutes of one core.
+clients differ less in size than those here. A run takes 14 minutes of one core.
 
 Result: One seed cannot tell whether the 0.2 points come from the partition or from chance. `--seeds` adds more.
 """

@@ -1,5 +1,6 @@
 """Tuned studies, judged by exact optima, by copies of one method, and by labels that must not matter."""
 
+import dataclasses
 import itertools
 import math
 import signal
@@ -14,6 +15,7 @@ import raysim as rs
 from raysim.report.paired import paired_difference
 from tests.commands import call
 from tests.tuning.parts import LR, refused
+from tuning.results.best import why_no_best
 from tuning.search.axes import DECADE
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -217,6 +219,10 @@ def test_a_target_is_tuned_by_its_cost_and_a_miss_is_said():
     assert table["client_updates"].iloc[0] == table["client_updates"].min() < table["client_updates"].max()
     never = rs.Study("never", {"a": small()}, target={"loss": 0.01}, tune=FEW).run(None)
     assert '"a": No run reached validation loss' in never.table("text")
+    found = study.tuning.variants["a"]
+    [lucky, *_] = [run for run in found.runs if run.rows[-1]["val_loss"] <= 0.9]
+    unlucky = dataclasses.replace(lucky, seed=0, status="diverged")
+    assert why_no_best([lucky, unlucky], found.definition).startswith("Some seeds reached validation loss")
 
 
 def test_an_edge_that_remains_is_marked():

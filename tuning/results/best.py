@@ -99,6 +99,8 @@ def why_no_best(runs: list[Run], definition: SweepDefinition) -> str:
     block = definition.block
     ended = [run for run in runs if run.status_at(block.at) in ("finished", "stopped")]
     if ended and (target := ranking.target_of(block.at)):
+        if any(math.isfinite(run.value(block.metric, definition.mode, block.at)) for run in ended):
+            return f"Some seeds reached {in_words(target)}, but other seeds of those settings diverged or failed."
         [metric] = target
         best = max if direction(metric) == "max" else min
         values = [value for run in ended if math.isfinite(value := nearest(run.rows, target))]
