@@ -4,7 +4,7 @@ data: {name: paper_tasks:Product, rank: 5}
 partition: ByGroup
 model: {name: paper_tasks:Factorisation, rank: 5}
 local: {optimizer: {name: SGD, lr: 3.0}, steps: 1, batch_size: 30}
-rounds: 200
+rounds: 400
 study:
   seeds: 5
   variants:
