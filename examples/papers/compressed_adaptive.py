@@ -7,6 +7,10 @@ A ResNet-8 and a DenseNet with six dense layers learn 10,000 images of CIFAR-10,
 worker sends the largest 1 % or 10 % of each layer's update, and keeps the rest for later. The line search is scaled by
 0.3 and is not tuned; its constants are raysim's defaults, since no code of the authors was found. The tuned constant
 learning rate gets 6 trials on each task. Ratios are geometric means over the tasks.
+
+Result: On the networks, the step that the search accepts shrinks to about 0.01, before scaling, while the best constant
+learning rate is 0.6. So it saves the tuning and learns much more slowly. These runs end after six epochs, far from the
+exact fit that the paper's theory assumes.
 """
 
 from pathlib import Path

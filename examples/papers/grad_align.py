@@ -7,6 +7,10 @@ Ten of 500 clients with about two classes each train a small CNN on all of CIFAR
 has two exchanges, so its rivals are also tuned for 500 rounds. *Fresh* SCAFFOLD is the authors' form, which also has
 two. GradAlign trains an MLP on 2,000 images of MNIST in one batch, a task chosen because small batches do better on it.
 Every variant gets 10 trials.
+
+Result: Tuned FedAvg is as good as FedGA round for round, and so 4 points ahead for the same exchanges. Accuracy is
+still rising when these runs end, which favours more rounds; the authors train for 2,000. FedGA does beat SCAFFOLD as
+they run it, which needs a far smaller learning rate. GradAlign closes most of the small gap to small batches.
 """
 
 from pathlib import Path
@@ -85,7 +89,7 @@ def draw(seeds):
         [
             ("accuracy", "round", (*twice, *RIVALS), View(title="CIFAR-10, equal rounds")),
             ("accuracy", "exchanges", twice | LONGER, View(title="CIFAR-10, equal exchanges")),
-            ("accuracy", "done", BATCHES, View(ylim=(0.88, None), xlabel="share of the run", title="MNIST")),
+            ("accuracy", "done", BATCHES, View(ylim=(0.88, 0.94), xlabel="share of the run", title="MNIST")),
         ],
     )
 

@@ -7,6 +7,10 @@ Workers of unequal speed train a small CNN on all of CIFAR-10 with plain SGD, fo
 workers compare LSGD with asynchronous EASGD and DOWNPOUR, with 10 trials each. Bits count both directions, and are read
 from the same runs. Second, 16 workers in four machines with slow links follow one leader, or one in each machine; their
 12 trials also choose the steps between exchanges. Third, eight workers recover a matrix whose optima are symmetric.
+
+Result: LSGD keeps pace with EASGD at first, with fewer bits, but levels off at 56 % while EASGD reaches 60 %. Leaders
+pull only at exchanges here; the authors' code also pulls in every step, and uses momentum. The matrix was run twice:
+200 rounds were too few for some seeds to reach the target.
 """
 
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Local SGD trains deep ReLU networks in polynomial time, since local gradients stay close to the averaged model's.
+"""Local SGD trains deep ReLU networks in polynomial time, since the drift of local gradients stays bounded.
 
 Deng, Kamani and Mahdavi, Local SGD Optimizes Overparameterized Neural Networks in Polynomial Time, 2022,
 https://arxiv.org/abs/2107.10868
@@ -6,6 +6,10 @@ https://arxiv.org/abs/2107.10868
 Ten clients with about two digits each learn 10,000 images of MNIST, in batches of 16. The network is that of the
 theory, with three hidden layers of 32, 128 or 512 neurons. Each width and number of local steps gets 8 trials. The
 *distance* is that between a client's full gradients at its own model and at the averaged model.
+
+Result: The loss falls like one over the square root of the rounds, and the distance shrinks. That fits polynomial time,
+but it is not the exponential decay of the theory's far wider networks. Most of the gain of local steps comes with the
+first four. Eight trials found the learning rates only roughly.
 """
 
 from pathlib import Path

@@ -35,7 +35,7 @@ least_squares = StudyFile(
         "data.examples=5000",
         "regimes.target=1.0",
         "regimes.examples_per_round=16",
-        "regimes.max_rounds=100",
+        "regimes.max_rounds=400",
         "regimes.variants.MaSS={local.optimizer: {name: MaSS, lr: 0.03, alpha: 0.3, kappa: 4}}",
     ),
     full=("data.examples=1000000", "regimes.trials=64"),
@@ -48,7 +48,7 @@ network = StudyFile(
         "regimes.values=[4, 16, 256, 1024]",
         "regimes.target=1.0",
         "regimes.examples_per_round=32",
-        "regimes.max_rounds=200",
+        "regimes.max_rounds=400",
     ),
     full=("data.measured=10000", "regimes.target=0.01", "regimes.trials=32", "regimes.max_rounds=5000"),
 )

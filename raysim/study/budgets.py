@@ -65,6 +65,8 @@ def describe_budget(budget: Mapping[str, float], runs: Runs, variants: Mapping[s
     def is_short(variant: str, table: Any) -> bool:
         """Whether another round like the mean one would have fitted."""
         last = table.iloc[-1]
+        if last["round"] < variants[variant].rounds:  # a longer round than the mean may have ended it
+            return False
         has_room = last.get(cost, 0) * (1 + 1 / max(1, last["round"])) <= limit
         return (
             has_room and not has_diverged(table) and not why_over(variants[variant], table.to_dict("records"))

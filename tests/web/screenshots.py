@@ -1,6 +1,5 @@
-"""The screenshots in README.md and docs/browser.md, of runs that these commands make:
+"""The screenshot in docs/browser.md, of runs that these commands make:
 
-raysim compare --rules --seeds 3 --folder runs/rules
 raysim sweep examples/sweep.yaml --folder runs/step-sizes
 python -m tests.web.screenshots runs
 """
@@ -13,7 +12,6 @@ from tests.web.browser import Watched, opened_browser
 
 ROOT = Path(__file__).parents[2]
 VIEWS = {
-    "examples/page.png": "#folder=rules&group=1&sort=best&charts=accuracy&charts=loss&logx=1",
     "docs/figures/page_sweep.png": (
         "#folder=step-sizes&group=1&charts=accuracy&charts=loss&colour=local.steps"
     ),

@@ -122,6 +122,8 @@ class Finding:
         """The number with its interval, as text."""
         digits = 3 if self.claim.published is None else 4
         value, low, high = (_as_text(number, digits) for number in (self.value, self.low, self.high))
+        if math.isnan(self.value):
+            return value
         if (self.low, self.high) == (-math.inf, math.inf):
             return f"{value} (no interval)"
         return value if self.claim.published and low == high else f"{value} ({low} to {high})"
@@ -134,7 +136,9 @@ class Finding:
 
 
 def _as_text(number: float, digits: int = 3) -> str:
-    return "∞" if number == math.inf else f"{number:.{digits}g}"
+    if math.isnan(number):
+        return "no value"
+    return f"{number:.{digits}g}".replace("inf", "∞")
 
 
 def final(table: pd.DataFrame, metric: str = "loss", last: int = 1) -> float:

@@ -20,7 +20,9 @@ Drawing = tuple[str, str, Sequence[str] | Mapping[str, str], View]
 
 
 def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
-    """Draw panels in two columns. A line is the mean over seeds, and its name has the values that tuning chose.
+    """Draw up to three panels in a row, or more in two columns.
+
+    A line is the mean over seeds, and its name has the values that tuning chose.
 
     Args:
         seeds: runs of each seed.
@@ -28,9 +30,9 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
     """
     from raysim.report.notebook_figure import Figure
 
-    columns = min(2, len(drawings))
+    columns = len(drawings) if len(drawings) < 4 else 2
     rows = math.ceil(len(drawings) / columns)
-    figure = Figure(figsize=(5.4 * columns, 4.3 * rows), layout="constrained")
+    figure = Figure(figsize=(min(5.4 * columns, 12.6), 4.3 * rows), layout="constrained")
     for i, (metric, against, labels, view) in enumerate(drawings):
         panel = figure.add_subplot(rows, columns, i + 1)
         named = labels if isinstance(labels, Mapping) else {label: label for label in labels}

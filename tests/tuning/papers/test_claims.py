@@ -76,7 +76,8 @@ def test_a_run_that_diverged_never_leads():
 
 def test_a_number_without_meaning_decides_nothing():
     claim = Claim("none", "nothing", lambda runs: math.nan, above=0)
-    assert claim.tested([{"a": run(1.0)}] * 5).answer == "inconclusive"
+    found = claim.tested([{"a": run(1.0)}] * 5)
+    assert (found.answer, found.measured_text) == ("inconclusive", "no value")
 
 
 def test_curves_are_averaged_where_the_claim_is_about_their_mean():
