@@ -11,7 +11,7 @@ adaptive variant, Gossip-AGA, is not tested.
 
 Result: Plain gossip does not catch up within the run, so the first ratio is an upper bound. The gain over Local SGD
 is small, because eight steps of gossip on this ring remove only a third of the slowest difference between clients.
-The third claim needs `--seeds 20`, which supports it.
+Five seeds leave two claims open; `--seeds` adds more.
 """
 
 from dataclasses import dataclass
