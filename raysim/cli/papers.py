@@ -68,7 +68,10 @@ def papers(
     With the usual scale and seeds, results also replace those in the manual: a paper's own part of docs/papers.md if
     it ran with --data, and docs/more_papers.md if all papers ran. Without that page, they go to the folder examples.
     """
-    from raysim.tuning import papers as claims
+    if TYPE_CHECKING:  # raysim.tuning cannot name it: studies import that, and papers import studies
+        from tuning import papers as claims
+    else:
+        from raysim.tuning import papers as claims
 
     asked_for = {"paper" if full else None, "short" if short else None, scale} - {None}
     if len(asked_for) > 1:
