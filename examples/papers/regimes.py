@@ -8,6 +8,10 @@ gain in proportion, and 0 is none. On least squares with Gaussian inputs, a recu
 so the steps with the best settings. Its slopes for MaSS are −0.98, −0.52 and −0.10 in the three ranges below. The
 paper's critical sizes are bounds for its own settings: with the best learning rate, SGD's is 53 instead of 16. On
 MNIST, the MLP above trains to a loss of 0.2.
+
+Result: The three regimes appear on both tasks. The refuted row is a fault of the search, not of the paper: from batches
+of 256 on, 24 trials did not find MaSS's best settings, and it needs up to 1.8 times the recursion's steps. With the
+settings that were found, runs and recursion agree.
 """
 
 import functools
