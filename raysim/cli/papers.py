@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -82,8 +83,7 @@ def papers(
     size = claims.Size("full" if chosen == "paper" else chosen, data)
     source = paper_files.PUBLISHED if published else paper_files.FOLDER
     files = paper_files.find_papers(names or [], source)
-    for name in {Path(name).stem for name in names or ()} - files.keys():
-        typer.echo(f"The claims of {name} are now tested by {', '.join(paper_files.RETIRED[name])}.")
+    _tell_of_heirs({Path(name).stem for name in names or ()} - files.keys(), paper_files.RETIRED)
     if chosen == "paper" and data is not None:
         files = {name: paper_files.at_scale(file) for name, file in files.items()}
     asked = {name: paper_files.read(file) for name, file in files.items()}
@@ -113,6 +113,11 @@ def papers(
     if page is not None:
         results_page.write(page, source, {name: results[name] for name in listed})
         typer.echo(str(page))
+
+
+def _tell_of_heirs(retired: set[str], heirs: Mapping[str, Sequence[str]]) -> None:
+    for name in retired:
+        typer.echo(f"The claims of {name} are now tested by {', '.join(heirs[name])}.")
 
 
 def _test(name: str, paper: Paper, size: Size, seeds: int | None, folder: Path, fresh: bool) -> Results:
