@@ -147,5 +147,5 @@ paper = Paper(
         ),
     ),
     draws=accuracies,
-    summary="Stochastic signs learn where plain signs fail, also with hostile clients or private messages.",
+    summary="Stochastic signs learn where plain signs fail, even with Byzantine clients or private messages.",
 )

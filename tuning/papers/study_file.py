@@ -26,7 +26,7 @@ from ..run_cache import RunCache
 from .size import Size
 
 REAL_DATA = ("MNIST", "FashionMNIST", "CIFAR10", "CIFAR100")
-"""Data sets that are read from the folder of ``--data``. Without one, ``Digits`` stands in."""
+"""Data sets that are read from the folder of ``--data``. Without that folder, ``Digits`` replaces them."""
 
 
 @dataclass(frozen=True)
@@ -163,7 +163,7 @@ def _runs_of_winners(probe: Regimes, cache: RunCache, seeds: int) -> Runs:
     runs = {}
     for variant, found in probe.findings.items():
         for value in probe.block.values:
-            winner = probe.tuned(value, variant)
+            winner = probe.best_at(value, variant)
             tables = cache.run_all([winner.replaced(seed=winner.seed + i) for i in range(seeds)])
             for table in tables:
                 table.attrs |= {"chosen": found.settings(value), "target": probe.block.target}

@@ -308,7 +308,7 @@ class Regimes:
             stop=self._experiments.stop_at_target(made), loggers=given.loggers, name=f"{self.name}-{value}"
         )
 
-    def tuned(self, value: float, variant: str | None = None) -> Simulation:
+    def best_at(self, value: float, variant: str | None = None) -> Simulation:
         """Return the experiment at a measured value, with its best settings and a seed that the search has not used.
 
         It ends at the target, or after ``max_rounds``.

@@ -128,12 +128,12 @@ def test_winners_of_regimes_run_on_new_seeds(here):
     probe = file.read(Size()).run()
     best = probe.findings["SGD"].settings(8)
     assert runs["SGD, 8"][0].attrs["chosen"] == best
-    winner = probe.tuned(8)
+    winner = probe.best_at(8)
     assert (winner.seed, winner.local.batch_size, winner.local.optimizer.lr) == (2, 8, best[LR])
     alone = winner.replaced(seed=3).run(None).metrics
     assert final(runs["SGD, 8"][1]) == pytest.approx(final(alone))
     with pytest.raises(rs.ConfigError, match=r"no result at 5. Values with one: \[4, 8\]"):
-        probe.tuned(5)
+        probe.best_at(5)
 
 
 def test_mistakes_name_their_cause(here):
