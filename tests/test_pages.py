@@ -23,7 +23,7 @@ from raysim.cli.common import read, read_study
 from raysim.spec.dotted_paths import merge_changes
 from raysim.tuning import Regimes, sweep_in
 from raysim.user_code.import_paths import looked_for_in
-from tests.docs import DOCS, ROOT, blocks, commands, prose
+from tests.docs import DOCS, ROOT, blocks, commands, prose, whole_text, with_details
 
 MANUAL = sorted(DOCS.rglob("*.md"))
 SHORT = [path for name in ("examples", "cluster", "tuning") for path in (ROOT / name).glob("README.md")]
@@ -59,7 +59,7 @@ def with_examples():
     for page in sorted(DOCS.glob("*.md")):
         has_module = (ROOT / "tests" / "docs" / f"{page.stem}.py").exists()
         module = importlib.import_module(f"tests.docs.{page.stem}") if has_module else None
-        if module or any(b.runs and b.language in ("python", "yaml") for b in blocks(text(page))):
+        if module or any(b.runs and b.language in ("python", "yaml") for b in blocks(whole_text(page.name))):
             yield pytest.param(page, module, id=name(page), marks=getattr(module, "MARKS", ()))
 
 
@@ -111,21 +111,23 @@ def test_examples_run_as_printed(page, module, folder, request, monkeypatch):
         module.prepare(folder)
     script = types.ModuleType("__main__")
     monkeypatch.setitem(sys.modules, "__main__", script)
-    examples = [block for block in blocks(text(page)) if block.runs]
-    for block in examples:
+    examples = [
+        (part, block) for part in with_details(page.name) for block in blocks(text(part)) if block.runs
+    ]
+    for part, block in examples:
         if block.file:
             with (folder / block.file).open(
                 "a" if block.language == "python" else "w", encoding="utf-8"
             ) as file:
                 file.write(block.code + "\n\n")
         if block.language == "python":  # errors have the page's line numbers
-            exec(compile("\n" * (block.line - 1) + block.code, str(page), "exec"), vars(script))
-    for block in examples:
+            exec(compile("\n" * (block.line - 1) + block.code, str(part), "exec"), vars(script))
+    for part, block in examples:
         if block.language == "yaml":
             try:
                 load(folder / block.file) if block.file else load_fragment(block.code, folder)
             except rs.ConfigError as error:
-                pytest.fail(f"{name(page)}, line {block.line}: {error}")
+                pytest.fail(f"{name(part)}, line {block.line}: {error}")
     if hasattr(module, "check"):
         module.check(vars(script), folder)
 

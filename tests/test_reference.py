@@ -53,7 +53,7 @@ def words(docstring):
 
 
 def test_it_is_up_to_date(written):
-    there = {path.name: path.read_text(encoding="utf-8") for path in FOLDER.iterdir()}
+    there = {path.name: path.read_text(encoding="utf-8") for path in FOLDER.glob("*.md")}
     stale = sorted(name for name in {*there, *written} if there.get(name) != written.get(name))
     assert not stale, f"The reference is out of date. Write it again with: {pages.COMMAND}"
 

@@ -4,7 +4,8 @@
 - ``check(namespace, folder)``, which asserts what the page says of their results;
 - ``MARKS``, a list of pytest's marks for the page's examples, such as ``slow``; with ``ray``, a local Ray is running.
 
-``tests/test_pages.py`` calls them, in the folder. The functions here read a page.
+``tests/test_pages.py`` calls them, in the folder. The examples of ``docs/reference/details/PAGE.md`` continue the
+page's. The functions here read a page.
 """
 
 import re
@@ -29,6 +30,16 @@ class Block(NamedTuple):
         """The name in a first line such as ``# study.yaml`` or ``# parts.py``, or None."""
         named = re.match(r"# ([\w-]+\.(?:yaml|py))\n", self.code)
         return named and named[1]
+
+
+def with_details(page):
+    """The files of a page of the guide, such as ``data.md``: itself and, if it has any, its details."""
+    return [file for file in (DOCS / page, DOCS / "reference" / "details" / page) if file.exists()]
+
+
+def whole_text(page):
+    """The text of a page of the guide, followed by that of its details."""
+    return "\n".join(file.read_text(encoding="utf-8") for file in with_details(page))
 
 
 def blocks(text, language=None):
