@@ -1,6 +1,7 @@
-"""The table of all rules in docs/examples.md: ``python -m tests.pages`` writes it, in 80 minutes of one core.
+"""The table of all rules in docs/reference/details/examples.md.
 
-A folder as its argument keeps the runs, so that it can be interrupted.
+``python -m tests.pages`` writes it, in 80 minutes of one core. A folder as its argument keeps the runs, so that
+it can be interrupted.
 
 ``docs/examples.py`` checks that it was made with the study as it is now.
 """
@@ -45,7 +46,7 @@ def of_study():
 
 def main():
     """Write the table into its page."""
-    path = ROOT / "docs/examples.md"
+    path = ROOT / "docs/reference/details/examples.md"
     mark = f"<!-- results: written by `python -m tests.pages` from study {of_study()} with raysim {rs.__version__} -->"
     new = f"{mark}\n{results()}\n<!-- end -->"
     old = path.read_text(encoding="utf-8")

@@ -189,7 +189,9 @@ def test_the_manual_installs_on_the_laptop_what_setup_installs_on_the_head():
 def test_the_manuals_commands_exist():
     from raysim.cli import jobs
 
-    block = MANUAL.read_text().split("## Five commands")[1].split("```sh")[1].split("```")[0]
+    block = (
+        MANUAL.read_text().split("## Run on AWS, Google Cloud or Azure")[1].split("```sh")[1].split("```")[0]
+    )
     used = {shlex.split(line, comments=True)[1] for line in block.splitlines() if line.startswith("raysim ")}
     assert used == {"submit", "logs", "fetch"}
     assert all(callable(getattr(jobs, name)) for name in used)

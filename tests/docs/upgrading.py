@@ -1,14 +1,14 @@
-"""The old names on docs/upgrading.md give the same objects as the new ones."""
+"""The deprecated names in the details of docs/upgrading.md give the same objects as the new ones."""
 
 import pkgutil
 import re
 import warnings
 
-from tests.docs import DOCS
+from tests.docs import whole_text
 
 
 def check(namespace, folder):
-    section = (DOCS / "upgrading.md").read_text(encoding="utf-8").split("## Old names")[1].split("\n## ")[0]
+    section = whole_text("upgrading.md").split("## Deprecated names")[1].split("\n## ")[0]
     pairs = re.findall(r"^\| `(\S+)` \| `(\S+)` \|$", section, re.M)
     assert pairs
     with warnings.catch_warnings():
