@@ -42,4 +42,4 @@ def check_table_of_epsilons(private, mechanism):
         )
         for sim, printed in zip(columns, cells.split(" | "), strict=True):
             result = sim.replaced({"local.steps": 1}, uplink=[noisy]).run(None)
-            assert f"{result.metrics['epsilon'].iloc[-1]:.1f}" == printed.replace("none", "nan")
+            assert f"{result.metrics['epsilon'].iloc[-1]:.1f}" == printed.lower()
