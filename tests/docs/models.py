@@ -7,11 +7,12 @@ from torch import nn
 
 import raysim as rs
 from raysim import spec
-from tests.docs.samples import learns, page_text, with_fragments, write_photos, write_play, write_sales
+from tests.docs import blocks
+from tests.docs.samples import learns, page_text, with_fragments, write_photos, write_play
 
 
 def prepare(folder):
-    write_sales(folder)
+    exec(blocks(page_text("data"), "python")[0].code, {})  # writes sales.csv, as the page says
     write_photos(folder)
     write_play(folder)
 
@@ -21,19 +22,21 @@ def check(page, folder):
     assert not page["trained"].training
     dozen = rs.Local(rs.optimizers.SGD(lr=0.01), epochs=1, batch_size=16)  # of pictures: smaller steps
     learns(page["photos"].replaced(rounds=2, local=dozen))
-    for own in with_fragments("models", page["sim"].replaced(rounds=2), "my_model:"):
-        assert spec.own_parts(own)
-        learns(own)
+    for part in ("models", "reference/details/models"):
+        for own in with_fragments(part, page["sim"].replaced(rounds=2), "my_model:"):
+            assert spec.own_parts(own)
+            learns(own)
     check_batch_normalisation()
     check_personal_layers(page["personal"], page["third"])
     check_adapters(page["plays"])
-    assert set(page["predicted"]["predicted churned"]) <= {"yes", "no"}
-    assert len(page["predicted"]) == 9
+    assert list(page["predicted"]["predicted churned"]) == ["no", "yes"]
     assert {"model.onnx", "predict.py"} <= {file.name for file in (folder / "churn").iterdir()}
 
 
 def check_batch_normalisation():
-    listed = re.search(r"refuse shared running statistics:\*\*(.*?)\.", page_text("models"), re.S)[1]
+    listed = re.search(
+        r"raise an error for shared running statistics:\*\*(.*?)\.", page_text("models"), re.S
+    )[1]
     rules = [getattr(rs.rules, name) for name in rs.rules.__all__]
     refusing = {rule.__name__ for rule in rules if isinstance(rule, type) and not rule.averages}
     assert set(re.findall(r"`(\w+)`", listed)) == refusing

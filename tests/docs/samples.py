@@ -4,25 +4,11 @@ import itertools
 import json
 
 import numpy as np
-import pandas as pd
 from PIL import Image
 
 import raysim as rs
 from raysim import spec
 from tests.docs import DOCS, blocks
-
-
-def write_sales(folder, stores=50, each=20):
-    """Customers leave where prices are high, and more of them in some stores."""
-    generator = np.random.Generator(np.random.PCG64(0))
-    store = np.repeat(np.arange(stores), each)
-    price = generator.normal(size=len(store)) + generator.normal(size=stores)[store]
-    left = price + 0.5 * generator.normal(size=len(store)) > 0
-    table = pd.DataFrame(
-        {"store": [f"store {s}" for s in store], "price": price, "kind": np.where(price > 1, "new", "old")}
-    )
-    table.assign(churned=np.where(left, "yes", "no")).to_parquet(folder / "sales.parquet", index=False)
-    table[:9].to_csv(folder / "new.csv", index=False)
 
 
 def write_femnist(folder, writers=40, each=10):
