@@ -43,7 +43,7 @@ from raysim.runtime import restarts
 from raysim.runtime.preparation import least_memory, reuse
 from raysim.runtime.preparation.client_kinds import kinds_of
 from raysim.runtime.preparation.execution_stage import choose_computing
-from raysim.runtime.preparation.message_stage import build_channel, build_times
+from raysim.runtime.preparation.message_stage import build_channel, build_times, with_named_nodes
 from raysim.runtime.preparation.network_choice import tell_of_plain_copies
 from raysim.runtime.preparation.network_stage import Networks, build_network
 from raysim.runtime.preparation.resume_choices import ResumeChoices
@@ -250,6 +250,7 @@ def _prepare_on(
             times.kinds = kinds
     setup = _build_setup(sim, dataset, shards, networks, form, keep, kinds)
     cohort = sim.cohort_size(shards.number)
+    sim = with_named_nodes(sim, roster)
     return Prepared(sim, setup, network, channel, device, form, block, cohort, times, unused, forms)
 
 

@@ -57,8 +57,7 @@ class ExplicitMixing(Topology):
             if abs(total[worst] - 1) > TOLERANCE:
                 raise ConfigError(
                     f"ExplicitMixing.matrix needs rows and columns that sum to 1, but {what} {worst} sums to "
-                    f"{total[worst]:.9g}. Use for example Metropolis weights, 1 / max(d_i, d_j) with the rest on the "
-                    "diagonal."
+                    f"{total[worst]:.9g}. The topology Graph computes Metropolis weights from edges."
                 )
         from scipy.sparse.csgraph import connected_components  # imported late, because it is slow
 

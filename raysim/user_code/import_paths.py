@@ -49,6 +49,11 @@ def looked_for_in(*folders: str | Path) -> Iterator[None]:
         _FOLDERS.reset(token)
 
 
+def experiment_folders() -> tuple[Path, ...]:
+    """Return the folders of ``looked_for_in``, the innermost first."""
+    return _FOLDERS.get()
+
+
 @contextlib.contextmanager
 def imports_refused(reason: str) -> Iterator[None]:
     """Refuse every import path, inside a ``with`` block that reads an experiment from an untrusted source.

@@ -83,7 +83,7 @@ def test_random_push_has_stochastic_columns(out):
 
 
 def test_every_topology_is_tested():
-    tested = {type(t) for t in PLAIN + RANDOM} | {T.ExplicitMixing, T.RandomPush, T.RandomPairs}
+    tested = {type(t) for t in PLAIN + RANDOM} | {T.ExplicitMixing, T.Graph, T.RandomPush, T.RandomPairs}
     assert tested == set(spec.classes(Topology).values())
 
 

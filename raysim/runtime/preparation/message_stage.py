@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import warnings
 from collections.abc import Callable, Iterator
 
@@ -20,6 +21,17 @@ from raysim.rules.asynchronous import pace_of
 from raysim.runtime.preparation.client_groups import client_groups
 from raysim.selection import fitting
 from raysim.simulation import Simulation
+from raysim.topologies import Graph
+
+
+def with_named_nodes(sim: Simulation, roster: Roster) -> Simulation:
+    """Return an equal experiment whose graph, if it has one, is matched with the names of the clients."""
+    for name, graph in vars(sim.rule).items():
+        if isinstance(graph, Graph):
+            rule, sim = copy.copy(sim.rule), copy.copy(sim)
+            object.__setattr__(rule, name, graph.for_clients(roster))
+            object.__setattr__(sim, "rule", rule)
+    return sim
 
 
 def build_channel(

@@ -1,0 +1,125 @@
+"""A given graph."""
+
+from __future__ import annotations
+
+import copy
+import functools
+import os
+import warnings
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from pydantic import TypeAdapter
+from scipy.sparse import csr_array
+
+from raysim.core.interfaces import Topology
+from raysim.core.plugin import ConfigError, checked, shown
+from raysim.files.file_paths import PathText
+from raysim.topologies.edge_lists import Node, edges_in_file, edges_of
+from raysim.topologies.weights import metropolis, read_only
+
+if TYPE_CHECKING:
+    from raysim.engine.roster import Roster
+
+
+@dataclass(frozen=True)
+class Graph(Topology):
+    """Your own undirected, connected graph, with Metropolis weights.
+
+    w_ij = 1 / max(d_i, d_j) for neighbours, where the degrees include the client itself; w_ii = 1 - Σ_j w_ij. An edge
+    that is given twice counts once, and loops are ignored. For weights of your own use ``ExplicitMixing``.
+
+    Each node is a client. If the nodes have the names of the clients, such as the values of ``Table.clients``, they are
+    matched by name. Otherwise the sorted nodes go to the clients in their order. A file is read at once, and the run
+    stores its edges.
+
+    Paper: Xiao, Boyd, Lall, A Scheme for Robust Distributed Sensor Fusion Based on Average Consensus, 2005,
+    https://doi.org/10.1109/IPSN.2005.1440896.
+
+    Args:
+        edges: a list of at most 100,000 pairs of nodes, which are integers or names; or a text file with a pair on each
+            line, separated by spaces, a tab, a comma or a semicolon, where a header and comments after # or % are
+            skipped. In Python also a networkx graph, an array or a DataFrame.
+    """
+
+    example_fields = ({"edges": [[0, 1], [1, 2], [2, 3], [3, 0], [0, 2]]},)
+
+    edges: str | tuple[tuple[int | str, int | str], ...]
+
+    def __post_init__(self) -> None:
+        """Convert what was given to pairs, then check as usual."""
+        if isinstance(self.edges, (str, os.PathLike)):
+            edges = edges_in_file(checked("Graph.edges", TypeAdapter(PathText), os.fspath(self.edges)))
+        else:
+            edges = edges_of(self.edges)
+        object.__setattr__(self, "edges", edges)
+        super().__post_init__()
+
+    def __repr__(self) -> str:
+        return f"Graph({len(self._nodes):,} nodes, {(self._weights.nnz - len(self._nodes)) // 2:,} edges)"
+
+    def check(self) -> None:
+        """Require a connected graph."""
+        from scipy.sparse.csgraph import connected_components  # imported late, because it is slow
+
+        parts, part_N = connected_components(self._weights, directed=False)
+        if parts > 1:
+            apart = self._nodes[int((part_N != part_N[0]).argmax())]
+            raise ConfigError(
+                f"Graph.edges is not connected: it has {parts} parts, so the nodes {self._nodes[0]!r} and {apart!r} "
+                "never agree. Connect the parts."
+            )
+
+    def fit(self, clients: int) -> None:
+        """Require one node per client."""
+        if len(self._nodes) != clients:
+            raise ConfigError(
+                f"Graph.edges has {len(self._nodes):,} nodes, {shown(self._nodes)}, but {clients:,} clients train. "
+                "Give one node for each of them."
+            )
+
+    def mixing(self, clients: int, round: int) -> csr_array:
+        """Return W, which is the same in every round."""
+        self.fit(clients)
+        return self._weights
+
+    def for_clients(self, roster: Roster) -> Graph:
+        """Return an equal graph whose matrix has the nodes in the order of the clients that they name.
+
+        Raises:
+            ConfigError: the nodes name some clients, but not all.
+        """
+        node_N = roster.rows_in([str(node) for node in self._nodes])
+        if node_N is not None and node_N.max() < len(self._nodes):
+            matched = copy.copy(self)
+            vars(matched)["_weights"] = self._weights_for([self._nodes[i] for i in node_N])
+            return matched
+        if not roster.lists or self._nodes == list(range(len(self._nodes))):
+            return self
+        if node_N is not None:
+            raise ConfigError(
+                f"Graph.edges has no node for client {roster.label(int(node_N.argmax()))}. Its nodes are "
+                f"{shown(self._nodes)}."
+            )
+        warnings.warn(
+            f"Graph.edges names no client, such as {roster.label(0)}. Its sorted nodes go to the clients in their "
+            "order.",
+            stacklevel=2,
+        )
+        return self
+
+    @functools.cached_property
+    def _nodes(self) -> list[Node]:
+        nodes: set[Any] = {node for edge in self.edges for node in edge}
+        return sorted(nodes, key=lambda node: (isinstance(node, str), node))
+
+    @functools.cached_property
+    def _weights(self) -> csr_array:
+        return self._weights_for(self._nodes)
+
+    def _weights_for(self, nodes: list[Node]) -> csr_array:
+        """Return W with its rows and columns in the order of these nodes."""
+        client = {node: i for i, node in enumerate(nodes)}
+        client_E2 = np.array([[client[node] for node in edge] for edge in self.edges])
+        return read_only(metropolis(len(nodes), client_E2[:, 0], client_E2[:, 1]))

@@ -1,0 +1,170 @@
+"""A user's graph gives Metropolis weights, in whichever form it comes, and its names find their clients."""
+
+import pickle
+
+import networkx as nx
+import numpy as np
+import pandas as pd
+import pytest
+import torch
+
+import raysim as rs
+from raysim.experiment_file import read_file
+from raysim.files.file_paths import paths_ruled
+from raysim.topologies import ExplicitMixing, Graph
+from tests.experiments import digits
+
+KITE = nx.Graph([(3, 4), (0, 1), (1, 2), (2, 3), (4, 0), (0, 2)])
+PAIRS = list(KITE.edges)
+
+
+def metropolis(graph, order):
+    """From the paper, where degrees leave out the node itself."""
+    W = np.zeros((len(order), len(order)))
+    for a, b in graph.edges:
+        i, j = order.index(a), order.index(b)
+        W[i, j] = W[j, i] = 1 / (1 + max(graph.degree[a], graph.degree[b]))
+    return W + np.diag(1 - W.sum(1))
+
+
+def require_weights(topology, graph):
+    np.testing.assert_allclose(
+        topology.mixing(len(graph), 0).toarray(), metropolis(graph, sorted(graph)), atol=1e-15
+    )
+
+
+@pytest.mark.parametrize(
+    "given",
+    [KITE, KITE.to_directed(), nx.MultiGraph([*PAIRS, *PAIRS, (1, 1)]), KITE.edges, KITE.edges(data=True), PAIRS,
+     set(PAIRS), np.array(PAIRS), np.array(PAIRS, float), torch.tensor(PAIRS), nx.to_pandas_edgelist(KITE),
+     nx.to_dict_of_lists(KITE), [(a + 1, b + 1) for a, b in PAIRS], [("vwxyz"[a], "vwxyz"[b]) for a, b in PAIRS]],
+    ids=lambda given: type(given).__name__,
+)  # fmt: skip
+def test_every_form_gives_the_same_weights(given):
+    require_weights(Graph(given), KITE)
+
+
+@pytest.mark.parametrize(
+    "graph",
+    [nx.florentine_families_graph(), nx.grid_2d_graph(3, 4), nx.barabasi_albert_graph(200, 2, seed=0)],
+)
+def test_known_graphs(graph):
+    require_weights(Graph(graph), graph)
+
+
+def lines(form, first=""):
+    return first + "".join(form.format(*pair) + "\n" for pair in PAIRS)
+
+
+FILES = {
+    "networkx": lambda file: nx.write_edgelist(KITE, file),
+    "networkx with commas": lambda file: nx.write_edgelist(KITE, file, delimiter=","),
+    "pandas": lambda file: nx.to_pandas_edgelist(KITE).to_csv(file, index=False),
+    "numpy": lambda file: np.savetxt(file, PAIRS, "%3d"),
+    "numpy's default": lambda file: np.savetxt(file, PAIRS),
+    "SNAP": lambda file: file.write_text(lines("{}\t{}", "# Nodes: 5, Edges: 6\n# FromNodeId\tToNodeId\n")),
+    "KONECT": lambda file: file.write_text(lines("{} {} 1 1167609600", "% sym unweighted\n")),
+    "Excel": lambda file: file.write_text(lines("{};{}", "von;nach\n") + ";\n", "utf-8-sig", newline="\r\n"),
+    "UTF-16": lambda file: file.write_text(lines("Zürich {}\tZürich {}"), "utf-16"),
+    "quoted": lambda file: file.write_text(
+        lines('"St Ives, {}", "St Ives, {}"  # a link', '"from","to"\n\n')
+    ),
+    "Gephi": lambda file: file.write_text(lines("{},{},Undirected,1.0", "Source,Target,Type,Weight\n")),
+}
+
+
+@pytest.mark.parametrize("write", FILES.values(), ids=FILES)
+def test_files_as_people_write_them(write, tmp_path):
+    write(tmp_path / "edges")
+    require_weights(Graph(tmp_path / "edges"), KITE)
+
+
+def test_weights_are_not_dropped_in_silence(tmp_path):
+    club = nx.karate_club_graph()
+    nx.write_edgelist(club, tmp_path / "a")
+    nx.write_weighted_edgelist(club, tmp_path / "b")
+    for given in (club, tmp_path / "a", tmp_path / "b"):
+        with pytest.warns(UserWarning, match="weights, which are not used"):
+            require_weights(Graph(given), club)
+
+
+@pytest.mark.parametrize(
+    ("given", "words"),
+    [
+        ([], "has 0 edges"),
+        (5, "must be a networkx graph"),
+        ([(0, 1), (2, 3)], "the nodes 0 and 2 never agree"),
+        (nx.Graph({0: [1], 7: []}), "the node 7 has no neighbour"),
+        (nx.DiGraph(PAIRS), "none back"),
+        (nx.to_numpy_array(KITE), "from_numpy_array"),
+        (np.array(PAIRS).T, "transpose"),
+        ([(0.5, 1)], "integers or names"),
+        ([(0, i) for i in range(100_001)], "give 1 to 100,000"),
+        ("nowhere.edges", "No file at"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_refusals_name_the_cause(given, words):
+    with pytest.raises(rs.ConfigError, match=words):
+        Graph(given)
+
+
+def test_a_broken_line_is_named(tmp_path):
+    (tmp_path / "edges").write_text("0 1\n\n2\n")
+    with pytest.raises(rs.ConfigError, match="line 3, is '2'"):
+        Graph(tmp_path / "edges")
+
+
+def test_a_path_that_may_not_be_read_is_not_read(tmp_path):
+    def refuse(path):
+        raise ValueError("a file of the project")
+
+    nx.write_edgelist(KITE, tmp_path / "edges")
+    with paths_ruled(refuse), pytest.raises(rs.ConfigError, match="a file of the project"):
+        Graph(str(tmp_path / "edges"))
+
+
+def test_a_run_reads_the_file_beside_its_experiment_and_then_needs_it_no_more(tmp_path):
+    nx.write_edgelist(KITE, tmp_path / "kite.edges")
+    sim = digits(partition=rs.partitions.IID(5), cohort=None, rounds=2, rule=rs.rules.Gossip(Graph(KITE)))
+    (tmp_path / "e.yaml").write_text(sim.to_yaml())
+    read_file(tmp_path / "e.yaml", ["rule.topology.edges=kite.edges", "rounds=1"]).run(tmp_path / "run")
+    (tmp_path / "kite.edges").unlink()
+    assert torch.equal(rs.resume(tmp_path / "run", overrides=["rounds=2"]).x_P, sim.run(None).x_P)
+
+
+def hospitals(names, rule, topology):
+    random = np.random.default_rng(0)
+    frame = pd.DataFrame(
+        {"site": np.repeat(names, 20), "x": random.normal(size=100), "y": random.normal(size=100)}
+    )
+    return rs.Simulation(
+        data=rs.data.Table(frame, "y", "site"),
+        model=rs.models.Linear(),
+        local=rs.Local(rs.optimizers.SGD(0.1), steps=1, batch_size=4),
+        rule=getattr(rs.rules, rule)(topology=topology),
+        rounds=30,
+    )
+
+
+@pytest.mark.parametrize("rule", ["Gossip", "GradientTracking", "StochasticGradientPush", "ADPSGD"])
+def test_names_find_their_clients(rule):
+    """Sorted as they are written, the nodes have another order than the clients."""
+    names = ["east", "north", "south", "town", "west"]
+    nodes = ["east", "north", "South", "town", "West"]
+    graph = nx.relabel_nodes(KITE, dict(enumerate(nodes)))
+    sim = pickle.loads(pickle.dumps(hospitals(names, rule, Graph(graph))))
+    by_hand = hospitals(names, rule, ExplicitMixing(metropolis(graph, nodes))).run(None)
+    torch.testing.assert_close(sim.run(None).x_P, by_hand.x_P, rtol=0, atol=1e-7)
+    in_order = hospitals(names, rule, ExplicitMixing(metropolis(graph, sorted(nodes)))).run(None)
+    assert (in_order.x_P - by_hand.x_P).abs().max() > 1e-5
+
+
+def test_names_that_do_not_fit():
+    named = lambda nodes: Graph(nx.relabel_nodes(KITE, dict(enumerate(nodes))))
+    with pytest.raises(rs.ConfigError, match="no node for client 'e'"):
+        hospitals(list("abcde"), "Gossip", named("abcdz")).run(None)
+    with pytest.warns(UserWarning, match="names no client, such as 'a'"):
+        hospitals(list("abcde"), "Gossip", named("vwxyz")).run(None)
+    with pytest.raises(rs.ConfigError, match=r"has 2 nodes.*but 5 clients"):
+        hospitals(list("abcde"), "Gossip", Graph([("a", "b")])).run(None)
