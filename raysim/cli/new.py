@@ -35,8 +35,8 @@ def new(
     clients: Annotated[
         str | None,
         typer.Option(
-            help="The column that names the clients, one client's folder of images, or a number of clients to split "
-            "the data among at random; default: a guess."
+            help="The column that names the clients, the word file for a client for each file, one client's folder of "
+            "images, or a number of clients to split the data among at random; default: a guess."
         ),
     ] = None,
     text: Annotated[

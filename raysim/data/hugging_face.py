@@ -148,6 +148,7 @@ class HuggingFace(Data):
             names=names,
             normalize=self.normalize,
             inputs=inputs,
+            is_drawn=isinstance(self.test, float),
         )
         return with_augmentation(made, self.augment)
 

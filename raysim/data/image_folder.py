@@ -80,7 +80,9 @@ class ImageFolder(Data):
             left_out += more
         else:
             clients = np.array([image.client for image in train]) if self.layout != "class" else None
-            train, test = ([train[i] for i in part] for part in hold_out(clients, len(train), self.test))
+            labels = None if self.classes else np.array([image.label for image in train])
+            parts = hold_out(clients, len(train), self.test, labels)
+            train, test = ([train[i] for i in part] for part in parts)
         images = train + test
         notes: dict[str, Any] = {"skipped_files": len(left_out)}
         _warn_of_unread(left_out)

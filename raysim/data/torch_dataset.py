@@ -116,7 +116,13 @@ class TorchDataset(Data):
         test = RawExamples(x_test, y_test, lambda i: tester.sets.place(tests_n[i]))
         classes = self.classes or (when_needed.classes_in(train, test) if self._is_lazy else None)
         made = make_dataset(
-            "TorchDataset", train, test, classes=classes, normalize=self.normalize, inputs=inputs
+            "TorchDataset",
+            train,
+            test,
+            classes=classes,
+            normalize=self.normalize,
+            inputs=inputs,
+            is_drawn=isinstance(self.test, float),
         )
         if self._is_lazy:
             made = when_needed.with_all_examples(made, reader, trains_n)

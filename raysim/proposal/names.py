@@ -45,6 +45,11 @@ TIMES = _split_words("date time timestamp datetime at")
 MAIN_TEXTS = _split_words("text review sentence tweet message body content")
 """Texts that a table is about, unlike remarks beside its numbers."""
 TEXTS = (*MAIN_TEXTS, *_split_words("comment comments description notes title"))
+_PIECES = (
+    *_split_words("part shard chunk batch split fold train training page day week month year q"),
+    *_split_words("jan feb mar apr may jun jul aug sep oct nov dec"),
+    *_split_words("january february march april june july august september october november december"),
+)
 _PARTS: dict[Part, tuple[str, ...]] = {
     "train": _split_words("train training trainset"),
     "test": _split_words("test testing testset holdout"),
@@ -73,6 +78,13 @@ def owner_rank(name: str) -> int | None:
     """Return the position in ``OWNERS`` of whom a column names, as "store_id" does but "store_size" does not."""
     about = [word for word in words(name) if word not in (*IDS, *NUMBERINGS, "name", "code")]
     return OWNERS.index(about[-1]) if about and about[-1] in OWNERS else None
+
+
+def is_piece(name: str) -> bool:
+    """Return whether a file is named like a piece of one table, as "part-0001" and "sales_2024-05" are."""
+    if any(word in OWNERS for word in words(name)):
+        return False
+    return has(name, _PIECES) or bool(re.search(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|\d-of-\d", name))
 
 
 def part_of(name: str) -> Part | None:

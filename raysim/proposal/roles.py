@@ -136,6 +136,26 @@ def owner(columns: Sequence[SurveyedColumn]) -> SurveyedColumn | None:
     return columns[min(ranked)[1]] if ranked else None
 
 
+def owner_or_files(column: SurveyedColumn | None, files: SurveyedColumn | None) -> SurveyedColumn | None:
+    """Return the files as clients, unless they are pieces of one table or a column names the clients better.
+
+    Args:
+        column: the column that is likeliest to name clients.
+        files: the file of each row.
+    """
+    if files is None or not isinstance(files.values, WordColumn) or len(files.rows_K) < 2:
+        return column
+    if all(map(names.is_piece, files.values.words)):
+        return column
+    if column is None:
+        return files
+    known_n = ~(column.missing_n | files.missing_n)
+    pairs = np.unique(np.stack([column.value_n[known_n], files.value_n[known_n]]), axis=1)
+    # Such as patients, each of whom is in one hospital's file.
+    is_within = len(files.rows_K) < pairs.shape[1] == len(np.unique(pairs[0]))
+    return files if is_within else column
+
+
 def restates(column: SurveyedColumn, y: SurveyedColumn, *, classes: bool) -> bool:
     """Return whether a column is the target in other words, such as "alive" for "survived" or "log_price"."""
     same = classes and len(column.rows_K) == len(y.rows_K)

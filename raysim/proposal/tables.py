@@ -18,6 +18,7 @@ from raysim.data import Table
 from raysim.data.common.spelling import tidy
 from raysim.data.tables.columns import Numbers
 from raysim.data.tables.fields import is_path
+from raysim.data.tables.file_clients import FILE, clients_by_file, means_files
 from raysim.data.tables.rows import Rows, open_sources
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.libsvm_files import LibsvmFile
@@ -29,10 +30,9 @@ from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_trai
 from raysim.proposal.survey import FEW, TEXT, SurveyedColumn, missing_words, survey
 from raysim.proposal.table_files import TableFiles
 
-_SEEDS = 10  # draws of test rows that are tried until every class is in the training rows
 _WHY = {
     "y": "the column to predict",
-    "clients": "each of its values is a client",
+    "clients": "a column whose values are the clients, or file for a client for each file",
     "features": "the input columns",
     "text": "what the network reads",
     "tokenizer": "names the encoder too",
@@ -43,7 +43,6 @@ _WHY = {
     "missing": "median fills missing numbers; drop leaves out the rows",
     "missing_words": "cells that mean a missing value",
     "min_rows": "clients with fewer rows are left out",
-    "seed": "draws test rows that leave every class in the training rows",
 }
 
 
@@ -160,12 +159,18 @@ def _header(sources: Sequence[Source]) -> list[str]:
 
 def _survey_columns(
     train: Path, test: Path | None, request: Request
-) -> tuple[list[SurveyedColumn], dict[str, Any]]:
-    """Return all columns, of training and test rows together, and the fields with which ``Table`` reads them so."""
+) -> tuple[list[SurveyedColumn], dict[str, Any], SurveyedColumn | None]:
+    """Survey the training and test rows together.
+
+    Returns:
+        All columns; the fields with which ``Table`` reads them so; and each row's file, if there are several.
+    """
     opened = lambda missing: [
         s for path in (train, test) if path for s in _open_table(path, request, missing)
     ]
-    sources = opened(())
+    sources = _open_table(train, request, ())
+    training = len(sources)
+    sources += _open_table(test, request, ()) if test else []
     first, header = sources[0], Counter(_header(sources))
     single = [name for name, number in header.items() if number == 1]
     rows = Rows(sources, single)
@@ -185,17 +190,17 @@ def _survey_columns(
     fields: dict[str, Any] = {} if words is None else {"missing_words": words}
     if isinstance(first, TextTable) and len(first.sheets) > 1:
         fields["sheet"] = first.form.sheet
-    return columns, fields
+    has_files = training > 1 and means_files(FILE, first)
+    return columns, fields, SurveyedColumn(FILE, clients_by_file(rows, training)) if has_files else None
 
 
 # ---- choosing --------------------------------------------------------------------------------------------------------
 
 
 def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]) -> _Plan:
-    columns, fields = _survey_columns(train, test, request)
-    y, owner = (
-        _find_column(columns, *pair) for pair in (("--target", request.target), ("--clients", request.owner))
-    )
+    columns, fields, files = _survey_columns(train, test, request)
+    y = _find_column(columns, "--target", request.target)
+    owner = _find_column([*columns, files] if files else columns, "--clients", request.owner)
     if y and y is owner:
         raise ConfigError(f"--target and --clients both name {y.name!r}. Give two different columns.")
     asked = [c for name in dict.fromkeys(request.texts or ()) if (c := _find_column(columns, "--text", name))]
@@ -206,7 +211,7 @@ def _plan(train: Path, test: Path | None, request: Request, unlabelled: set[str]
     y, why = (y, "as asked") if y else roles.target(free, unlabelled) or (None, "")
     free = [c for c in free if c is not y]
     if not (owner or request.number):
-        owner = roles.owner(free)
+        owner = roles.owner_or_files(roles.owner(free), files)
     free = [c for c in free if c is not owner]
     read = texts.guess_columns(free) if request.texts is None else asked
     features = [] if read else [c for c in free if not c.flaw]
@@ -263,12 +268,18 @@ def _find_column(columns: Sequence[SurveyedColumn], option: str, name: str | Non
     return column
 
 
+def _lost_rows(plan: _Plan) -> np.ndarray:
+    """Return the rows without target or client, [n] bool. A test file needs no client."""
+    needed = [c for c in (plan.y, plan.owner) if c and (c is plan.y or c.name != FILE)]
+    return np.any([c.missing_n for c in needed], axis=0)
+
+
 def _keep_rows(plan: _Plan) -> None:
     """Leave out the emptiest inputs if they would cost more than a fifth of the rows.
 
     ``Table.missing`` holds for all columns: if rows without target or client are dropped, so are all with a gap.
     """
-    lost_n = np.any([c.missing_n for c in (plan.y, plan.owner) if c], axis=0)
+    lost_n = _lost_rows(plan)
     if not lost_n.any():
         return
     gone_n = lost_n
@@ -289,22 +300,16 @@ def _split_or_share(plan: _Plan, train: Path) -> tuple[dict[str, Any], Dataset]:
         except DataError as error:
             plan.left_out[plan.split.name] = f"it divides the rows, but {_first_sentence(error)}"
             plan.split = None
-    rare = plan.classes and 0 < (plan.y.rows_K < FEW).sum() <= _SEEDS
-    for seed in range(_SEEDS - 1 if rare else 0):
-        try:
-            return _load_table(plan, train, None, seed)
-        except DataError:
-            continue
     try:
         return _load_table(plan, train, None)
     except DataError as error:
         raise DataError(f"With the target {plan.y.name!r} ({plan.why}; --target chooses): {error}") from None
 
 
-def _load_table(plan: _Plan, train: Path, test: str | None, seed: int = 0) -> tuple[dict[str, Any], Dataset]:
+def _load_table(plan: _Plan, train: Path, test: str | None) -> tuple[dict[str, Any], Dataset]:
     """Return the fields of ``Table`` and the data that they give."""
     y, owner, features = plan.y, plan.owner, plan.features
-    lost = any(c.missing_n.any() for c in (y, owner) if c)
+    lost = bool(_lost_rows(plan).any())
     lost |= bool(plan.texts) and bool(np.all([c.missing_n for c in plan.texts], axis=0).any())
     either = isinstance(y.values, Numbers) and (y.whole or plan.classes)
     fields = {
@@ -318,7 +323,6 @@ def _load_table(plan: _Plan, train: Path, test: str | None, seed: int = 0) -> tu
         "standardize_y": not plan.classes,
         "missing": "drop" if lost else "median" if any(c.missing_n.any() for c in features) else None,
         "min_rows": FEW if owner and owner.rows_K.min() < FEW <= owner.rows_K.max() else None,
-        "seed": seed,
     }
     fields = {name: value for name, value in fields.items() if value} | plan.fields
     return fields, Table(**fields).load()
@@ -339,10 +343,12 @@ def _draft(
     read, training, tested = (notes["rows"][name] for name in ("read", "training", "test"))
     if plan.owner:
         partition, clients = [Choice("name", "ByGroup", "clients come from the data")], len(data.owners)
-        who = f"{clients:,}, one for each value of {plan.owner.name}"
+        each = "file" if plan.owner.name == FILE else f"value of {plan.owner.name}"
+        who = f"{clients:,}, one for each {each}"
     else:
         clients = request.number or max(2, min(20, read // 50))
         partition, who = at_random(clients, classes=plan.classes)
+        who += "; --clients file makes each file a client" if len(notes["files"]) > 2 else ""
     shown: dict[str, Any] = {"path": request.path_text(Path(fields["path"]))}
     if plan.texts:
         shown["tokenizer"] = texts.as_yaml(fields["tokenizer"], request)

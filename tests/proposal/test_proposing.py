@@ -96,7 +96,7 @@ def test_texts_and_arrays(tmp_path):
     ("name", "content", "cause"),
     [
         ("a.csv", "", "no columns"),
-        ("a.csv", "1,2.5\n3,4\n", "no training row has"),
+        ("a.csv", "1,2.5\n3,4\n", "a label that no other has"),
         ("a.csv", "date,id\n2025-01-01,a\n2025-01-02,b\n", "date"),
         ("a.bin", "abc", "kind"),
     ],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Any, NamedTuple
@@ -105,6 +106,7 @@ def make_dataset(
     normalize: bool = True,
     inputs: tuple[Input, ...] = (),
     notes: Mapping[str, Any] | None = None,
+    is_drawn: bool = False,
 ) -> Dataset:
     """Make a data set from training and test examples, by the rules of ``Arrays``.
 
@@ -117,6 +119,7 @@ def make_dataset(
         normalize: standardise bytes.
         inputs: the inputs packed in the rows of x, if there are several.
         notes: entries to add to ``Dataset.notes``.
+        is_drawn: raysim drew the test examples without knowing their labels, so one of them may be new to training.
 
     Raises:
         DataError: labels are missing or do not occur in training, or ``Arrays`` refuses the arrays.
@@ -124,6 +127,8 @@ def make_dataset(
     names = _number_words(train, test) or list(names)
     _name_clients_alike(train, test)
     if train.y.ndim == 1 and train.y.dtype.kind in "iub":
+        if is_drawn and classes is None and not np.isin(test.y, train.y).all():
+            classes = _number_of_classes(train, test, names)
         _check_labels(train, test, names, classes)
     single = lambda x: x.ndim == 1 and x.dtype.kind in NUMBERS  # one number per example
     x_train, x_test = (x[:, None] if single(x) else x for x in (train.x, test.x))
@@ -158,13 +163,16 @@ def _by_name(x: np.ndarray, inputs: tuple[Input, ...]) -> dict[str, np.ndarray]:
     return {name: value.numpy() for name, value in unpack(torch.from_numpy(x), inputs).items()}
 
 
-def hold_out(clients: np.ndarray | None, examples: int, share: float) -> tuple[np.ndarray, np.ndarray]:
+def hold_out(
+    clients: np.ndarray | None, examples: int, share: float, labels: np.ndarray | None = None
+) -> tuple[np.ndarray, np.ndarray]:
     """Hold out a fixed random share of every client's examples; return training and test positions.
 
     Args:
         clients: the client of each example, [n]; None if all belong together.
         examples: number of examples.
         share: the share to hold out, rounded, at least one example; none from a client with only one.
+        labels: the class of each example, [n], if each class must keep a training example.
 
     Raises:
         ConfigError: clients are neither numbers nor words.
@@ -176,6 +184,8 @@ def hold_out(clients: np.ndarray | None, examples: int, share: float) -> tuple[n
     if np.bincount(owner_n).max() < 2:
         raise DataError("No client has two examples, so none can be held out for the test. Name a test set.")
     test_n = draw_test_examples(np.ones(examples, bool), owner_n, np.zeros(examples), share, seed=0)
+    if labels is not None:
+        test_n = keep_every_label(test_n, ~test_n, labels, "The data")
     return np.flatnonzero(~test_n), np.flatnonzero(test_n)
 
 
@@ -199,6 +209,31 @@ def draw_test_examples(
     test_n = np.zeros(len(used_n), bool)
     test_n[row_m[spread(sorted_m, client_m, sizes_N, offset_N, share)]] = True
     return test_n
+
+
+def keep_every_label(test_n: np.ndarray, train_n: np.ndarray, label_n: np.ndarray, source: str) -> np.ndarray:
+    """Return drawn test examples, [n] bool, without the first of each label that training would lack.
+
+    Args:
+        test_n: the drawn test examples.
+        train_n: the training examples.
+        label_n: the class of each example.
+        source: of the labels, to begin a message with.
+
+    Raises:
+        DataError: no test example is left.
+    """
+    test_m = np.flatnonzero(test_n)
+    unseen_m = test_m[~np.isin(label_n[test_m], label_n[train_n])]
+    back_k = unseen_m[np.unique(label_n[unseen_m], return_index=True)[1]]
+    rare = f"{source}: {len(back_k):,} of {len(test_m):,} examples drawn for the test have a label that no other has"
+    if len(back_k) and len(back_k) == len(test_m):
+        raise DataError(f"{rare}, so no model can learn it. Predict something else, or add examples.")
+    if len(back_k) > len(test_m) / 2:
+        warnings.warn(f"{rare}, and stay in training. Are these labels identifiers or amounts?", stacklevel=2)
+    kept_n = test_n.copy()
+    kept_n[back_k] = False
+    return kept_n
 
 
 def _number_words(train: RawExamples, test: RawExamples) -> list[str]:
@@ -229,6 +264,10 @@ def _name_clients_alike(train: RawExamples, test: RawExamples) -> None:
             part.clients = own
 
 
+def _number_of_classes(train: RawExamples, test: RawExamples, names: Sequence[str]) -> int:
+    return len(names) or int(max(train.y.max(), test.y.max())) + 1
+
+
 def _check_labels(train: RawExamples, test: RawExamples, names: Sequence[str], classes: int | None) -> None:
     """Check that labels are in range and, unless the number of classes is given, occur in training."""
     most = classes or len(names) or np.inf
@@ -244,7 +283,7 @@ def _check_labels(train: RawExamples, test: RawExamples, names: Sequence[str], c
     if classes is None and unseen.any():
         i = int(unseen.argmax())
         label = names[test.y[i]] if names else test.y[i]
-        needed = len(names) or int(max(train.y.max(), test.y.max())) + 1
+        needed = _number_of_classes(train, test, names)
         raise DataError(
             f"The label {label} of {test.place(i)} does not occur in training. Correct it, or choose other "
             f"training examples; if that is intended, set classes: {needed}."

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from raysim.core.interfaces import DataError
-from raysim.data.common.examples import draw_test_examples
+from raysim.data.common.examples import draw_test_examples, keep_every_label
 from raysim.data.common.usage import LeftOut
 from raysim.data.tables.columns import Columns
 from raysim.data.tables.fields import Missing
@@ -77,10 +77,7 @@ def split(
     if clients and (min_rows or per_client or share):
         used_n = _large_enough(rows, clients, used_n & ~tested_n, min_rows) | (used_n & tested_n)
     if share:
-        client_n = clients.code_n if clients else np.zeros(len(rows), np.int64)
-        tested_n = draw_test_examples(
-            used_n, client_n, y.code_n if isinstance(y, WordColumn) else y.value_n, share, seed
-        )
+        tested_n = _draw_test_rows(columns, used_n, share, seed)
     elif isinstance(test, str):
         tested_n = _test_mask(rows, as_column(rows, test))
     train_m, test_m = np.flatnonzero(used_n & ~tested_n), np.flatnonzero(used_n & tested_n)
@@ -101,6 +98,17 @@ def split(
     return Split(
         train_m, test_m, number_K[clients.code_n], [clients.words[k] for k in known], counts, left_out
     )
+
+
+def _draw_test_rows(columns: Columns, used_n: np.ndarray, share: float, seed: int) -> np.ndarray:
+    """Return a share of each client's used rows, [n] bool."""
+    y, clients = columns.y, columns.clients
+    client_n = clients.code_n if clients else np.zeros(len(used_n), np.int64)
+    if isinstance(y, Numbers):
+        return draw_test_examples(used_n, client_n, y.value_n, share, seed)
+    test_n = draw_test_examples(used_n, client_n, y.code_n, share, seed)
+    source = f"{columns.rows.sources[0].name}, column {y.name!r}"
+    return keep_every_label(test_n, used_n & ~test_n, y.code_n, source)
 
 
 def _to_keep(columns: Columns, counts: dict[str, int]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -35,6 +36,7 @@ from raysim.files.tables.names import position_of
 if TYPE_CHECKING:
     from raysim.data.tables.columns import Columns
     from raysim.files.tables.dialect import CsvFormat
+    from raysim.files.tables.sources import Source as RowSource
 
 
 @dataclass(frozen=True)
@@ -60,11 +62,12 @@ class Table(Data):
             files, where folders such as "store=7" are columns; in Python also a pandas DataFrame.
         y: the column to predict. Words, booleans and up to 100 different integers that repeat are class labels,
             numbered in their order; real numbers are targets, with squared error.
-        clients: the column that names the client of each row; None for none.
+        clients: the column that names the client of each row; or "file" for one client for each file of a pattern such
+            as "hospitals/*.csv", named after the file or its folder. None for none.
         features: the columns to predict from; None for all others.
-        test: rows for the test: a share of them (of each client's, label by label), the name of a column that says
-            train or test, or true for a test, or a path to separate files. Begin it with ./ if its ending is unusual,
-            as in "./adult.test".
+        test: rows for the test: a share of them (of each client's, label by label; each label keeps a training row),
+            the name of a column that says train or test, or true for a test, or a path to separate files. Begin it with
+            ./ if its ending is unusual, as in "./adult.test".
         categories: columns that hold names although they look like numbers, such as postcodes.
         encode: categories "one-hot", or as "integers" from 1, with 0 for unknown ones, which the model ``Tabular``
             embeds.
@@ -125,7 +128,7 @@ class Table(Data):
         if self.clients is None and (self.min_rows or self.standardize == "per client"):
             field = "min_rows" if self.min_rows else "standardize"
             raise ConfigError(
-                f"Table.{field} needs clients. Set Table.clients to the column that names them."
+                f"Table.{field} needs clients. Set Table.clients to the column that names them, or to 'file'."
             )
         if len(self.separator) != 1 or self.separator in '"\n\r' or self.separator == self.decimal == ".":
             raise ConfigError(
@@ -207,6 +210,7 @@ class Table(Data):
 
     def by_owner(self, column: str) -> dict[str, str]:
         """See ``Data``."""
+        from raysim.data.tables.file_clients import clients_by_file, means_files
         from raysim.data.tables.rows import open_sources
         from raysim.files.tables.columns import as_words
         from raysim.files.tables.rows import Rows
@@ -214,10 +218,12 @@ class Table(Data):
 
         if self.clients is None:
             raise ConfigError("the rows have no clients. Set Table.clients to the column that names them.")
-        names = list(dict.fromkeys([self.clients, column]))
         form = replace(self, missing_words=self.missing_words or ())._form()  # NA may be a region
-        rows = Rows(open_sources(self.path, form, Progress()), names, as_text=names)
-        owners = as_words(rows, self.clients)
+        sources = open_sources(self.path, form, Progress())
+        by_file = means_files(self.clients, sources[0])
+        names = [column] if by_file else list(dict.fromkeys([self.clients, column]))
+        rows = Rows(sources, names, as_text=names)
+        owners = clients_by_file(rows, len(sources)) if by_file else as_words(rows, self.clients)
         values = as_words(rows, column)
         warn_of_letter_case(f"Column {values.name!r}", values.words)
         place = lambda row: rows.place(row, column)
@@ -231,16 +237,25 @@ class Table(Data):
             self.separator, self.encoding, self.decimal, self.missing_words, empty_rows, self.y, self.sheet
         )
 
-    @staticmethod
-    def _refuse_file_as_column(test: str, source: str) -> None:
-        if "." in test or os.path.isfile(test):
+    def _check_test(self, sources: Sequence[RowSource], tests: Sequence[RowSource]) -> None:
+        """Refuse a file that is given as a column, and test files that are training files too."""
+        test, first = self.test, sources[0]
+        is_no_column = isinstance(test, str) and position_of(test, first.names) is None
+        if is_no_column and ("." in str(test) or os.path.isfile(str(test))):
             raise DataError(
-                f"{source} has no column {test!r}. If that is a file, set Table.test={'./' + test!r}."
+                f"{first.name} has no column {test!r}. If that is a file, set Table.test={f'./{test}'!r}."
+            )
+        shared = {source.name for source in sources} & {source.name for source in tests}
+        if shared and isinstance(test, TestFile):
+            raise DataError(
+                f"{min(shared)} is in both Table.path and Table.test, so its rows would be trained and tested on. Name "
+                "other files, or hold out a share of the rows with Table.test=0.2."
             )
 
     def _columns(self) -> Columns:
         """Read the columns that are needed."""
         from raysim.data.tables.columns import Columns, as_target
+        from raysim.data.tables.file_clients import clients_by_file, means_files
         from raysim.data.tables.rows import default_features, open_sources
         from raysim.files.tables.columns import WordColumn, as_column, as_texts, as_words
         from raysim.files.tables.rows import Rows
@@ -252,25 +267,19 @@ class Table(Data):
         tests = (
             open_sources(self.test, form, progress) if isinstance(self.test, (TestFile, DataFrame)) else []
         )
-        if isinstance(self.test, str) and position_of(self.test, sources[0].names) is None:
-            self._refuse_file_as_column(self.test, sources[0].name)
-        shared = {source.name for source in sources} & {source.name for source in tests}
-        if shared and isinstance(self.test, TestFile):
-            raise DataError(
-                f"{min(shared)} is in both Table.path and Table.test, so its rows would be trained and tested on. Name "
-                "other files, or hold out a share of the rows with Table.test=0.2."
-            )
-        others = [name for name in (self.y, self.clients, self.test) if isinstance(name, str)]
+        self._check_test(sources, tests)
+        by_file = means_files(self.clients, sources[0])
+        clients = [self.clients] if self.clients and not by_file else []
+        others = [name for name in (self.y, *clients, self.test) if isinstance(name, str)]
         names = () if self._texts else self.features or default_features(sources[0], others, self.categories)
         needed = list(dict.fromkeys([*others, *names, *self.categories]))
-        clients = [self.clients] if self.clients else []
         rows = Rows([*sources, *tests], needed, as_text=[*self.categories, *clients], optional=clients)
         columns = Columns(
             rows,
             np.arange(len(rows)) >= rows.start[len(sources)],
             [as_words(rows, name) if name in self.categories else as_column(rows, name) for name in names],
             as_words(rows, self.y) if self.y in self.categories else as_target(rows, self.y, self.target),
-            as_words(rows, self.clients) if self.clients else None,
+            clients_by_file(rows, len(sources)) if by_file else as_words(rows, *clients) if clients else None,
             as_texts(rows.sources, self._texts) if self._texts else None,
         )
         for column in (columns.clients, columns.y, *columns.features):

@@ -15,6 +15,9 @@ from raysim.files.tables.sources import Progress
 from raysim.files.tables.text_tables import TextTable
 
 _ATTRIBUTE = re.compile(r"""\s*@attribute\s+('.*?'|".*?"|[^\s{]+)\s*(.*?)\s*""", re.IGNORECASE)
+_PADDED = re.compile(
+    r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*")|\s*([{,}])\s*"""
+)  # or a quoted value, which stays
 
 
 class ArffFile(TextTable):
@@ -53,7 +56,10 @@ class ArffFile(TextTable):
 
 
 def _plain(line: str) -> str:
-    """Respell declarations for the reader, which refuses tabs, dates, ranges and comments, and rounds integers."""
+    """Respell declarations for the reader, which rounds integers.
+
+    It refuses tabs, dates, ranges, comments, and spaces around quoted values.
+    """
     if line.lstrip().lower().startswith("@relation"):
         return "@relation table"
     attribute = _ATTRIBUTE.fullmatch(line)
@@ -61,6 +67,7 @@ def _plain(line: str) -> str:
         return line.strip()
     kind = re.sub(r"(?i)^(integer|real|numeric)\b.*", "numeric", attribute[2])
     kind = re.sub(r"\}\s*%.*", "}", kind)
+    kind = _PADDED.sub(lambda found: found[1] or found[2], kind)
     kind = re.sub(r"(?i)^(date|string)\b.*", "string", kind)
     return f"@attribute {attribute[1]} {kind}"
 

@@ -147,3 +147,14 @@ def test_identifiers_in_floats_that_hold_them_or_not():
     write(parquet, "2", who=np.array(ids, np.float32), x=1)
     with pytest.raises(rs.DataError, match="stored as a float"):
         as_words(rows("[12].*", ["who"]), "who")
+
+
+@pytest.mark.parametrize(
+    "kind", ["{ 'on', 'o f' }", "{'on' ,'o f'}", '{\t"on" , "o f"\t} % as NSL-KDD', "{ on, 'o f' }"]
+)
+def test_arff_with_spaces_inside_braces(kind, tmp_path):
+    rows = "".join(f"{i / 7},{('on', repr('o f'))[i % 2]}\n" for i in range(20))
+    (tmp_path / "a.arff").write_text(
+        f"@relation r\n@attribute 'x' real\n@attribute 'mode' {kind}\n@data\n{rows}"
+    )
+    assert rs.data.Table(tmp_path / "a.arff", "mode").load().notes["y"]["classes"] == ["o f", "on"]
