@@ -2,7 +2,7 @@
 # The examples are shifted copies of 1,437 digits, so that most digits are held by about twenty clients and hiding one of
 # them costs little; with data that only one client has it costs more.
 #
-#   pip install 'raysim[privacy]'                        (without it the runs are the same, and epsilon is left out)
+#   pip install dp-accounting                            (without it the runs are the same, and epsilon is left out)
 #   raysim compare examples/private.yaml                                           private.png
 #   raysim compare examples/private.yaml cohort=500 --folder runs/five             larger cohorts: less noise in a mean
 #

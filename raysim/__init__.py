@@ -23,6 +23,7 @@ from importlib.metadata import version
 from typing import TYPE_CHECKING, Any
 
 from raysim import old_names, vision
+from raysim.core.common import name_hints
 from raysim.core.machine import portable
 
 if TYPE_CHECKING:
@@ -150,7 +151,7 @@ def __getattr__(name: str) -> Any:
     if name == "__version__":
         return version("raysim")
     if name not in __all__ and name not in _UNLISTED:
-        raise AttributeError(f"module 'raysim' has no attribute {name!r}")
+        name_hints.refuse_export(__name__, name)
     if name in _HOMES:
         value = getattr(importlib.import_module(_HOMES[name]), name)
     else:

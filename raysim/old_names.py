@@ -26,6 +26,7 @@ _MOVED = """
 raysim.cli.pictures            raysim.cli.plotting
 raysim.cli.predict             raysim.cli.plan
 raysim.config                  raysim.spec load=raysim.spec.load
+raysim.core.flower_names       raysim.core.common.usual_names raysim.core.common.name_hints
 raysim.config.callable_parts   raysim.core.callable_parts _again=_again
 raysim.user_code.callable_parts raysim.core.callable_parts _again=_again
 raysim.config.data_files       raysim.files.file_paths

@@ -18,6 +18,7 @@ from torch import Tensor, nn
 
 from raysim import old_names
 from raysim.core import streams
+from raysim.core.common.name_hints import refuse_member
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
 from raysim.core.server import Server, ServerState
@@ -136,6 +137,14 @@ class Result:
         values = [f"{label(name)} {with_unit(name, value)}" for name, value in final.items()]
         state = f"{self.status} after round {int(self.totals.get('round', 0))}"
         return f"<Result {self.label!r}: {', '.join([state, *values])}>"
+
+    if not TYPE_CHECKING:  # which would take any name for granted
+
+        def __getattr__(self, name: str) -> Any:
+            is_column = name in vars(self).get("metrics", ())
+            return refuse_member(
+                self, name, f"For its last value write result.metrics[{name!r}].iloc[-1]." * is_column
+            )
 
     def _repr_html_(self) -> str | None:
         """Return the final values and the learning curves; None before the first evaluation."""

@@ -20,6 +20,7 @@ from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.devices import Devices
 from raysim.clock.kinds import Waiting
 from raysim.core import streams
+from raysim.core.common.name_hints import hinted, refuse_member
 from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Data, DataError, Dataset, Model, Partition
 from raysim.core.local import Local
@@ -77,6 +78,7 @@ _BY_OWNER = (
 _UNIFORM = Uniform()
 
 
+@hinted
 @dataclass(frozen=True, kw_only=True)
 class Simulation(Plugin):
     """An experiment: the data of each client, local training, communication, and where it runs.
@@ -165,6 +167,11 @@ class Simulation(Plugin):
     def __repr__(self) -> str:
         return brief.code(self)
 
+    if not TYPE_CHECKING:  # which would take any name for granted
+
+        def __getattr__(self, name: str) -> Any:
+            return refuse_member(self, name)
+
     def _repr_html_(self) -> str:
         """Return a table of the fields that differ from their defaults, for notebooks."""
         return brief.table(self, self.name or "Simulation").html()
@@ -244,11 +251,12 @@ class Simulation(Plugin):
         """Return the network as the model builds it for this seed. It may be the user's own, so leave it as it is."""
         return seeded_network(self.model, self.seed, dataset)
 
+    @hinted
     def run(
         self,
         folder: str | Path | None = "auto",
         *,
-        progress: bool = False,
+        progress: bool | None = None,
         on_event: Callable[[Event], object] | None = None,
     ) -> Result:
         """Run the experiment.
@@ -256,7 +264,8 @@ class Simulation(Plugin):
         Args:
             folder: the run's folder, a path or a URL such as "s3://bucket/runs/x". "auto" creates ``runs/<name>-<n>``;
                 None writes nothing. Other files in the folder are left alone.
-            progress: show a progress bar and a closing table.
+            progress: True shows a progress bar, warnings and a closing table; False nothing. By default a terminal or
+                notebook shows the bar, and a run that diverges gives a warning.
             on_event: called with each event of the run (see ``raysim.events``). If it raises, the run ends after the
                 current round, with a checkpoint, and the error is raised here.
 

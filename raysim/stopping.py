@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal, Protocol
 
+from raysim.core.common.name_hints import hinted
 from raysim.core.interfaces import Loss
 from raysim.core.plugin import ConfigError, Count, NonNegative, Plugin, Positive
 from raysim.evaluation.evaluation import Evaluation
@@ -33,6 +34,7 @@ CRITERIA = ("target", "patience", *BUDGETS)
 HOW = "mode: max or mode: min in that entry of stop"
 
 
+@hinted
 @dataclass(frozen=True, kw_only=True)
 class Stop(Plugin):
     """Ends a run before its last round: at a target, when a metric stops improving, or before it exceeds a budget.
@@ -176,7 +178,7 @@ class Stop(Plugin):
         if self.budget and self.budget[0] == "epsilon" and accounting() is None:
             raise ConfigError(
                 "Simulation.stop limits epsilon, which needs the package dp-accounting. Install it: pip install "
-                "'raysim[privacy]'"
+                "dp-accounting"
             )
         accuracy = self.column is not None and "accuracy" in self.column
         if accuracy and not by_function and type(loss).hits is Loss.hits:

@@ -408,7 +408,7 @@ def test_refused_proposals(options, words):
 def test_without_transformers(monkeypatch):
     reviews().to_csv("t.csv", index=False)
     monkeypatch.setitem(sys.modules, "transformers", None)
-    assert 'pip install "raysim[hf]"' in command("new t.csv")[1]
+    assert "pip install transformers" in command("new t.csv")[1]
 
 
 @pytest.mark.slow

@@ -51,7 +51,7 @@ def mlp() -> list[Simulation]:
 
 def time_stack(name: str, simulations: list[Simulation]) -> str:
     """Compare the time of separate runs with that of a stack."""
-    separate = lambda: sum(s.run(None).uninterrupted().seconds for s in simulations)
+    separate = lambda: sum(s.run(None, progress=False).uninterrupted().seconds for s in simulations)
     together = lambda: sum(r.seconds for r in Population(simulations).run())
     turns = [(separate(), together()) for _ in range(TURNS)]
     alone, stack = (min(column) for column in zip(*turns, strict=True))

@@ -53,7 +53,7 @@ def try_metric(definition: SweepDefinition) -> None:
             one = definition.simulation(point).replaced(rounds=1, evaluate_every=1, loggers=())
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore")  # the runs give their own
-                rows = rows_of(one.run(None).uninterrupted().metrics)
+                rows = rows_of(one.run(None, progress=False).uninterrupted().metrics)
         except Exception:  # the runs will fail in the same way, and report it
             pass
         if status_of(rows) == "finished":

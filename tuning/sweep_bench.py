@@ -72,7 +72,7 @@ def by_hand(
 def prepare(experiment: dict[str, Any], folder: Path) -> None:
     """Do what is not timed: download the data, compile raysim's loops, and split the data for the plain loop."""
     simulation = Simulation.from_yaml(json.dumps(experiment))
-    simulation.replaced(rounds=1).run(None)
+    simulation.replaced(rounds=1).run(None, progress=False)
     data, shards = simulation.load()
     arrays: dict[str, Any] = {
         "x": data.x_train,

@@ -11,6 +11,7 @@ from raysim.aggregators.krum import Krum
 from raysim.aggregators.mean import Mean
 from raysim.aggregators.median import Median
 from raysim.aggregators.trimmed import TrimmedMean
+from raysim.core.common.name_hints import add_hints
 from raysim.core.interfaces import Aggregator
 
 __all__ = [
@@ -24,3 +25,5 @@ __all__ = [
     "Median",
     "TrimmedMean",
 ]
+
+add_hints(__name__)

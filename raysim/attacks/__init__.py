@@ -12,6 +12,7 @@ from raysim.attacks.mimic import Mimic
 from raysim.attacks.noise import Noise
 from raysim.attacks.scale import Scale
 from raysim.channel.transforms import Attack
+from raysim.core.common.name_hints import add_hints
 
 __all__ = [
     "Attack",
@@ -25,3 +26,5 @@ __all__ = [
     "Scale",
     "SignFlip",
 ]
+
+add_hints(__name__)

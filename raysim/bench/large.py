@@ -161,7 +161,7 @@ def by_raysim(sim: Simulation, no_folder: bool) -> dict[str, Any]:
             found.update(form=event.form, predicted=event.memory)
 
     with tempfile.TemporaryDirectory(prefix="raysim-") as folder:
-        sim.run(None if no_folder else Path(folder, "run"), on_event=watch)
+        sim.run(None if no_folder else Path(folder, "run"), progress=False, on_event=watch)
     return found
 
 

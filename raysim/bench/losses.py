@@ -146,7 +146,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         for method in METHODS:
             process.submit(_start, method, steps).result()
             timer = RoundTimer(lambda: process.submit(_round).result(), warm=WARM)
-            result = simulation(method, steps, WARM + 7).run(None, on_event=timer)
+            result = simulation(method, steps, WARM + 7).run(None, progress=False, on_event=timer)
             difference = (result.x_P - torch.tensor(process.submit(_mean).result())).abs().max()
             print(  # noqa: T201
                 f"{method}: {timer.speedup():.2f} times the loop by hand, which takes "

@@ -98,10 +98,10 @@ def measure(network: Callable[[], nn.Module], examples: int) -> dict[str, float]
     )
     here = RoundTimer(lambda: seconds_of(round_by_hand, model, loaders), warm=WARM)
     with threads(1):
-        sim.replaced(placement=Placement(threads=1, device="cpu")).run(None, on_event=here)
+        sim.replaced(placement=Placement(threads=1, device="cpu")).run(None, progress=False, on_event=here)
     # Actors do not wait for this process, so the loop cannot take turns with them.
     on_two = RoundTimer(warm=WARM)
-    sim.replaced(placement=Placement(actors=2, cpus_per_actor=0.5)).run(None, on_event=on_two)
+    sim.replaced(placement=Placement(actors=2, cpus_per_actor=0.5)).run(None, progress=False, on_event=on_two)
     return {
         "ms a client": 1000 * here.reference_median() / CLIENTS,
         "in process": here.speedup(),

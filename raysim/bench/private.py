@@ -143,7 +143,11 @@ def _experiment(name: str, examples: int) -> tuple[Simulation, nn.Module, list[t
 def distance(name: str) -> str:
     """Return the largest difference between two updates without noise, and their largest number. Batches are whole."""
     sim, model, shares = _experiment(name, BATCH)
-    ours = sim.replaced(local=replace(sim.local, privacy=DPSGD(CLIP, 0)), rounds=1).run(None).model()
+    ours = (
+        sim.replaced(local=replace(sim.local, privacy=DPSGD(CLIP, 0)), rounds=1)
+        .run(None, progress=False)
+        .model()
+    )
     # In float64, since a ReLU or a pooling window that rounding switches would outweigh all other differences.
     exact = [(x.double() if x.is_floating_point() else x, y) for x, y in shares]
     theirs = ByOpacus(model.double(), exact, "hooks", BATCH, 0.0)
@@ -159,7 +163,7 @@ def measure(name: str) -> str:
     sim, model, shares = _experiment(name, EXAMPLES)
     loops = {mode: ByOpacus(model, shares, mode, BATCH, SIGMA) for mode in MODES}
     timer = RoundTimer(*(partial(seconds_of, loop.round) for loop in loops.values()), warm=WARM)
-    spent = sim.run(None, on_event=timer).metrics["example_epsilon"].iloc[-1]
+    spent = sim.run(None, progress=False, on_event=timer).metrics["example_epsilon"].iloc[-1]
     ratios = (f"{timer.speedup(number):.1f} x {mode}" for number, mode in enumerate(MODES))
     return (
         f"{name}: {distance(name)}; epsilon {spent:.6f} and {loops['hooks'].epsilon():.6f}; "

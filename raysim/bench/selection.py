@@ -60,7 +60,7 @@ def measure(name: str, clients: int, sessions: bool) -> dict[str, float]:
         evaluate_every=ROUNDS,
         execution=Execution(form="inplace"),
         placement=Placement(device="cpu", threads=1),
-    ).replaced(**fields).run(None, on_event=watch)
+    ).replaced(**fields).run(None, progress=False, on_event=watch)
     return {clock: 1000 * statistics.median(b - a for a, b in pairwise(ends[clock])) for clock in ends}
 
 

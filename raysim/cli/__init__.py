@@ -1,8 +1,4 @@
-"""The command line.
-
-Experiments: ``raysim new | tokenize | run | resume | predict | plot | compare``; in a browser: ``serve | report``;
-hyper-parameters: ``sweep | regimes``; claims of papers: ``papers``; information: ``describe | doctor | bench | plan``;
-runs on a cluster: ``submit | runs | status | logs | stop | fetch``.
+"""The command line. ``help_texts.py`` lists the commands by purpose.
 
 Each command is a small function that imports what it needs when it is called, so that ``--help`` stays quick.
 """
@@ -20,6 +16,7 @@ from typing import Annotated, Any
 import typer
 
 from raysim.cli.browser import report, serve
+from raysim.cli.help_texts import Command, Program
 from raysim.cli.jobs import fetch, logs, runs, status, stop, submit
 from raysim.cli.machine import BenchCommand, bench, describe, doctor
 from raysim.cli.new import new
@@ -32,15 +29,18 @@ from raysim.cli.tokens import tokenize
 from raysim.cli.tuning import regimes, sweep
 
 app = typer.Typer(
-    help="Simulate distributed and federated optimisation with thousands of clients.",
+    cls=Program,
+    help="Simulate distributed and federated optimisation with thousands of clients.\n\n"
+    "Begin with `raysim new`, which writes a first experiment and says how to run it. `raysim COMMAND --help` ends "
+    "with an example.",
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
     rich_markup_mode=None,
 )
 COMMANDS = (
-    *(new, tokenize, run, resume, predict, serve, report, plot, compare),
-    *(sweep, regimes, papers, describe, doctor, bench, plan),
+    *(new, run, resume, tokenize, compare, sweep, regimes, papers),
+    *(plot, serve, report, predict, describe, doctor, bench, plan),
     *(submit, runs, status, logs, stop, fetch),
 )
 
@@ -69,7 +69,7 @@ def _options(
 
 
 for command in COMMANDS:
-    app.command(cls=BenchCommand if command is bench else None)(command)
+    app.command(cls=BenchCommand if command is bench else Command)(command)
 
 
 def _plain_warning(message: Any, *_: Any, **__: Any) -> str:

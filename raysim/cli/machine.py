@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperCommand
 
 from raysim.cli.common import config_error, expand_home, read
 from raysim.cli.files import target
+from raysim.cli.help_texts import Command
 from raysim.core.plugin import ConfigError
 
 
@@ -54,7 +54,7 @@ def doctor(
     experiment: Annotated[
         Path | None,
         typer.Option(
-            help="Also check this experiment, name its form, and see whether it fits on the cluster."
+            help="Also check this experiment, name its backend, and see whether it fits on the cluster."
         ),
     ] = None,
     storage: Annotated[
@@ -88,7 +88,7 @@ BENCHMARKS = {"sweep": "raysim.tuning.sweep_bench"} | {
 """The modules of the benchmarks that have their own options."""
 
 
-class BenchCommand(TyperCommand):
+class BenchCommand(Command):
     """``raysim bench``, which leaves all words after the name of a benchmark to that benchmark."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
@@ -113,11 +113,13 @@ def bench(
     ] = 2,
     blocks: Annotated[bool, typer.Option("--blocks", help="Compare block sizes, in one process.")] = False,
     json_file: Annotated[Path | None, typer.Option("--json", help="File for the measurements.")] = None,
-    form: Annotated[str, typer.Option(help="The form in which drawn networks train.")] = "auto",
+    form: Annotated[
+        str, typer.Option(help="The backend that trains drawn networks, as execution.form.")
+    ] = "auto",
     unusual: Annotated[
         bool,
         typer.Option(
-            "--unusual", help="Give each drawn network a rare layer, which may rule out the form fused."
+            "--unusual", help="Give each drawn network a rare layer, which may rule out the fused backend."
         ),
     ] = False,
     graphs: Annotated[
@@ -129,13 +131,13 @@ def bench(
 ) -> None:
     """Measure client updates per second.
 
-    The table compares them with a hand-written PyTorch loop and the machine's sgemm rate. ``raysim bench networks``
-    trains 27 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. ``raysim bench drawn`` does so with
+    The table compares them with a hand-written PyTorch loop and the machine's sgemm rate. `raysim bench networks`
+    trains 27 networks, from LeNet to GPT-2 with LoRA, alternating with that loop. `raysim bench drawn` does so with
     perceptrons and small convolutional networks that it draws from seeds, and prints the lowest and the median ratio.
 
-    More benchmarks have their own options, which ``raysim bench NAME --help`` lists: ``sweep`` (a whole sweep, beside
-    PyTorch and JAX), ``decoder`` (a language model), ``large`` (memory of large models), ``losses`` (MOON and
-    FedProto), ``own_code`` (a training function), ``private`` (DP-SGD beside Opacus) and ``selection`` (selections
+    More benchmarks have their own options, which `raysim bench NAME --help` lists: `sweep` (a whole sweep, beside
+    PyTorch and JAX), `decoder` (a language model), `large` (memory of large models), `losses` (MOON and
+    FedProto), `own_code` (a training function), `private` (DP-SGD beside Opacus) and `selection` (selections
     among many clients).
     """
     import importlib

@@ -12,6 +12,7 @@ import numpy as np
 from pydantic import Field
 
 from raysim.clock.kinds import Availability, Distribution, Drawn, Seconds, SecondsDrawn
+from raysim.core.common.name_hints import hinted
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive, Probability
 from raysim.core.traits import trait
 from raysim.engine.machine.global_generators import has_own_code
@@ -20,6 +21,7 @@ from raysim.engine.roster import Roster
 AT, UNITS = "sim_seconds_at_", ((1e12, "Tbit"), (1e9, "Gbit"), (1e6, "Mbit"), (1e3, "kbit"), (1.0, "bit"))
 
 
+@hinted
 @dataclass(frozen=True, kw_only=True)
 class Devices(Plugin):
     """The clients' devices. They give every local step and every message a duration in simulated time.

@@ -21,6 +21,7 @@ from raysim.compressors.stochastic_sign import StochasticSign
 from raysim.compressors.ternary import Ternary
 from raysim.compressors.tile_topk import TileTopK
 from raysim.compressors.topk import TopK
+from raysim.core.common.name_hints import add_hints
 
 __all__ = [
     "DCT",
@@ -42,3 +43,5 @@ __all__ = [
     "TileTopK",
     "TopK",
 ]
+
+add_hints(__name__)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
+from raysim.core.common.name_hints import hinted
 from raysim.core.optimizer import Optimizer
 from raysim.core.own_code import NoOptimizer, OwnOptimizer
 from raysim.core.plugin import ConfigError, CountOrZero, NonNegative, Plugin, Rate, fields_of
@@ -15,6 +16,7 @@ from raysim.core.plugin import ConfigError, CountOrZero, NonNegative, Plugin, Ra
 SETTINGS = ("optimizer", "lr", "lr_factor", "weight_decay")
 
 
+@hinted
 @dataclass(frozen=True)
 class Layers(Plugin):
     """An entry of ``Local.layers``: other settings for the parameters with these names and numbers of axes.

@@ -7,6 +7,7 @@ from typing import Literal
 
 import numpy as np
 
+from raysim.core.common.name_hints import hinted
 from raysim.core.dpsgd import DPSGD
 from raysim.core.layers import Layers, as_layers
 from raysim.core.optimizer import Objective, Optimizer
@@ -22,6 +23,7 @@ from raysim.core.own_code import (
 from raysim.core.plugin import ConfigError, Count, CountOrZero, Plugin, Positive
 
 
+@hinted
 @dataclass(frozen=True)
 class Local(Plugin):
     """Local training: ``steps`` mini-batch steps, or ``epochs`` passes over the client's own data.
@@ -98,7 +100,12 @@ class Local(Plugin):
         require_one_way(self)
         if (self.steps is None) == (self.epochs is None) and not self.undeclared:
             got = "neither" if self.steps is None else f"steps={self.steps} and epochs={self.epochs}"
-            raise ConfigError(f"Local needs either steps or epochs, got {got}. Use one of them.")
+            cure = (
+                ""
+                if self.steps is None
+                else ": set the other to None, or on a command line add local.steps=null"
+            )
+            raise ConfigError(f"Local needs either steps or epochs, got {got}. Use one of them{cure}.")
         if self.head_steps and self.steps is not None and self.steps <= self.head_steps:
             raise ConfigError(
                 f"Local.head_steps is {self.head_steps} and Local.steps is {self.steps}, so no steps are left for the "

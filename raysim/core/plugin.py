@@ -19,6 +19,7 @@ from typing import Annotated, Any, ClassVar
 
 from pydantic import ConfigDict, Field, InstanceOf, TypeAdapter, ValidationError
 
+from raysim.core.common import name_hints
 from raysim.core.traits import keep_fields_required
 from raysim.core.values import LEVELS, NotPlain, plain
 
@@ -226,11 +227,22 @@ def _validate_value(where: str, adapter: TypeAdapter, value: Any) -> Any:
                 if isinstance(value, Plugin):
                     raise
         cure = " In YAML a text that looks like this needs quotes." if _wants_text(error, value) else ""
-        if "is_instance_of" in str(error) and (type(value) is str or hasattr(value, "__dict__")):
-            cure = (
-                " Use one of raysim's parts, which `raysim describe` lists, or an object of your own class."
-            )
+        if "is_instance_of" in str(error):
+            cure = _part_cure(where.rpartition(".")[2], value) or cure
         raise ConfigError(f"{where} {_reason(error)}, got {shown(value)}.{cure}") from None
+
+
+def _part_cure(field: str, value: Any) -> str:
+    """Return what to give in place of a value that is no part, after a space; "" if that is not known."""
+    if type(value) is str and (homes := name_hints.homes_of(value)):
+        return f" In Python, write {' or '.join(f'{home}(...)' for home in homes)}."
+    if field == "topology" and (hasattr(value, "edges") or isinstance(value, (tuple, str))):
+        return " For a graph, its edges or their file, write rs.topologies.Graph(...)."
+    example = "" if field == "lr" else name_hints.example_of(field, python=True).strip()
+    if type(value) is str or hasattr(value, "__dict__"):
+        own = "Use one of raysim's parts, which `raysim describe` lists, or an object of your own class."
+        return f" {own} {example}".rstrip()
+    return example and f" {example}"
 
 
 def _wants_text(error: ValidationError, value: Any) -> bool:

@@ -11,6 +11,7 @@ import numpy as np
 from pydantic import Field
 
 from raysim.core import streams
+from raysim.core.common.name_hints import hinted
 from raysim.core.common.unread import require_arrays
 from raysim.core.interfaces import Data, DataError, Dataset, Loss
 from raysim.core.plugin import ConfigError, Count, Opaque, Plugin
@@ -24,6 +25,7 @@ from raysim.files.file_paths import PathText
 SOURCES = ("share", "data", "path", "x")
 
 
+@hinted
 @dataclass(frozen=True)
 class Public(Plugin):
     """Examples that the server and all clients have. Rules read them as ``clients.public`` and ``cohort.public``.

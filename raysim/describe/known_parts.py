@@ -14,6 +14,7 @@ from torch import nn
 from raysim import spec
 from raysim.clock.devices import Devices
 from raysim.core.callable_parts import part_class_for
+from raysim.core.common import name_hints
 from raysim.core.dpsgd import DPSGD
 from raysim.core.layers import Layers
 from raysim.core.local import Local
@@ -99,7 +100,7 @@ def find(name: str) -> type[Plugin]:
     lower = {column: column for column in METRICS if column.islower() and column != name} | lower
     close = difflib.get_close_matches(name.lower(), list(lower), n=2, cutoff=0.6)
     near = " or ".join(repr(lower[n]) for n in close)
-    hint = f"Did you mean {near}? " if near else ""
+    hint = name_hints.for_method(name) or (f"Did you mean {near}? " if near else "")
     raise ConfigError(f"There is no part {name!r}. {hint}`raysim describe` lists them all.")
 
 

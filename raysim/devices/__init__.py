@@ -4,6 +4,7 @@ To add one, write a file here and add its name below.
 """
 
 from raysim.clock.kinds import Availability, Distribution, Waiting
+from raysim.core.common.name_hints import add_hints
 from raysim.devices.chosen import Chosen
 from raysim.devices.column import Column
 from raysim.devices.lognormal import LogNormal
@@ -31,3 +32,5 @@ __all__ = [
     "Uniform",
     "Waiting",
 ]
+
+add_hints(__name__)

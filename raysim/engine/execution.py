@@ -14,6 +14,7 @@ import numpy as np
 from torch import nn
 
 from raysim import old_names
+from raysim.core.common.name_hints import hinted
 from raysim.core.gpu_arithmetic import Arithmetic
 from raysim.core.interfaces import Dataset
 from raysim.core.local import Local
@@ -32,6 +33,7 @@ from raysim.network.function import NetworkFunction
 __getattr__ = old_names.names(__name__)
 
 
+@hinted
 @dataclass(frozen=True)
 class Execution(Plugin):
     """Settings for computing local training. They change the speed, and results only within rounding.

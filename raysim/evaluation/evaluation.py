@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from raysim.core.common.metric_names import BUILT_IN, USUAL, Mode, metric_of
+from raysim.core.common.name_hints import hinted
 from raysim.core.own_code import OwnEvaluation, as_part
 from raysim.core.plugin import ConfigError, Count, Plugin
 from raysim.evaluation.metric import Metrics
@@ -18,6 +19,7 @@ Some = Annotated[float, Field(gt=0, le=1)]
 MODELS: tuple[Literal["server", "own", "tuned"], ...] = ("server", "own")
 
 
+@hinted
 @dataclass(frozen=True, kw_only=True)
 class Evaluation(Plugin):
     """Held-out data, and metrics of each client besides the server's.

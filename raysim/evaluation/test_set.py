@@ -7,11 +7,13 @@ from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from typing import Annotated, Any
 
+from raysim.core.common.name_hints import hinted
 from raysim.core.interfaces import Data
 from raysim.core.plugin import ConfigError, CountOrZero, Opaque, Plugin, shown
 from raysim.files.file_paths import PathText
 
 
+@hinted
 @dataclass(frozen=True, eq=False)
 class TestSet(Plugin):
     """A further test set. It adds the columns ``NAME_loss``, ``NAME_accuracy``, and one for each metric.

@@ -12,6 +12,7 @@ from raysim.core.plugin import ConfigError
 PAUSES = (0.5, 2.0, 5.0)
 """Seconds to wait before each retry."""
 
+_PACKAGES = {"s3": "s3fs", "gcs": "gcsfs", "azure": "adlfs"}
 EXTRAS = {
     "s3": "s3",
     "s3a": "s3",
@@ -42,8 +43,7 @@ def open_file_system(url: str) -> tuple[Any, str]:
     try:
         fs, root = fsspec.core.url_to_fs(url, **options_for(url))
     except ImportError as error:
-        extra = f"raysim[{EXTRAS[protocol]}]" if protocol in EXTRAS else None
-        how = f"pip install '{extra}'" if extra else "see the message"
+        how = f"pip install {_PACKAGES[EXTRAS[protocol]]}" if protocol in EXTRAS else "see the message"
         raise ConfigError(
             f"{url}: the package for {protocol}:// is not installed ({error}). On every machine of the run: {how}."
         ) from None

@@ -84,8 +84,8 @@ class Logger(Plugin):
                 importlib.import_module(self.package)
         except ImportError as error:
             raise ConfigError(
-                f'The logger {name} needs a package that is not installed ({error}). Run: pip install "raysim'
-                f'[{name.lower()}]"; or leave {name} out of loggers.'
+                f"The logger {name} needs a package that is not installed ({error}). Run: pip install "
+                f"{self.package.rpartition('.')[2]}; or leave {name} out of loggers."
             ) from None
 
     def open(self, run: RunInfo) -> LoggerRun:

@@ -4,6 +4,7 @@ To add one, write a file here and add its name below. A loss with ``with_gradien
 without autograd.
 """
 
+from raysim.core.common.name_hints import add_hints
 from raysim.core.losses import CrossEntropy, OwnLoss, SquaredError
 from raysim.losses.batch_loss import BatchLoss
 from raysim.losses.binary import BinaryCrossEntropy
@@ -25,3 +26,5 @@ __all__ = [
     "OwnLoss",
     "SquaredError",
 ]
+
+add_hints(__name__)

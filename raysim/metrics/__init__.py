@@ -1,5 +1,6 @@
 """Metrics besides loss and accuracy. To add one, write a file here and add its name below."""
 
+from raysim.core.common.name_hints import add_hints
 from raysim.evaluation.metric import Metric
 from raysim.metrics.classification import BalancedAccuracy, MacroF1, TopKAccuracy
 from raysim.metrics.own_metric import OwnMetric
@@ -20,3 +21,5 @@ __all__ = [
     "Perplexity",
     "TopKAccuracy",
 ]
+
+add_hints(__name__)

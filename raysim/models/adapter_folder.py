@@ -60,7 +60,7 @@ def save_adapter(
     try:
         import peft  # noqa: F401
     except ImportError:
-        raise ConfigError('Folders of adapters need another package: pip install "raysim[hf]"') from None
+        raise ConfigError("Folders of adapters need another package: pip install peft") from None
     if "" in adapted_layers(module):
         raise ConfigError(
             "peft adapts only layers inside a network, but this network is a single layer. Wrap it in "

@@ -58,7 +58,7 @@ class TextEncoder(Model):
         try:
             from transformers import AutoConfig, AutoModelForSequenceClassification
         except ImportError:
-            raise ConfigError('TextEncoder needs another package: pip install "raysim[hf]"') from None
+            raise ConfigError("TextEncoder needs another package: pip install transformers") from None
         try:
             with quiet():  # it would report the new head
                 config = AutoConfig.from_pretrained(source, trust_remote_code=False)

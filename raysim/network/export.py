@@ -166,7 +166,7 @@ def _saved_onnx(module: nn.Module, file: Path, inputs: Inputs) -> Program:
         import onnx
         import onnxscript  # noqa: F401 (torch's exporter needs it)
     except ImportError:
-        raise ConfigError('ONNX export needs two packages: pip install "raysim[onnx]"') from None
+        raise ConfigError("ONNX export needs two packages: pip install onnx onnxscript") from None
     exported = _export_program(module, inputs)
     size = sum(t.nbytes for t in (*module.parameters(), *module.buffers()))
     with explained(_NOT_EXPORTED):

@@ -3,7 +3,10 @@
 To add one, write a file here and add its name below.
 """
 
+from raysim.core.common.name_hints import add_hints
 from raysim.core.interfaces import Objective
 from raysim.objectives.adversarial import Adversarial
 
 __all__ = ["Adversarial", "Objective"]
+
+add_hints(__name__)

@@ -1,5 +1,6 @@
 """Optimisers and schedules. The same classes train the clients, one row each, and the server's model, a single row."""
 
+from raysim.core.common.name_hints import add_hints
 from raysim.core.layers import Layers
 from raysim.optimizers.adagrad import Adagrad
 from raysim.optimizers.adam import Adam, AdamW
@@ -39,3 +40,5 @@ __all__ = [
     "estimate_constants",
     "tangent_features",
 ]
+
+add_hints(__name__)

@@ -97,8 +97,8 @@ def start_and_resume(simulation: Simulation) -> None:
         short = with_work(short, steps, BATCH).replaced(data=FewerTests(simulation.data, TESTS))
     with tempfile.TemporaryDirectory(prefix="raysim-") as place:
         folder = Path(place) / "run"
-        short.run(folder).uninterrupted()
-        result = resume(folder, short.replaced(rounds=2)).uninterrupted()
+        short.run(folder, progress=False).uninterrupted()
+        result = resume(folder, short.replaced(rounds=2), progress=False).uninterrupted()
         if result.status != "finished" or list(result.metrics["round"]) != [0, 1, 2]:
             raise ConfigError(f"The run did not complete two rounds; its status is {result.status!r}.")
 

@@ -4,8 +4,11 @@ To add a mechanism, write a file here and add its name below.
 """
 
 from raysim.channel.transforms import Privacy
+from raysim.core.common.name_hints import add_hints
 from raysim.core.dpsgd import DPSGD
 from raysim.privacy.clip import AdaptiveClip, Clip
 from raysim.privacy.mechanism import GaussianMechanism
 
 __all__ = ["DPSGD", "AdaptiveClip", "Clip", "GaussianMechanism", "Privacy"]
+
+add_hints(__name__)

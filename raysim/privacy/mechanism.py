@@ -24,7 +24,7 @@ from raysim.privacy import accounting
 from raysim.privacy.clip import AdaptiveClip, Clip, Clipping
 
 CHUNK = 1 << 16  # columns per draw, each with its own key, to limit memory
-MISSING = "epsilon is not computed: pip install 'raysim[privacy]'"
+MISSING = "epsilon is not computed: pip install dp-accounting"
 DISPLACES = (
     "In a cohort of fixed size, an added client pushes another out. With neighbours='add_or_remove' the same epsilon "
     "needs twice the noise. Most papers assume the selection Poisson: use it to compare with them."

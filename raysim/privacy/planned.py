@@ -143,7 +143,7 @@ def with_noise(simulation: Experiment, clients: int) -> tuple[Transform, ...]:
             if accounting.accounting() is None:
                 raise ConfigError(
                     "GaussianMechanism.epsilon needs the package dp-accounting. Install it: pip install "
-                    "'raysim[privacy]'"
+                    "dp-accounting"
                 )
             transform = _noisy(transform, simulation, clients)
         transforms.append(transform)

@@ -3,6 +3,7 @@
 To add one, write a file here and add its name below.
 """
 
+from raysim.core.common.name_hints import add_hints
 from raysim.evaluation.probe import Probe
 from raysim.probes.consensus import Consensus
 from raysim.probes.deviation import GradientDeviation
@@ -11,3 +12,5 @@ from raysim.probes.noise_scale import NoiseScale
 from raysim.probes.variance import GradientVariance
 
 __all__ = ["Consensus", "Drift", "GradientDeviation", "GradientVariance", "NoiseScale", "Probe"]
+
+add_hints(__name__)

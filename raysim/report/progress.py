@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import sys
+import threading
 import time
+import traceback
 import warnings
 from collections import deque
 from html import escape
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
 from raysim.core.common.metric_names import USUAL
@@ -40,11 +44,12 @@ class RunProgress(Listener):
 
     Args:
         rounds: communication rounds of the run.
-        shown: if False, nothing is shown, and warnings become Python warnings.
+        shown: unless it is True, no text is printed, and warnings become Python warnings. None still draws the bar, and
+            warns of a run that diverged.
         terminal: rich's console; None for the standard output.
     """
 
-    def __init__(self, rounds: int, shown: bool, terminal: Any = None) -> None:
+    def __init__(self, rounds: int, shown: bool | None, terminal: Any = None) -> None:
         self.rounds, self.shown = rounds, shown
         self.latest: dict[str, float] = {}
         self._warned: set[str] = set()
@@ -52,7 +57,7 @@ class RunProgress(Listener):
         self._line_due = 0
         self._drawn = 0.0
         self._bar: TerminalBar | NotebookBar | None = None
-        if shown:
+        if shown or (shown is None and _is_watched()):
             self.console: Any = terminal or console()
             if self.console.is_interactive:
                 self._bar = TerminalBar(self.console, rounds)
@@ -74,7 +79,7 @@ class RunProgress(Listener):
             self._print(f"Timed the first block: {tried}. Running as {event.form}.")
         elif self.shown and isinstance(event, Waiting):
             self._print(event.text)
-        elif self.shown and isinstance(event, Resumed):
+        elif isinstance(event, Resumed):
             self._resume(event.round)
 
     def on_result(self, result: EndedRun) -> None:
@@ -86,6 +91,10 @@ class RunProgress(Listener):
             self.console.print(closing_table(result))
             for line in advice(result).splitlines():  # commands are not wrapped, so that they can be copied
                 self.console.print(line, style="bold", markup=False, soft_wrap=line.startswith("  "))
+        elif self.shown is None and result.status == "diverged":
+            from raysim.report.tables import advice
+
+            warnings.warn(advice(result), stacklevel=_levels_in_raysim())
 
     def on_error(self, error: BaseException, run: Any = None) -> None:
         """Stop the bar."""
@@ -99,7 +108,7 @@ class RunProgress(Listener):
 
     def _measure(self, event: RoundDone | Evaluated) -> None:
         self.latest |= event.facts()
-        if isinstance(event, Evaluated) or not self.shown:
+        if isinstance(event, Evaluated) or not (self.shown or self._bar):
             return
         self._speed.append((event.seconds, event.client_updates))
         if self._bar is None:
@@ -138,7 +147,8 @@ class RunProgress(Listener):
         return "  ".join(parts)
 
     def _resume(self, round: int) -> None:
-        self._print(f"Continuing after round {round}.")
+        if self.shown:
+            self._print(f"Continuing after round {round}.")
         self.latest["round"] = round
         if self._bar is not None:
             self._bar.begin(round)
@@ -155,6 +165,18 @@ class RunProgress(Listener):
     def _print(self, text: str, style: str | None = None) -> None:
         """Print a line above the bar, unwrapped: terminals wrap lines themselves, and log files need no wrapping."""
         self.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
+
+
+def _is_watched() -> bool:
+    """Return whether output goes to a terminal or a notebook. Bars of several threads would overwrite each other."""
+    is_terminal = getattr(sys.stdout, "isatty", bool)()
+    return (is_terminal or in_notebook()) and threading.current_thread() is threading.main_thread()
+
+
+def _levels_in_raysim() -> int:
+    """Return the ``stacklevel`` of the user's call, since Python shows a warning only once for each line."""
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_stack(sys._getframe(1)))
+    return 1 + sum(1 for _ in takewhile(lambda name: name.startswith(("raysim.", "contextlib")), modules))
 
 
 def _ready(event: Ready) -> str:

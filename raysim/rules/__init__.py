@@ -1,8 +1,6 @@
 """Aggregation rules. To add one, create a file here and list its name below."""
 
-from typing import TYPE_CHECKING
-
-from raysim.core.common import flower_names
+from raysim.core.common.name_hints import add_hints
 from raysim.rule import Rule
 from raysim.rules.ad_psgd import ADPSGD
 from raysim.rules.agnostic import AgnosticFL
@@ -156,8 +154,4 @@ __all__ = [
     "StreamingDiLoCo",
 ]
 
-if not TYPE_CHECKING:  # which would take any name for granted
-
-    def __getattr__(name: str) -> None:
-        hint = flower_names.instead(name, __all__)
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}{hint and '. '}{hint.strip()}")
+add_hints(__name__)

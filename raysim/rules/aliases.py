@@ -10,7 +10,7 @@ from typing import Any
 
 from raysim.aggregators import GeometricMedian
 from raysim.compressors import Sign
-from raysim.core.common import flower_names
+from raysim.core.common import name_hints
 from raysim.core.interfaces import Optimizer
 from raysim.core.plugin import ConfigError, field_types, shown
 from raysim.optimizers import SGD, Adagrad, Adam, Yogi
@@ -55,16 +55,19 @@ class Alias:
 
     def __call__(self, **given: Any) -> Rule:
         """The rule with these fields."""
-        fields, server = self.split_fields(given)
+        fields, server = self.split_fields(given, python=True)
         if self.server:
             fields["server"] = self.server(**server)
         return self.rule(**fields)
 
-    def split_fields(self, given: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    def split_fields(
+        self, given: dict[str, Any], python: bool = False
+    ) -> tuple[dict[str, Any], dict[str, Any]]:
         """Split the fields between the rule and its server optimiser.
 
         Args:
             given: fields given with the name.
+            python: they are arguments in a program, and not from YAML.
 
         Raises:
             ConfigError: a required field is missing, or a field is unknown or fixed by the method.
@@ -83,7 +86,7 @@ class Alias:
         inner = [name for name in field_types(self.server) if name not in outer] if self.server else []
         unknown = [name for name in given if name not in (*outer, *inner)]
         if unknown:
-            hint = flower_names.instead(unknown[0], (*outer, *inner))
+            hint = name_hints.instead(unknown[0], (*outer, *inner), python)
             raise ConfigError(
                 f"{self.name} has no field {shown(unknown[0])}. {hint}Known: {', '.join((*outer, *inner))}."
             )

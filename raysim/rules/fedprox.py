@@ -8,7 +8,6 @@ from typing import Any, ClassVar
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.common import flower_names
 from raysim.core.interfaces import Optimizer
 from raysim.core.plugin import NonNegative
 from raysim.core.server import Server
@@ -17,7 +16,6 @@ from raysim.engine.terms import proximal
 from raysim.rules.averaging import Weighted, Weighting
 
 
-@flower_names.hinted
 @dataclass(frozen=True)
 class FedProx(Weighted):
     """FedProx: averaging with a proximal term in the clients' loss, which keeps them close to the shared model.

@@ -9,7 +9,6 @@ import torch
 from torch import Tensor
 
 from raysim.channel.clients import Clients
-from raysim.core.common import flower_names
 from raysim.core.common.norms import rescaled
 from raysim.core.local import Local
 from raysim.core.plugin import ConfigError, NonNegative, Positive
@@ -21,7 +20,6 @@ from raysim.rule import Rule
 TINY = 1e-10  # added to losses, as in the authors' code, since 0^(q-1) is undefined for q < 1
 
 
-@flower_names.hinted
 @dataclass(frozen=True)
 class QFedAvg(Rule):
     """q-FedAvg: fair federated learning, which minimises Σ_k F_k^(q+1) / (q+1) for more equal losses.

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from raysim.core.common.name_hints import hinted
 from raysim.core.interfaces import DataError
 from raysim.core.placement import IN_JOB, Placement
 from raysim.core.plugin import ConfigError
@@ -32,12 +33,13 @@ from raysim.stored import origin, owner, reading, same_experiment, storage
 from raysim.stored.moved_files import is_there
 
 
+@hinted
 def run(
     experiment: Simulation | str | Path,
     folder: str | Path | None = "auto",
     *,
     overrides: Sequence[str] = (),
-    progress: bool = False,
+    progress: bool | None = None,
     on_event: Watch | None = None,
 ) -> Result:
     """Run an experiment: a Simulation, a file, or YAML.
@@ -46,7 +48,7 @@ def run(
         experiment: the experiment. A string with several lines is read as YAML, any other string as a file path.
         folder: as for ``Simulation.run``.
         overrides: changes of a file or YAML, as ``dotted.path=value``.
-        progress: show a progress bar and a closing table.
+        progress: as for ``Simulation.run``.
         on_event: called with each event of the run.
 
     Returns:
@@ -68,7 +70,7 @@ def drive(
     simulation: Simulation,
     folder: str | Path | None,
     *,
-    progress: bool = False,
+    progress: bool | None = False,
     on_ray: bool | None = None,
     watch: Watch | None = None,
     on_event: Watch | None = None,
@@ -79,7 +81,7 @@ def drive(
     Args:
         simulation: the experiment.
         folder: a path or a URL; "auto" for a new folder, None to write nothing.
-        progress: show a progress bar and a closing table.
+        progress: as for ``Simulation.run``.
         on_ray: use a coordinator actor even without client actors. None does so in a Ray job, and if the placement has
             an address.
         watch: called with each event of the run, and responsible for showing warnings.
@@ -125,7 +127,7 @@ def resume(
     simulation: Simulation | None = None,
     *,
     overrides: Sequence[str] = (),
-    progress: bool = False,
+    progress: bool | None = None,
     on_ray: bool | None = None,
     watch: Watch | None = None,
     on_event: Watch | None = None,
@@ -137,7 +139,7 @@ def resume(
         folder: the run's folder, a path or a URL.
         simulation: the experiment, if parts of it exist in Python only, or to change its rounds, stop rules or loggers.
         overrides: such changes of the experiment in the folder, as ``["rounds=200", "stop=[]"]``.
-        progress: show a progress bar and a closing table.
+        progress: as for ``Simulation.run``.
         on_ray: run the coordinator in a Ray actor even without client actors. None does so in a Ray job, and if the
             placement has an address.
         watch: for raysim's own use; it receives events and warnings in place of the user.
@@ -227,7 +229,7 @@ def _require_unfinished(place: Path | str, status: dict[str, Any], simulation: S
 def _listeners(
     simulation: Simulation,
     place: Path | str | None,
-    progress: bool,
+    progress: bool | None,
     watch: Watch | None,
     on_event: Watch | None,
     group: Loggers | None,
@@ -235,7 +237,7 @@ def _listeners(
     """Return the receivers of a run's events in this process; arguments as for ``drive``."""
     with Listeners() as listeners:  # if one cannot start, those before it are ended
         if simulation.loggers:
-            at_once = progress or bool(watch)
+            at_once = bool(progress or watch)
             listeners.add(RunLogging(simulation, place, listeners.on_event, group, at_once))
         if on_event:
             listeners.add(Hook(on_event))

@@ -4,6 +4,7 @@
 and ``chosen.py`` checks what it returns. To add a method, write a file here and add its name below.
 """
 
+from raysim.core.common.name_hints import add_hints
 from raysim.selection.by_size import BySize
 from raysim.selection.oort import Oort
 from raysim.selection.poisson import Poisson
@@ -13,3 +14,5 @@ from raysim.selection.selection import Selection
 from raysim.selection.uniform import Uniform
 
 __all__ = ["BySize", "Oort", "Poisson", "PowerOfChoice", "RoundRobin", "Selection", "Uniform"]
+
+add_hints(__name__)

@@ -7,6 +7,7 @@ import types
 import typing
 from typing import Any
 
+from raysim.core.common.usual_names import SYNONYMS
 from raysim.core.plugin import ConfigError, Plugin, field_types
 from raysim.spec.dotted_paths import entry
 
@@ -65,7 +66,7 @@ def all_paths(part: Plugin, where: str = "") -> list[str]:
 def _nearest(path: str, paths: list[str]) -> str:
     """Suggest paths that end in the same name, or look similar."""
     last = path.rpartition(".")[2]
-    alike = [p for p in paths if p.rpartition(".")[2] == last]
+    alike = [p for p in paths if p.rpartition(".")[2] in (last, *SYNONYMS.get(last, ()))]
     alike = sorted(alike, key=lambda p: -difflib.SequenceMatcher(None, p, path).ratio())
     alike = (alike or difflib.get_close_matches(path, paths, n=3, cutoff=0.5))[:3]
     if not alike:

@@ -22,6 +22,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from raysim import old_names
+from raysim.core.common.usual_names import FIELDS
 from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, fields_of, shown
 from raysim.spec.dotted_paths import Edit, merge_changes, override
 from raysim.spec.fields import plugins_in
@@ -122,7 +123,9 @@ def build(cls: type[P], tree: dict[str, Any], where: str, named: bool = True) ->
         values[name] = read_value(hints[name], value, place)
     needed = [f.name for f in fields_of(cls) if f.name not in values and _is_required(f)]
     if needed:
-        raise ConfigError(f"{where}: {cls.__name__} needs {' and '.join(needed)}.")
+        raise ConfigError(
+            f"{where}: {cls.__name__} needs {' and '.join(needed)}.{_how_to_set(needed[0], where)}"
+        )
     try:
         return cls(**values)
     except ConfigError as error:
@@ -182,6 +185,13 @@ def _function_or_class(path: str, where: str) -> Any:
             "class gave them."
         )
     return thing
+
+
+def _how_to_set(field: str, where: str) -> str:
+    """Return a sentence with the override for a missing field, after a space; "" if there is no usual value."""
+    usual = FIELDS[field].override.rpartition("=")[2] if field in FIELDS else ""
+    path = field if where == "experiment" else f"{where}.{field}"
+    return f" Add it, as in {path}={usual}." if usual and "[" not in path else ""
 
 
 def _is_required(field: dataclasses.Field[Any]) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import difflib
 import inspect
 from collections.abc import Collection
 from typing import Any
@@ -32,7 +31,7 @@ import raysim.topologies
 from raysim.channel.transforms import Attack, Compressor, Privacy
 from raysim.clock.kinds import Availability, Distribution, Waiting
 from raysim.core.callable_parts import part_class_for
-from raysim.core.common import flower_names
+from raysim.core.common import name_hints
 from raysim.core.interfaces import Aggregator, Data, Loss, Model, Objective, Optimizer, Partition, Topology
 from raysim.core.losses import OwnLoss
 from raysim.core.own_code import OwnEvaluation, OwnOptimizer, OwnScheduler, OwnTraining
@@ -80,7 +79,6 @@ KINDS = {
 Choice = tuple[type[Plugin], dict[str, Any]]
 """The class that a name stands for, and its fields."""
 
-_LONGEST = 80  # characters of a name that are compared with known names
 _OWN_CODE = {
     Model: "a subclass of nn.Module, or a function that returns a network",
     Data: "a function that returns (x_train, y_train, x_test, y_test) or a Dataset",
@@ -136,7 +134,9 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
     if is_import_path(name):
         return _own(name, fields, kinds, where)
     aliases = ALIASES if Rule in kinds else {}
-    known = {_name_key(known): known for known in (*aliases, *choices)}.get(_name_key(name))
+    known = {name_hints.name_key(known): known for known in (*aliases, *choices)}.get(
+        name_hints.name_key(name)
+    )
     if known in choices:
         return choices[known], fields
     if known is not None:
@@ -151,18 +151,9 @@ def look_up(tree: dict[str, Any], kinds: list[type[Plugin]], where: str, plain: 
     )
 
 
-def _name_key(name: str) -> str:
-    """Return a name in lower case without separators, so that ``D-PSGD`` and ``dpsgd`` match."""
-    return "".join(c for c in name[:_LONGEST].lower() if c not in "-_ ")
-
-
 def suggestion(word: Any, known: Collection[str], unlisted: Collection[str] = ()) -> str:
-    """Suggest the known name that is most similar, and list all but the unlisted ones."""
-    word = str(word)[:_LONGEST]
-    lower = {k.lower(): k for k in (*unlisted, *known)}
-    close = difflib.get_close_matches(word.lower(), list(lower), n=1, cutoff=0.5)
-    hint = f"Did you mean {lower[close[0]]!r}? " if close else ""
-    return f"{flower_names.instead(word, known) or hint}Known: {', '.join(known)}."
+    """Say what to write for an unknown word, and list all known names but the unlisted ones."""
+    return f"{name_hints.instead(word, (*unlisted, *known))}Known: {', '.join(known)}."
 
 
 def _of_alias(alias: Alias, fields: dict[str, Any], where: str) -> Choice:

@@ -13,6 +13,7 @@ import pandas as pd
 from typing_extensions import Unpack
 
 from raysim import spec
+from raysim.core.common.name_hints import hinted, refuse_member
 from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchor_paths
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from raysim.tuning import VariantSweep, for_study
 
 
+@hinted
 class Study:
     """Experiments to compare, each run with several seeds.
 
@@ -123,6 +125,11 @@ class Study:
         size = f"{count(len(self.variants), 'variant')} with {count(self.seeds, 'seed')} each"
         return f"<Study {self.name!r}: {size}, {'run' if self.runs else 'not run yet'}>"
 
+    if not TYPE_CHECKING:  # which would take any name for granted
+
+        def __getattr__(self, name: str) -> Any:
+            return refuse_member(self, name)
+
     def _repr_html_(self) -> str | None:
         """Table and figure, once the study has run."""
         if not self.runs:
@@ -202,6 +209,7 @@ class Study:
         return cls.from_yaml(shipped.text("attacks"), overrides, "attacks", seeds)
 
     @torch_defaults()
+    @hinted
     def run(
         self,
         folder: str | Path | None = "auto",

@@ -3,10 +3,12 @@
 To add one, write a file here and add its name below.
 """
 
+from raysim.core.common.name_hints import add_hints
 from raysim.core.interfaces import Topology
 from raysim.topologies.complete import Complete
 from raysim.topologies.explicit import ExplicitMixing
 from raysim.topologies.exponential import OnePeerExponential, StaticExponential
+from raysim.topologies.graph import Graph
 from raysim.topologies.grid import Grid, Torus
 from raysim.topologies.random_graphs import ErdosRenyi, RandomRegular
 from raysim.topologies.random_pairs import RandomPairs
@@ -19,6 +21,7 @@ __all__ = [
     "Complete",
     "ErdosRenyi",
     "ExplicitMixing",
+    "Graph",
     "Grid",
     "OnePeerExponential",
     "OneSidedRing",
@@ -33,3 +36,5 @@ __all__ = [
     "beta",
     "spectral_gap",
 ]
+
+add_hints(__name__)

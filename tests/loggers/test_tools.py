@@ -117,7 +117,7 @@ def test_values_that_a_tool_cannot_store_are_left_out(tmp_path):
 
 def test_a_missing_package_is_reported_before_the_run_begins(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "trackio", None)
-    with pytest.raises(ConfigError, match=r'pip install "raysim\[trackio\]"'):
+    with pytest.raises(ConfigError, match="pip install trackio"):
         digits(loggers=(Trackio(),)).run(tmp_path / "x")
     assert not (tmp_path / "x").exists()
 

@@ -8,7 +8,7 @@ import torch
 import yaml
 
 import raysim as rs
-from raysim.core.common import flower_names
+from raysim.core.common import usual_names
 from raysim.core.plugin import fields_of
 from tests.experiments import digits, same
 from tests.own_code.test_evaluation_function import judged, measure
@@ -74,7 +74,7 @@ def test_other_clients_are_refused(make, words):
         ("{name: FedAdam, eta: 0.1}", "Did you mean 'lr'"),
         ("{name: FedYogi, lr: 0.1, tau: 0.1}", "Did you mean 'eps'"),
         ("{name: FedProx, proximal_mu: 0.1}", "Did you mean 'mu'"),
-        ("{name: FedAvg, fraction_fit: 0.1}", "is Simulation.cohort"),
+        ("{name: FedAvg, fraction_fit: 0.1}", "cohort=0.1"),
     ],
 )
 def test_flowers_names_get_the_right_suggestion_in_a_file_and_in_python(rule, words):
@@ -85,7 +85,7 @@ def test_flowers_names_get_the_right_suggestion_in_a_file_and_in_python(rule, wo
         getattr(rs.rules, fields.pop("name"))(**fields)
 
 
-@pytest.mark.parametrize("text", flower_names.STRATEGIES.values())
+@pytest.mark.parametrize("text", usual_names.STRATEGIES.values())
 def test_what_is_suggested_exists(text):
     for name, fields in re.findall(r"(\w+)\(([\w=., ]*)", text):
         (part,) = (

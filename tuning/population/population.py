@@ -104,7 +104,12 @@ def run_group(
     advise = lambda event: [tell(line) for line in advice_in(event)]
     for done, simulation in enumerate(simulations, 1):
         try:
-            outcome = simulation.replaced(loggers=()).run(None, on_event=advise).uninterrupted().metrics
+            outcome = (
+                simulation.replaced(loggers=())
+                .run(None, progress=False, on_event=advise)
+                .uninterrupted()
+                .metrics
+            )
         except Exception as error:
             outcome = error
         if watch:

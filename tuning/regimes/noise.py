@@ -24,7 +24,11 @@ def along(simulation: Simulation, points: int = 8, batch_size: int | None = None
         ConfigError: most points have none, so that the others are those where chance made the gradient look long.
     """
     probe, every = NoiseScale(64, batch_size), max(1, simulation.rounds // points)
-    seen = simulation.replaced(probes=(probe,), evaluate_every=every, stop=()).run(None).uninterrupted()
+    seen = (
+        simulation.replaced(probes=(probe,), evaluate_every=every, stop=())
+        .run(None, progress=False)
+        .uninterrupted()
+    )
     scales = seen.metrics.reindex(columns=[SCALE]).to_numpy(np.float64)[1:, 0]
     known = np.isfinite(scales)
     if 2 * known.sum() < len(scales):

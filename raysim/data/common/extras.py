@@ -22,7 +22,8 @@ def import_optional(package: str, extra: str) -> Any:
         return importlib.import_module(package)
     except ImportError as error:
         raise ConfigError(
-            f'This needs {package}, which cannot be imported ({error}). Install it: pip install "raysim[{extra}]"'
+            f"This needs {package}, of raysim's extra {extra}, which cannot be imported ({error}). Install it: "
+            f"pip install {package}"
         ) from None
 
 

@@ -143,7 +143,7 @@ def _zarr(source: str, name: Name) -> _StoredArray:
     try:
         import zarr
     except ImportError:
-        raise ConfigError('Zarr files need another package: pip install "raysim[zarr]"') from None
+        raise ConfigError("Zarr files need another package: pip install zarr") from None
     stored: Any = zarr.open(source, mode="r", storage_options=options_for(source) or None)
     if hasattr(stored, "array_keys"):
         stored = stored[_choose_name(source, name, sorted(stored.array_keys()))]

@@ -45,7 +45,7 @@ def with_example_noise(simulation: Experiment, sizes_N: np.ndarray) -> Local:
     privacy = local.privacy
     if privacy is not None and privacy.accountant == "pld" and accounting() is None:
         raise ConfigError(
-            "DPSGD.accountant 'pld' needs the package dp-accounting. Install it: pip install 'raysim[privacy]'"
+            "DPSGD.accountant 'pld' needs the package dp-accounting. Install it: pip install dp-accounting"
         )
     if privacy is None or privacy.epsilon is None or privacy.noise_multiplier is not None:
         return local

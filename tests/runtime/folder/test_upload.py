@@ -159,7 +159,7 @@ def test_protocols_that_are_unknown_or_not_installed(monkeypatch):
         digits().run("nonsense://bucket/x")
     monkeypatch.setitem(sys.modules, "s3fs", None)  # as if it were not installed
     monkeypatch.delitem(importlib.import_module("fsspec.registry")._registry, "s3", raising=False)
-    with refused(r"pip install 'raysim\[s3\]'"):
+    with refused("pip install s3fs"):
         digits().run("s3://bucket/x")
 
 
