@@ -1,8 +1,9 @@
-"""Personalised methods on MNIST and CIFAR-10, under label skew and under rotation. docs/personal.md has the results.
+"""Personalised methods under label skew and under rotation. docs/personal.md has the results on MNIST.
 
-    python examples/personal_study.py DIR [--settings mnist-labels cifar10-rotated] [--seeds 5]
+    python examples/personal_study.py DIR [--all] [--settings mnist-labels cifar10-rotated] [--seeds 5]
 
-DIR holds the data sets, as published or as mnist.npz and cifar10.npz.
+DIR holds the data sets, as published or as mnist.npz and cifar10.npz. The command compares five methods on MNIST.
+With --all the tables have 17 methods, and the figures still show the five.
 
 A tuned study chooses each method's learning rate on validation examples with seed 0, and compares the methods on
 the seeds from 1 on. The command prints three tables. Its figures and finished runs are in runs/personal_study, so you
@@ -19,7 +20,7 @@ import raysim as rs
 CLIENTS = 20
 EXAMPLES = 8000
 ROUNDS = 30
-STEP_SIZES = [0.003, 0.01, 0.03, 0.1, 0.3, 1.0]
+LEARNING_RATES = [0.003, 0.01, 0.03, 0.1, 0.3, 1.0]
 SOURCES = {"mnist": rs.data.MNIST, "cifar10": rs.data.CIFAR10}
 PARTITIONS = {
     "labels": rs.partitions.Dirichlet(CLIENTS, alpha=0.1, min_examples=60),
@@ -27,6 +28,7 @@ PARTITIONS = {
 }
 SETTINGS = [f"{source}-{partition}" for source in SOURCES for partition in PARTITIONS]
 METRICS = {"clients' mean": "client_accuracy_mean", "worst tenth": "client_accuracy_worst"}
+DRAWN = ["FedAvg", "FedAvg, fine-tuned", "alone", "FedRoD", "IFCA"]
 FOLDER = Path("runs/personal_study")
 
 
@@ -84,15 +86,27 @@ def methods(data: rs.data.Arrays, partition: str) -> dict[str, rs.Simulation]:
     }
 
 
-def compared(setting: str, data_folder: Path, seeds: int) -> rs.Study:
-    """Tune each method in one setting, and run all on new seeds."""
+def compared(setting: str, data_folder: Path, seeds: int, every_method: bool) -> rs.Study:
+    """Tune the methods in one setting, and run them on new seeds."""
     source, partition = setting.split("-")
-    tune = {"search": "random", "over": {"local.optimizer.lr": STEP_SIZES}, "metric": "client_accuracy_mean"}
+    tune = {
+        "search": "random",
+        "over": {"local.optimizer.lr": LEARNING_RATES},
+        "metric": "client_accuracy_mean",
+    }
     columns = (*METRICS.values(), "bits_down", "sim_seconds")
-    study = rs.Study(
-        setting, methods(images(source, data_folder), partition), seeds, columns=columns, tune=tune
-    )
-    return study.run(FOLDER / setting, tell=print)
+    known = methods(images(source, data_folder), partition)
+    chosen = {label: sim for label, sim in known.items() if every_method or label in DRAWN}
+    return rs.Study(setting, chosen, seeds, columns=columns, tune=tune).run(FOLDER / setting, tell=print)
+
+
+def draw(study: rs.Study, metric: str) -> None:
+    """Save the curves of the methods in ``DRAWN``; more lines could not be told apart."""
+    few = rs.Study(study.name, {label: study.variants[label] for label in DRAWN}, study.seeds)
+    few.runs = {label: study.runs[label] for label in DRAWN}
+    lowest = min(run[metric].iloc[1] for runs in few.runs.values() for run in runs)
+    figure = few.plot(metric, against=["round", "sim_seconds"], ylim=(lowest, None))
+    figure.savefig(FOLDER / f"{study.name}-{metric}.png", dpi=100)
 
 
 def accuracies(study: rs.Study, metric: str) -> dict[str, str]:
@@ -105,11 +119,11 @@ def accuracies(study: rs.Study, metric: str) -> dict[str, str]:
 
 
 def costs(studies: list[rs.Study]) -> dict[str, dict[str, str]]:
-    """Return each method's step size in each setting, and its mean costs in the first."""
+    """Return each method's learning rate in each setting, and its mean costs in the first."""
     table = studies[0].table()
-    sizes = {label: [f"{s.variants[label].local.optimizer.lr:g}" for s in studies] for label in table.index}
+    rates = {label: [f"{s.variants[label].local.optimizer.lr:g}" for s in studies] for label in table.index}
     return {
-        "step sizes": {label: ", ".join(texts) for label, texts in sizes.items()},
+        "learning rates": {label: ", ".join(texts) for label, texts in rates.items()},
         "uplink, MB": {label: f"{bits / 8e6:.1f}" for label, bits in table["bits_up"].items()},
         "downlink, MB": {label: f"{bits / 8e6:.1f}" for label, bits in table["bits_down"].items()},
         "simulated s": {label: f"{seconds:.0f}" for label, seconds in table["sim_seconds"].items()},
@@ -127,16 +141,18 @@ def main() -> None:
     """Draw the figures and print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("data", type=Path, metavar="DIR")
-    parser.add_argument("--settings", nargs="+", choices=SETTINGS, default=SETTINGS)
+    parser.add_argument("--settings", nargs="+", choices=SETTINGS, default=["mnist-labels", "mnist-rotated"])
+    parser.add_argument(
+        "--all", action="store_true", help="compare all methods, not only the five in the figures"
+    )
     parser.add_argument("--seeds", type=int, default=5)
     arguments = parser.parse_args()
-    studies = [compared(setting, arguments.data, arguments.seeds) for setting in arguments.settings]
+    studies = [
+        compared(setting, arguments.data, arguments.seeds, arguments.all) for setting in arguments.settings
+    ]
     for title, metric in METRICS.items():
         for study in studies:
-            lowest = min(run[metric].iloc[1] for runs in study.runs.values() for run in runs)
-            axes = ["round", "bits_up", "sim_seconds"]
-            figure = study.plot(metric, against=axes, xscale="log", ylim=(lowest, None))
-            figure.savefig(FOLDER / f"{study.name}-{metric}.png", dpi=80)
+            draw(study, metric)
         print_table(title, {study.name: accuracies(study, metric) for study in studies})
     print_table("method", costs(studies))
 

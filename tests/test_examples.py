@@ -143,12 +143,13 @@ def test_the_study_of_personalised_methods(tmp_path, monkeypatch, capsys):
         tmp_path / "mnist.npz", x_train=x_N, y_train=digits.y_train, x_test=x_N[:9], y_test=digits.y_train[:9]
     )
     methods = script["methods"]
-    script |= {"EXAMPLES": 1300, "ROUNDS": 3, "STEP_SIZES": [1e-5, 0.1]}
+    assert set(script["DRAWN"]) < set(methods(rs.data.Digits(), "labels"))
+    script |= {"EXAMPLES": 1300, "ROUNDS": 3, "LEARNING_RATES": [1e-5, 0.1], "DRAWN": ["FedAvg", "FedDF"]}
     script["methods"] = lambda *given: {
         label: methods(*given)[label] for label in ("FedAvg", "FedDF", "FjORD")
     }
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("sys.argv", ["study", ".", "--settings", "mnist-rotated", "--seeds", "2"])
+    monkeypatch.setattr("sys.argv", ["study", ".", "--all", "--settings", "mnist-rotated", "--seeds", "2"])
     script["main"]()
     printed = capsys.readouterr().out
     assert re.search(r"\| FedDF \| [+-][\d.]+ ± [\d.]+ \|", printed)
