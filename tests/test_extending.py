@@ -13,7 +13,7 @@ import raysim as rs
 from raysim import spec
 from raysim.parts import Data
 from raysim.spec.dotted_paths import merge_changes
-from tests.docs import DOCS
+from tests.docs import whole_text
 from tests.docs.own_code import code_of, yaml_of
 
 FIRST, *OTHERS = map(yaml.safe_load, yaml_of("parts.md") + yaml_of("rules.md"))
@@ -106,7 +106,7 @@ def test_the_first_rule_with_state_smooths_each_clients_updates():
 
 
 def test_with_on_delivery_the_rule_with_state_is_scaffold_under_compression(folder):
-    cure = re.search(r"replace the `\+=` by `(.*?)`", (DOCS / "rules.md").read_text("utf-8"))[1]
+    cure = re.search(r"replace the `\+=` by `(.*?)`", whole_text("rules.md"))[1]
     (folder / "cured.py").write_text(re.sub(r"own_CP \+= .*", cure, FILES["my_rules"]), "utf-8")
     simulation = experiment({"uplink": {"name": "TopK", "fraction": 0.2}, "rounds": 3})
     rules = (runpy.run_path("cured.py")["Corrected"](), rs.rules.Scaffold())
@@ -146,7 +146,7 @@ def test_texts_become_tokens(folder):
     (folder / "reviews").mkdir()
     for part in ("train", "test"):
         (folder / "reviews" / f"{part}.csv").write_text("text,label\nabc,0\nzb,1\n")
-    inline = re.search(r"`({name: HuggingFace, .*?})`", (DOCS / "parts.md").read_text("utf-8"), re.S)[1]
+    inline = re.search(r"`({name: HuggingFace, .*?})`", whole_text("parts.md"), re.S)[1]
     data = spec.read_value(Data, yaml.safe_load(inline), "data").load()
     assert data.x_train.tolist() == [[1, 2, 3], [26, 2, 0]]
 

@@ -17,7 +17,7 @@ import torch
 import raysim as rs
 from raysim import parts, spec
 from raysim.user_code.fingerprint import fingerprint
-from tests.docs import DOCS, ROOT
+from tests.docs import ROOT, whole_text
 from tests.docs.own_code import code_of
 from tests.promise.surface import imported_on_pages, names, public_modules
 
@@ -44,7 +44,7 @@ def functions(cls, only=None):
 
 
 def called_on_pages():
-    text = (DOCS / "rules.md").read_text("utf-8") + (DOCS / "parts.md").read_text("utf-8")
+    text = whole_text("rules.md") + whole_text("parts.md")
     for word, cls in HANDLES.items():
         used = set(re.findall(rf"\b{word}\.(\w+)", text))
         yield from (function for base in cls.__mro__ for function in functions(base, used))

@@ -1,11 +1,11 @@
-"""For the pages whose Python blocks form one file, which their YAML names."""
+"""For the pages whose Python blocks, with those of their details, form one file, which their YAML names."""
 
-from tests.docs import DOCS, blocks
+from tests.docs import blocks, whole_text
 
 
 def code_of(page):
-    return "\n\n".join(block.code for block in blocks((DOCS / page).read_text("utf-8"), "python"))
+    return "\n\n".join(block.code for block in blocks(whole_text(page), "python"))
 
 
 def yaml_of(page):
-    return [block.code for block in blocks((DOCS / page).read_text("utf-8"), "yaml")]
+    return [block.code for block in blocks(whole_text(page), "yaml")]

@@ -1,13 +1,17 @@
 """docs/training.md: its rules and settings train, its metrics are measured, and its budget holds."""
 
-from tests.docs.samples import learns, with_fragments
+from raysim import spec
+from tests.docs import blocks, whole_text
+from tests.docs.samples import learns
 
 
 def check(page, folder):
-    for name in ("fedadam", "gossip"):
+    for name in ("fedprox", "scaffold", "fedadam", "gossip"):
         learns(page[name].replaced(rounds=3))
     brief = page["sim"].replaced(rounds=3)
-    *_, measured, _ = (learns(each).metrics.iloc[-1] for each in with_fragments("training", brief))
+    fragments = [spec.read(block.code) for block in blocks(whole_text("training.md"), "yaml")]
+    ends = [learns(brief.replaced(fields)).metrics.iloc[-1] for fields in fragments]
+    (measured,) = (end for end, fields in zip(ends, fragments, strict=True) if "probes" in fields)
     assert 0 < measured["macro_f1"] < 1
     assert measured["drift"] > 0
 
