@@ -5,12 +5,13 @@ import re
 import torch
 
 import raysim as rs
-from tests.docs.samples import page_text, with_fragments
+from tests.docs import whole_text
+from tests.docs.samples import with_fragments
 
 
 def first_cells(heading):
     """The words in code in the first column of the table with this heading."""
-    rows = re.search(rf"^\| {heading} \|.*?\n\n", page_text("runs"), re.S | re.M)[0].splitlines()[2:-1]
+    rows = re.search(rf"^\| {heading} \|.*?\n\n", whole_text("runs.md"), re.S | re.M)[0].splitlines()[2:-1]
     return [word for row in rows for word in re.findall(r"`(.+?)`", row.split("|")[1])]
 
 

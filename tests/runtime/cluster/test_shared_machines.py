@@ -13,6 +13,7 @@ from ray import tune
 
 import raysim as rs
 from raysim.core.machine.cores import cores
+from tests.docs import whole_text
 from tests.experiments import digits
 
 ROOT = Path(__file__).parents[3]
@@ -149,7 +150,7 @@ class TestInAUsersOwnTrial:
     @pytest.mark.sample(1, of="in a user's trial")
     def test_the_example_on_the_page_of_sweeps(self, tmp_path, monkeypatch):
         monkeypatch.chdir(tmp_path)
-        blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/sweeps.md").read_text(), re.S)
+        blocks = re.findall(r"```python\n(.*?)```", whole_text("sweeps.md"), re.S)
         exec("\n".join(blocks), scope := {})
         assert scope["best"] == {"local.optimizer.lr": 0.3}
 
