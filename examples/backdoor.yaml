@@ -1,10 +1,10 @@
-# A backdoor against four ways to aggregate: of 100 clients, 20 train in each round. Hostile ones give half of their
+# A backdoor against four ways to aggregate: of 100 clients, 20 train in each round. Byzantine ones give half of their
 # images a trigger of 3 x 3 pixels and the label 0; "scaled" ones also send their update five times as long.
 #
 #   raysim compare examples/backdoor.yaml                                        backdoor.png
 #   raysim compare examples/backdoor.yaml "data={name: MNIST, download: true}"   the same on MNIST
 #
-# Clipping's norm is a little below the median length of honest updates, on seed 7. Bulyan expects four hostile clients
+# Clipping's norm is a little below the median length of honest updates, on seed 7. Bulyan expects four Byzantine clients
 # in a round, the most that 20 allow. Nothing was tuned.
 
 data: {name: Digits, copies: 4}

@@ -8,7 +8,7 @@
 # scaled stochastic signs are unbiased and need none; a single random bit is noisy, though, and needs
 # a smaller step.
 #
-# Step size: for each variant the best of 0.03, 0.1, 0.3, 0.6 and 1 by the test loss after 100 rounds, on seed 7.
+# Learning rate: for each variant the best of 0.03, 0.1, 0.3, 0.6 and 1 by the test loss after 100 rounds, on seed 7.
 
 data: Digits
 partition: {name: Dirichlet, clients: 16, alpha: 0.5, min_examples: 10}

@@ -7,7 +7,7 @@
 # round is latency and computation, and it needs more rounds. With a latency of a second signs save half of the time,
 # top-k a sixth.
 #
-# Step size: for each variant the best of 0.1, 0.3, 0.6 and 1 by the time to 95 %, on seed 7. It was 0.6 for all.
+# Learning rate: for each variant the best of 0.1, 0.3, 0.6 and 1 by the time to 95 %, on seed 7. It was 0.6 for all.
 
 data: Digits
 partition: {name: Dirichlet, clients: 16, alpha: 0.5, min_examples: 10}

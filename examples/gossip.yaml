@@ -7,7 +7,7 @@
 # A ring mixes slowly: the clients' models stay apart (consensus distance) and their mean lags behind. Averaging all
 # models in every 8th round repairs most of it; a graph with log n neighbours, the exponential one, needs no repair.
 #
-# Step size: for each variant the best of 0.03, 0.1, 0.3, 0.5, 1 by the test loss after 200 rounds, on another seed (7).
+# Learning rate: for each variant the best of 0.03, 0.1, 0.3, 0.5, 1 by the test loss after 200 rounds, on another seed (7).
 # It was 0.5 for all four.
 
 data: Digits

@@ -6,7 +6,7 @@
 # rounds all workers. AD-PSGD never waits: on the same ring it reaches 90 % seven times faster, with nearly as many
 # updates, and as fast as averaging through a server.
 #
-# Step size: for each variant the best of 0.1, 0.3, 0.6 and 1 by the time to 90 %, on seed 7. It was 0.3 for all.
+# Learning rate: for each variant the best of 0.1, 0.3, 0.6 and 1 by the time to 90 %, on seed 7. It was 0.3 for all.
 
 data: Digits
 partition: {name: LabelShards, clients: 32, labels_per_client: 1}

@@ -2,7 +2,7 @@
 #
 #   raysim compare examples/hierarchy.yaml                                         hierarchy.png
 #
-# Step size: for each variant the best of 0.1, 0.3 and 0.6 by the time to 95 %, on seed 7. It was 0.3 for all.
+# Learning rate: for each variant the best of 0.1, 0.3 and 0.6 by the time to 95 %, on seed 7. It was 0.3 for all.
 
 data: Digits
 partition: {name: Dirichlet, clients: 50, alpha: 0.1, min_examples: 5}

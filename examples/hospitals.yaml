@@ -7,7 +7,7 @@
 # hospital exceeds epsilon in 30 rounds; delta is 1e-5. A hospital has only about 360 examples; with more, privacy
 # costs less.
 #
-# Step sizes from 0.1, 0.3 and 1 by the test accuracy, on seed 7.
+# Learning rates from 0.1, 0.3 and 1 by the test accuracy, on seed 7.
 
 data: Digits
 partition: {name: Dirichlet, clients: 4, alpha: 5}

@@ -8,7 +8,7 @@
 # heterogeneous data the worker with the easiest data has the smallest loss, and following it is worse: try
 # partition.alpha=1.
 #
-# Step size: for each variant the better of 0.1 and 0.3 by the test loss after 60 rounds, on IID data and seed 7; pulls
+# Learning rate: for each variant the better of 0.1 and 0.3 by the test loss after 60 rounds, on IID data and seed 7; pulls
 # from 0.03, 0.1, 0.3 and 0.5, EASGD's alpha from 0.9 / 16 and 0.3.
 
 data: Digits

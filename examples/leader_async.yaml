@@ -7,7 +7,7 @@
 # EASGD is about as fast, and ends a little higher; DOWNPOUR, which sums all workers' updates, needs steps thirty times
 # smaller and is last. As in examples/leader.yaml, leaders send little and learn less.
 #
-# Step size: for each variant the best of 0.01, 0.02, 0.03, 0.1, 0.2, 0.3 and 0.6 by the time to 95 % or, if none
+# Learning rate: for each variant the best of 0.01, 0.02, 0.03, 0.1, 0.2, 0.3 and 0.6 by the time to 95 % or, if none
 # reached it, by the last test loss, on seed 7.
 
 data: Digits

@@ -9,8 +9,8 @@
 # Eight workers take 510 steps of 256 characters each: one pass. Their speed gives the ratio of computing to traffic
 # that papers_at_scale/low_communication_150m.yaml has with 65,536 tokens in a step at 400 TFLOP/s.
 #
-# Step sizes: the best of 0.005 times a power of two, by the final loss on seed 7. Both neighbours were worse. DiLoCo,
-# MuLoCo and Streaming DiLoCo also have the best outer momentum of 0.5, 0.7 and 0.9. Outer step sizes, other momenta and
+# Learning rates: the best of 0.005 times a power of two, by the final loss on seed 7. Both neighbours were worse. DiLoCo,
+# MuLoCo and Streaming DiLoCo also have the best outer momentum of 0.5, 0.7 and 0.9. Outer learning rates, other momenta and
 # sparse compression are the defaults of each rule, and are not tuned.
 
 data: {name: Text, path: tinyshakespeare.txt, length: 64, test_fraction: 0.03}

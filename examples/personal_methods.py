@@ -1,6 +1,7 @@
 """Three published methods as rules of at most 30 lines: `python examples/personal_methods.py` (needs no Ray).
 
-They use only what docs/personal.md describes. Shapes: C clients, B examples, K classes, D features, P parameters.
+They use only what docs/reference/details/personal.md describes.
+Shapes: C clients, B examples, K classes, D features, P parameters.
 """
 
 from collections.abc import Callable
@@ -53,7 +54,7 @@ def _class_means(cohort: parts.Cohort, x_CP: Tensor, of: Callable[[parts.Net, Te
 
 @dataclass(frozen=True)
 class FedNTD(parts.Rule):
-    """Not-true distillation (Lee et al., 2022): clients keep the shared model's view of the wrong classes.
+    """Not-true distillation (Lee et al., 2022): clients keep the global model's view of the wrong classes.
 
     Paper: Preservation of the Global Knowledge by Not-True Distillation in Federated Learning. As in the
     authors' code, the divergence is not multiplied by the square of the temperature ``tau``.

@@ -10,7 +10,7 @@
 # needs a trusted server. Noise at the clients needs no such trust, but each row carries as much noise as the whole mean
 # did. S is the length to which updates are clipped; Adaptive follows their median.
 #
-# S from 0.3 and 1, step size from 0.1 and 0.3 by the test loss after 100 rounds, on seed 7; delta is 1e-4.
+# S from 0.3 and 1, learning rate from 0.1 and 0.3 by the test loss after 100 rounds, on seed 7; delta is 1e-4.
 
 data: {name: Digits, copies: 20}
 partition: {name: IID, clients: 2000}

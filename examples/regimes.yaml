@@ -1,4 +1,4 @@
-# How large a batch is worthwhile? For each batch size, find the best step size and count the iterations that a small
+# How large a batch is worthwhile? For each batch size, find the best learning rate and count the iterations that a small
 # network needs to reach a test loss of 0.15 on handwritten digits, over three seeds.
 #
 #   raysim regimes examples/regimes.yaml                                    regimes.png, a table, and a recommendation

@@ -24,7 +24,7 @@ class EqualSay(Rule):
 
 
 def local_update(cohort: Cohort, x_P: Tensor) -> Tensor:
-    """Return the local update from the shared model, for all clients of the cohort at once."""
+    """Return the local update from the global model, for all clients of the cohort at once."""
     return cohort.update(x_P)
 
 

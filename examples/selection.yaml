@@ -7,7 +7,7 @@
 # but waits for slow clients too: 4.3 minutes. Oort avoids them once it has tried them all: 2.9 minutes. Simply taking
 # the first 10 of 13 is faster still, 1.8 minutes, at the price of half as many client updates again.
 #
-# Step size: for each variant the best of 0.03, 0.1, 0.3 and 0.6 by the time to 93 %, on seed 7. It was 0.3 for all.
+# Learning rate: for each variant the best of 0.03, 0.1, 0.3 and 0.6 by the time to 93 %, on seed 7. It was 0.3 for all.
 
 data: Digits
 partition: {name: Dirichlet, clients: 100, alpha: 0.1}

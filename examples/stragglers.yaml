@@ -8,7 +8,7 @@
 # those that arrive within 4 seconds, needs a quarter of that, and FedBuff, which never waits, a seventh. Per client
 # update FedBuff is no worse here: on average the model changes twice between a client's start and its arrival.
 #
-# Step size: for each variant the best of 0.03, 0.1, 0.3 and 0.6 by the time to 95 %, on seed 7. It was 0.3 for all.
+# Learning rate: for each variant the best of 0.03, 0.1, 0.3 and 0.6 by the time to 95 %, on seed 7. It was 0.3 for all.
 
 data: Digits
 partition: {name: Dirichlet, clients: 100, alpha: 0.3}

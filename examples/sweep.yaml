@@ -1,4 +1,4 @@
-# A sweep: which step size, and how many local steps per communication round?
+# A sweep: which learning rate, and how many local steps per communication round?
 #
 #   raysim sweep examples/sweep.yaml                               21 configurations, three seeds each; table and figure
 #   raysim sweep --resume runs/sweeps/sweep                        resume it after Ctrl-C or a power cut
@@ -6,7 +6,7 @@
 #   raysim sweep examples/sweep.yaml sweep.scheduler=asha --folder runs/sweeps/asha      drop bad ones early (Ray Tune)
 #
 # Runs with the same number of local steps train as one stack in this process. With more local steps the same 30 rounds
-# get further and a small step size is good enough; a step size of 1.6 is too large for all of them.
+# get further and a small learning rate is good enough; a learning rate of 1.6 is too large for all of them.
 #
 # Spaces: {grid: [...]}, {log_grid: [low, high, number]}, {choice: [...]}, {uniform: [low, high]},
 # {log_uniform: [low, high]}; the last three are drawn, `samples` times. Any dotted field can be varied, plug-ins too:

@@ -1,4 +1,4 @@
-# Six step sizes and four batch sizes on MNIST with 1,000 clients; docs/clusters.md submits it to a cluster.
+# Six learning rates and four batch sizes on MNIST with 1,000 clients; docs/clusters.md submits it to a cluster.
 #
 #   raysim sweep examples/sweep_mnist.yaml
 data: {name: MNIST, download: true}

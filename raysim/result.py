@@ -186,7 +186,7 @@ class Result:
             client: whose model, for a run with ``keep`` or a rule with personal models: a client's number from 0, its
                 name as text, or "server". None is the server's too, with a warning after such a run. Clients' models
                 are read from the run's folder. Under ``Widths`` or ``ByClient``, it is that client's network.
-            tuned: the server's model after that client's local training, as ``Evaluation.models`` measures it.
+            tuned: the global model after that client's local training, as ``Evaluation.models`` measures it.
 
         Raises:
             ConfigError: the result was read from a folder and the model exists in Python only; or there is no
@@ -253,7 +253,7 @@ class Result:
     def cohort(self, round: int | None = None) -> pd.DataFrame:
         """Return the clients of a round, from a run with ``record="clients"``.
 
-        The table has a row for each client that was selected: its losses, its bits, the length and direction of its
+        The table has a row for each client that was selected: its losses, its bits, the norm and direction of its
         update and, with devices, its time and whether it was late. ``raysim describe cosine`` explains a column, and
         docs/reference/metrics.md has all. Round 1 is the first: it leads to the model and the metrics of round 1.
 
@@ -319,7 +319,7 @@ class Result:
             raise ConfigError("A tuned model belongs to a client. Pass client=NUMBER or client='NAME' too.")
         if client is None and self._personal:
             warnings.warn(
-                "The clients of this run have layers or models of their own, but this is the server's model, which may "
+                "The clients of this run have layers or models of their own, but this is the global model, which may "
                 "predict much worse for each of them. In Python, pass client=NUMBER or client='NAME' for a client's "
                 "model (the run needs a folder), or client='server'. The command predict has --client.",
                 stacklevel=5,

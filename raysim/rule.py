@@ -72,11 +72,11 @@ class Rule(RuleTraits):
         return None
 
     def predict(self, z_BD: Tensor, out_BK: Tensor, server: Server, kept: Kept) -> Tensor:
-        """Return one client's scores, [B, K], for the evaluation of its own model and for ``Result.model``.
+        """Return one client's logits, [B, K], for the evaluation of its own model and for ``Result.model``.
 
         Args:
             z_BD: the features that enter the head of its model.
-            out_BK: the model's scores.
+            out_BK: the model's logits.
             server: the server, with its state.
             kept: ``kept(name, default)`` is the client's row of ``cohort.state``.
         """

@@ -117,7 +117,7 @@ def _fit_channel(simulation: Experiment, clients: int) -> None:
         )
     if downlink and not all(probe.after for probe in simulation.probes):
         raise ConfigError(
-            "Simulation.probes replay a round from the server's model, but with Simulation.downlink clients start from "
+            "Simulation.probes replay a round from the global model, but with Simulation.downlink clients start from "
             "their own copy of it, so the measurements would be wrong. Leave out one of them."
         )
     if simulation.devices and simulation.devices.collectives:
@@ -193,7 +193,7 @@ def warn_of_unread(simulation: Experiment) -> None:
     has_own = rule.own_models or type(rule).personal_models is not Rule.personal_models or predicts(rule)
     if rule.personal and not has_own:
         warnings.warn(
-            f"{type(rule).__name__} sets personal = True, but every client is measured with the server's model. "
+            f"{type(rule).__name__} sets personal = True, but every client is measured with the global model. "
             'Define personal_models, or set own_models = True if clients keep theirs in the rows "model".',
             stacklevel=2,
         )

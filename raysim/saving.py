@@ -117,7 +117,7 @@ def save_language_model(
     Args:
         module: the trained network.
         folder: a new or empty folder.
-        inputs: to compare scores on; None for made-up tokens.
+        inputs: to compare logits on; None for made-up tokens.
         length: of the windows that it was trained on.
         data: the experiment's; None if they are not at hand.
         notes: ``Dataset.notes`` of the run.

@@ -216,7 +216,7 @@ def _with_metrics(simulation: WithStops) -> list[Stop]:
 
 
 def stop_cautions(simulation: WithStops) -> list[str]:
-    """Return a warning for each stop rule that watches the server's model although clients use their own."""
+    """Return a warning for each stop rule that watches the global model although clients use their own."""
     columns = [rule.column for rule in _with_metrics(simulation) if rule.column]
     return [text for column in columns if (text := caution("Simulation.stop", column, [simulation]))]
 

@@ -215,3 +215,14 @@ def test_other_files_name_only_pages_that_exist():
 
 def test_the_first_page_is_short():
     assert len(text(ROOT / "README.md").splitlines()) <= 150
+
+
+def test_no_command_could_fetch_the_other_raysim():
+    """That name on PyPI belongs to another project. Only pyproject.toml may name extras so."""
+    fetches = re.compile(r"""raysim\[|pip install ["']?raysim\b""")
+    found = [
+        name(file)
+        for file in files(".md", ".py", ".yaml", ".ipynb", ".sh", ".js")
+        if ROOT / "tests" not in file.parents and fetches.search(text(file))
+    ]
+    assert not found, ", ".join(found)

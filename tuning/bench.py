@@ -42,7 +42,7 @@ def digits(lr: float) -> Simulation:
 
 
 def mlp() -> list[Simulation]:
-    """Return the workload ``mlp`` of ``raysim bench`` with four step sizes, which is mostly arithmetic."""
+    """Return the workload ``mlp`` of ``raysim bench`` with four learning rates, which is mostly arithmetic."""
     one = simulation(WORKLOADS["mlp"], actors=0, form="inplace", block=None, warm=0)
     optimizer = one.local.optimizer
     return [one.replaced(local=replace(one.local, optimizer=replace(optimizer, lr=lr)))  # type: ignore[type-var]

@@ -130,10 +130,12 @@ def _ran(definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware, w
     usual = population.describe_stack(simulations) if definition.search else ""
     tell = lambda line: line != usual and watch.once(line)
     for outcomes in population.run_group(simulations, tell, progress):
-        watch.gone(name)
         left -= len(outcomes)
         seconds = (time.monotonic() - begin) / len(outcomes)
-        for outcome, (i, seed) in zip(outcomes, waiting, strict=False):
+        for shown, (outcome, (i, seed)) in enumerate(zip(outcomes, waiting, strict=False), 1):
+            watch.gone(name)
+            if shown < len(outcomes):  # the others are done too, which the time left must know
+                watch.report_progress(name, 1.0, len(outcomes) - shown)
             if isinstance(outcome, Exception):
                 yield Run(
                     i, seed, definition.points[i], "failed", seconds=seconds, error=_error_text(outcome)

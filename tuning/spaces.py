@@ -32,7 +32,7 @@ from raysim.user_code.fingerprint import fingerprint
 
 from .search.quasi_random import halton_draws
 
-DIGITS = 4  # significant digits of a drawn number: enough for a step size, and easy to read in a table
+DIGITS = 4  # significant digits of a drawn number: enough for a learning rate, and easy to read in a table
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Time a sweep from the shell to its table, beside a plain PyTorch loop in Ray Tune. All programs use all cores.
 
-The sweep tries six step sizes and four batch sizes of FedAvg on MNIST, with 1,000 clients: as a grid, and under ASHA.
-If JAX is installed, the grid is also timed as a program in JAX.
+The sweep tries six learning rates and four batch sizes of FedAvg on MNIST, with 1,000 clients: as a grid, and under
+ASHA. If JAX is installed, the grid is also timed as a program in JAX.
 """
 
 from __future__ import annotations

@@ -101,7 +101,7 @@ def stacks_of(
             [definition.simulation(definition.points[i], seed) for i, _ in keys]
         ):
             if tell and reason and len(group) == 1:
-                tell(f"Not every run trains in a stack with others: {reason}.")
+                tell(f"Some runs train one at a time, which is slower: {reason}.")
             yield from ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
 
 

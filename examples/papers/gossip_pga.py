@@ -6,7 +6,7 @@ https://arxiv.org/abs/2105.09080
 n = 16 clients on a ring have least squares problems that change slowly from one client to the next, the worst case
 for gossip. Gossip-PGA and Local SGD average all models every H = 8 steps; parallel SGD does so in every step. A
 method's transient stage lasts until its error stays within 1.5 times that of parallel SGD. For Local SGD, the theory
-bounds it by n³H⁴. All runs start near the optimum, and step sizes fall as √(n / steps), as in the proofs. The
+bounds it by n³H⁴. All runs start near the optimum, and learning rates fall as √(n / steps), as in the proofs. The
 adaptive variant, Gossip-AGA, is not tested.
 
 Result: Plain gossip does not catch up within the run, so the first ratio is an upper bound. The gain over Local SGD

@@ -5,7 +5,7 @@ https://arxiv.org/abs/2002.10940
 
 A stochastic sign is +1 with a probability that grows with the gradient. First, three clients learn one number; their
 gradients start at -1, -1 and 5. Second, 20 clients with about one class each train softmax regression on digits with
-full gradients. Each method uses the better of two step sizes by the training loss. These two, and the scale of the
+full gradients. Each method uses the better of two learning rates by the training loss. These two, and the scale of the
 stochastic signs, were tuned on a separate seed.
 
 Result: The gap between plain and stochastic signs is smaller in a network with a hidden layer.

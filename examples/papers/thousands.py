@@ -50,5 +50,5 @@ paper = Paper(
         ),
     ),
     draws=(("accuracy", "round"),),
-    summary="Ten thousand clients train on one machine, and one process and two actors agree to the last bit.",
+    summary="Ten thousand clients train on one machine, and one process and two actors agree bit for bit.",
 )

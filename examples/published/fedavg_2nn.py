@@ -4,11 +4,11 @@ McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learni
 Data, 2017, https://arxiv.org/abs/1602.05629, table 1, as quoted by others.
 
 Ten of 100 clients train in each round, for one epoch in batches of 10. They hold random images (IID), or two digits
-each. Both hidden layers have 200 neurons, and pixels are divided by 255. As in the paper, step sizes are a factor of
-10^(1/3) apart, the best one counts, and so does the first round that reaches 97 %. The other rows vary the set-up.
+each. Both hidden layers have 200 neurons, and pixels are divided by 255. As in the paper, learning rates are a factor
+of 10^(1/3) apart, the best one counts, and so does the first round that reaches 97 %. The other rows vary the set-up.
 
-Result: Initial weights and rarer tests do not explain the difference. Only a smaller step size gives the published
-rounds, but the paper reports a search over step sizes. All runs take 17 minutes of one core.
+Result: Initial weights and rarer tests do not explain the difference. Only a smaller learning rate gives the published
+rounds, but the paper reports a search over learning rates. All runs take 17 minutes of one core.
 """
 
 from raysim.tuning.papers import Claim, Paper, curves, reached
@@ -53,7 +53,7 @@ def experiments(size):
 
 def rows(name):
     fewest = lambda settings: lambda runs: min(reached(runs[f"{name}, {s}"], TARGET) for s in settings)
-    choices = {"best step size": [f"step {lr:g}" for lr in STEPS[name]]} | {c: [c] for c in CHANGES}
+    choices = {"best learning rate": [f"step {lr:g}" for lr in STEPS[name]]} | {c: [c] for c in CHANGES}
     for text, settings in choices.items():
         yield Claim(f"{name}, {text}", "rounds", fewest(settings), published=PUBLISHED[name])
 

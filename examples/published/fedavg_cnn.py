@@ -4,7 +4,7 @@ McMahan, Moore, Ramage, Hampson, Agüera y Arcas, Communication-Efficient Learni
 Data, 2017, https://arxiv.org/abs/1602.05629, table 2, as quoted by others.
 
 Ten of 100 clients with random images train in each round, for one epoch in batches of 10. This is the table's
-cheapest entry; the others take 2 to 400 times as many passes over the data. The step size, 0.215, is not tuned, and
+cheapest entry; the others take 2 to 400 times as many passes over the data. The learning rate, 0.215, is not tuned, and
 the model is tested every second round. Tuning and more tests could only lower the number. Both runs together take 8
 minutes of one core.
 """

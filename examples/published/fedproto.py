@@ -5,7 +5,7 @@ https://arxiv.org/abs/2105.00243. The number, 97.13 ± 0.30 %, is from table 1, 
 code, https://github.com/yuetan031/FedProto.
 
 A client has two to five digits, with 100 images of each to train on and 40 to test. In each round it trains a small CNN
-for one epoch in batches of 4, with step size 0.01 and momentum 0.5. The clients' mean accuracy after the last round
+for one epoch in batches of 4, with learning rate 0.01 and momentum 0.5. The clients' mean accuracy after the last round
 counts. Here all clients start from the same weights, their test images come from MNIST's training set, and prototypes
 from a pass after training. A run has 20 rounds and takes 3 minutes of one core; `--scale paper` has the paper's 100.
 

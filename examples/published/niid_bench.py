@@ -5,7 +5,7 @@ https://arxiv.org/abs/2102.02079. Settings are from the authors' code, https://g
 which lists results for CIFAR-10 only. The number, 98.89 ± 0.07 %, is from Flower's reproduction of their table 3,
 https://github.com/adap/flower/tree/main/baselines/niid_bench.
 
-All clients train LeNet in each of 50 rounds, for ten epochs in batches of 64, with step size 0.01 and momentum 0.9.
+All clients train LeNet in each of 50 rounds, for ten epochs in batches of 64, with learning rate 0.01 and momentum 0.9.
 The best accuracy of any round counts. The authors stop giving images to a client that has a tenth of them, so their
 clients differ less in size than those here. A run takes 14 minutes of one core.
 

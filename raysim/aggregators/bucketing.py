@@ -17,8 +17,8 @@ class Bucketing(Aggregator):
     """Bucketing: rows are distributed randomly to buckets of s, and another aggregator combines the buckets' means.
 
     There are ⌈n/s⌉ buckets; the last one is the mean of the remaining rows. Means of different clients differ less
-    than the clients, which helps aggregators that would follow only some of them. But a hostile row affects its whole
-    bucket, so f hostile of n rows become f of ⌈n/s⌉: an aggregator with a share of hostile rows needs s times the
+    than the clients, which helps aggregators that would follow only some of them. But a Byzantine row affects its whole
+    bucket, so f Byzantine of n rows become f of ⌈n/s⌉: an aggregator with a share of Byzantine rows needs s times the
     clients' share. Every round draws new buckets.
 
     Paper: Karimireddy, He, Jaggi, Byzantine-Robust Learning on Heterogeneous Datasets via Bucketing, 2022,

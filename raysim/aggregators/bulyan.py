@@ -23,7 +23,7 @@ class Bulyan(Aggregator):
     ones. Of rows with equal scores, the one with the lower score among all n rows is chosen, and of equally close
     values the lower one.
 
-    A row that Krum accepts can still be far off in a single coordinate. Here, with at most f hostile rows, each
+    A row that Krum accepts can still be far off in a single coordinate. Here, with at most f Byzantine rows, each
     coordinate stays between the smallest and largest honest value. Rows that are not finite count as infinitely far
     away. Choosing takes time in proportion to n³.
 
@@ -31,7 +31,7 @@ class Bulyan(Aggregator):
     https://arxiv.org/abs/1802.07927.
 
     Args:
-        byzantine: f, at least the number of hostile rows: a number, or a share below 0.25, rounded up. Bulyan needs
+        byzantine: f, at least the number of Byzantine rows: a number, or a share below 0.25, rounded up. Bulyan needs
             4 f + 3 rows.
     """
 
@@ -43,7 +43,7 @@ class Bulyan(Aggregator):
         """Require the paper's number of rows."""
         f = count(self.byzantine, rows)
         if rows < 4 * f + 3:
-            fewer = f"at most {(rows - 3) // 4} hostile rows, or " if rows >= 7 else ""
+            fewer = f"at most {(rows - 3) // 4} Byzantine rows, or " if rows >= 7 else ""
             raise ConfigError(
                 f"Bulyan.byzantine={self.byzantine} is {f} of {rows} rows, which needs at least 4 f + 3 = {4 * f + 3} "
                 f"rows. Use {fewer}more clients per round."

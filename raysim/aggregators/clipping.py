@@ -20,7 +20,7 @@ class CenteredClipping(Aggregator):
     v ← v + mean_i (x_i - v) min(1, τ / ||x_i - v||), several times per round. v is kept between rounds and starts at
     0.
 
-    However far away, one row moves v by at most τ/n per step. f hostile rows of n move v by at most τ f / (n - f)
+    However far away, one row moves v by at most τ/n per step. f Byzantine rows of n move v by at most τ f / (n - f)
     from the mean of honest rows within τ of it. Honest rows must therefore change slowly between rounds: in the paper
     clients send momentum (``SGD(momentum=...)`` with ``Local.keep_state``). Rows that are not finite are ignored.
 

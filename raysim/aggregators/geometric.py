@@ -20,7 +20,7 @@ class GeometricMedian(Aggregator):
     the current model, and the first step uses only the direction of each row. The exact median moves with the rows,
     but z after a few steps depends on the origin.
 
-    If a share a < 1/2 of the rows is hostile, the median's distance from any point is at most 2 (1 - a) / (1 - 2 a)
+    If a share a < 1/2 of the rows is Byzantine, the median's distance from any point is at most 2 (1 - a) / (1 - 2 a)
     times that of the furthest honest row. Rows that are not finite are ignored.
 
     Paper: Pillutla, Kakade, Harchaoui, Robust Aggregation for Federated Learning, 2019,

@@ -20,7 +20,7 @@ class Krum(Aggregator):
     score_i = sum of the n - f - 2 smallest ||x_i - x_j||² over j ≠ i. The rows with the lowest scores are averaged;
     ties (up to rounding, in float64) go to the earlier row.
 
-    With at most f hostile rows, the distance of a chosen row from some honest row is at most
+    With at most f Byzantine rows, the distance of a chosen row from some honest row is at most
     √((n - f - 2) / (n - 2 f - 1)) times the largest distance between honest rows. A single row is as noisy as one
     client, and follows one of them if clients' data differ. Rows that are not finite count as infinitely far away.
 
@@ -28,7 +28,7 @@ class Krum(Aggregator):
     Descent, 2017, https://arxiv.org/abs/1703.02757.
 
     Args:
-        byzantine: f, at least the number of hostile rows: a number, or a share below 0.5, rounded up. Krum needs 2 f
+        byzantine: f, at least the number of Byzantine rows: a number, or a share below 0.5, rounded up. Krum needs 2 f
             + 3 rows.
         best: m, the rows to average, at most n - f.
     """
@@ -42,7 +42,7 @@ class Krum(Aggregator):
         if rows < 2 * f + 3:
             raise ConfigError(
                 f"Krum.byzantine={self.byzantine} is {f} of {rows} rows, which needs at least 2 f + 3 = {2 * f + 3} "
-                "rows. Use fewer hostile rows or more clients per round."
+                "rows. Use fewer Byzantine rows or more clients per round."
             )
         if self.best > rows - f:
             raise ConfigError(

@@ -11,7 +11,7 @@ from raysim.core.interfaces import Aggregator
 
 @dataclass(frozen=True)
 class Mean(Aggregator):
-    """The mean of all rows, as a baseline for robust aggregators. A single hostile row can move it anywhere.
+    """The mean of all rows, as a baseline for robust aggregators. A single Byzantine row can move it anywhere.
 
     Paper: none.
     """

@@ -14,7 +14,7 @@ from raysim.core.interfaces import Aggregator
 class Median(Aggregator):
     """Coordinate-wise median: in each coordinate the middle value, or the mean of the two middle values.
 
-    If fewer than half of the rows are hostile, each coordinate stays between the smallest and largest honest value.
+    If fewer than half of the rows are Byzantine, each coordinate stays between the smallest and largest honest value.
     If clients' data differ, the median differs from the mean even without attackers. NaN counts as the largest value.
 
     Paper: Yin, Chen, Ramchandran, Bartlett, Byzantine-Robust Distributed Learning: Towards Optimal Statistical Rates,

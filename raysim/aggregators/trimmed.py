@@ -16,14 +16,14 @@ from raysim.core.plugin import ConfigError
 class TrimmedMean(Aggregator):
     """Trimmed mean: in each coordinate the mean without the b largest and the b smallest values.
 
-    With at most b hostile rows, each coordinate stays between the smallest and largest honest value. NaN counts as
+    With at most b Byzantine rows, each coordinate stays between the smallest and largest honest value. NaN counts as
     the largest value.
 
     Paper: Yin, Chen, Ramchandran, Bartlett, Byzantine-Robust Distributed Learning: Towards Optimal Statistical Rates,
     2018, https://arxiv.org/abs/1803.01498.
 
     Args:
-        trim: b, at least the number of hostile rows: a number, or a share below 0.5, rounded up. 2 b must be less
+        trim: b, at least the number of Byzantine rows: a number, or a share below 0.5, rounded up. 2 b must be less
             than the number of rows.
     """
 

@@ -1,4 +1,4 @@
-"""Attacks, which change the messages or training data of hostile clients.
+"""Attacks, which change the messages or training data of Byzantine clients.
 
 To add one, write a file here and add its name below.
 """

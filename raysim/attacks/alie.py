@@ -15,21 +15,21 @@ from raysim.core.plugin import NonNegative
 
 @dataclass(frozen=True)
 class LittleIsEnough(Attack):
-    """A little is enough: all hostile clients send μ - z σ, which is closer to the mean than many honest rows.
+    """A little is enough: all Byzantine clients send μ - z σ, which is closer to the mean than many honest rows.
 
     μ and σ are the mean and standard deviation (divided by n, not n - 1) of each number that the honest clients of
     the cohort send, unweighted and before any transform.
 
     z=None uses the largest z that the paper expects to stay unnoticed. If m of the n clients in the cohort are
     hostile, they need s = ⌊n/2 + 1⌋ - m honest clients that are further from μ than they are, so z = Φ⁻¹((n - m -
-    s)/(n - m)), which is slightly negative for a single hostile client and even n. If that is not finite: a hostile
-    majority uses s = 1, with one honest client z = 0, and in a cohort without honest clients the hostile ones send
+    s)/(n - m)), which is slightly negative for a single Byzantine client and even n. If that is not finite: a hostile
+    majority uses s = 1, with one honest client z = 0, and in a cohort without honest clients the Byzantine ones send
     zeros.
 
     σ is computed from the mean of squares in float32. It is inaccurate where honest rows agree to three digits or
     more, but then it is far smaller than μ.
 
-    The attack knows what a real attacker could not: rounds with a hostile client train every client twice.
+    The attack knows what a real attacker could not: rounds with a Byzantine client train every client twice.
 
     Paper: Baruch, Baruch, Goldberg, A Little Is Enough: Circumventing Defenses For Distributed Learning, 2019,
     https://arxiv.org/abs/1902.06156.

@@ -1,4 +1,4 @@
-"""A backdoor: hostile clients teach the model to give one class to every image with a trigger."""
+"""A backdoor: Byzantine clients teach the model to give one class to every image with a trigger."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ Row = Annotated[
 
 @dataclass(frozen=True)
 class Backdoor(Attack):
-    """Hostile clients train on images with a trigger and the target's label, and send their honest updates.
+    """Byzantine clients train on images with a trigger and the target's label, and send their honest updates.
 
-    A share of each hostile client's training examples, drawn once, gets the trigger and the label. Augmentation comes
+    A share of each Byzantine client's training examples, drawn once, gets the trigger and the label. Augmentation comes
     afterwards. Held-out examples, test examples and the loaded arrays do not change. For model replacement, add
     ``Scale`` with the same ``hostile``.
 
-    The column ``attack_success`` is the share of the test examples of other classes that the server's model gives to
+    The column ``attack_success`` is the share of the test examples of other classes that the global model gives to
     the target once they have the trigger. With ``hostile=0`` no client attacks, and the column is the baseline. Further
     backdoors of an experiment have the columns ``attack_success_2`` and so on.
 
@@ -51,7 +51,7 @@ class Backdoor(Attack):
     Args:
         hostile: the attackers: a fraction of all clients, drawn once, or a list of client numbers or names.
         target: the class that the trigger leads to, by number or name.
-        share: of each hostile client's training examples that get the trigger, rounded, but at least one.
+        share: of each Byzantine client's training examples that get the trigger, rounded, but at least one.
         trigger: the side in pixels of a chequered square of 3 x 3 fields, or rows of levels from 0 (darkest) to 1
             (brightest). None is a square of a tenth of the image's side, and at least 3.
         at: row and column of the trigger's upper left pixel. None is the lower right corner, a sixteenth of the side

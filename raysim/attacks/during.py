@@ -33,7 +33,7 @@ class During(Attack):
         attack: the attack, built in or your own.
         first_round: the first round with the attack, from 1.
         last_round: the last round with it; None for no end.
-        joins: in these rounds, available hostile clients that were not drawn take the places of random honest ones in
+        joins: in these rounds, available Byzantine clients that were not drawn take the places of random honest ones in
             the cohort. It needs the selection ``Uniform``, and a rule that waits.
     """
 

@@ -20,7 +20,7 @@ from raysim.engine.round_plan import Shards
 
 @dataclass(frozen=True)
 class SignFlip(Attack):
-    """Hostile clients train honestly but send -scale x_i instead of x_i.
+    """Byzantine clients train honestly but send -scale x_i instead of x_i.
 
     With scale 1 this is also called the bit-flip attack.
 
@@ -44,7 +44,7 @@ class SignFlip(Attack):
 
 @dataclass(frozen=True)
 class LabelFlip(Attack):
-    """Hostile clients train on wrong labels m(y) and send their honest updates.
+    """Byzantine clients train on wrong labels m(y) and send their honest updates.
 
     With L classes, "reverse" is m(y) = L - 1 - y and "next" is m(y) = (y + 1) mod L. A list gives m for each class:
     with m(1) = 7 and all others unchanged, only ones are learned as sevens. In text, every next token is such a
@@ -66,7 +66,7 @@ class LabelFlip(Attack):
     mapping: Literal["reverse", "next"] | tuple[CountOrZero, ...] = "reverse"
 
     def poison(self, dataset: Dataset, shards: Shards, seed: int) -> Dataset:
-        """Return the data with mapped labels for hostile clients' training examples, in a new array."""
+        """Return the data with mapped labels for Byzantine clients' training examples, in a new array."""
         y = dataset.y_train
         if dataset.loss.of_network:
             raise ConfigError(

@@ -1,4 +1,4 @@
-"""An attack in which hostile clients copy an honest one."""
+"""An attack in which Byzantine clients copy an honest one."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from raysim.channel.transforms import Attack
 
 @dataclass(frozen=True)
 class Mimic(Attack):
-    """All hostile clients send the row of one honest client: the one with the lowest number in the cohort.
+    """All Byzantine clients send the row of one honest client: the one with the lowest number in the cohort.
 
     No row is unusual, so no rule can identify them; but if clients' data differ, the copied client gets too much
     weight. The paper chooses the client along the direction in which honest rows differ most; this is the simplest
     form, which chooses any. If all clients take part in every round, it is always the same one. Its row is taken
-    before any transform. In a cohort without honest clients, hostile ones send zeros.
+    before any transform. In a cohort without honest clients, Byzantine ones send zeros.
 
-    The attack knows what a real attacker could not: rounds with a hostile client train every client twice.
+    The attack knows what a real attacker could not: rounds with a Byzantine client train every client twice.
 
     Paper: Karimireddy, He, Jaggi, Byzantine-Robust Learning on Heterogeneous Datasets via Bucketing, 2022,
     https://arxiv.org/abs/2006.09365.

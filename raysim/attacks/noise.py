@@ -15,7 +15,7 @@ from raysim.core.plugin import NonNegative
 
 @dataclass(frozen=True)
 class Noise(Attack):
-    """Hostile clients send Gaussian noise z_i ~ N(0, std² I) instead of x_i, or x_i + z_i.
+    """Byzantine clients send Gaussian noise z_i ~ N(0, std² I) instead of x_i, or x_i + z_i.
 
     Every message has new, independent noise. With std=0 they send zeros, like clients that have failed.
 

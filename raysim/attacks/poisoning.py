@@ -1,4 +1,4 @@
-"""Find the training examples of hostile clients, and change inputs without touching the loaded arrays or files."""
+"""Find the training examples of Byzantine clients, and change inputs without touching the loaded arrays or files."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 def hostile_examples(hostile: float | tuple[int | str, ...], shards: Shards, seed: int) -> np.ndarray:
-    """Return the positions of the examples that hostile clients train on, without those that they hold out."""
+    """Return the positions of the examples that Byzantine clients train on, without those that they hold out."""
     hostile_N = np.zeros(shards.number, bool)
     hostile_N[hostile_ids(hostile, shards.number, seed)] = True
     return np.flatnonzero(np.repeat(hostile_N, shards.sizes_N))

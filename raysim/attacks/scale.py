@@ -14,10 +14,10 @@ from raysim.core.plugin import Positive
 
 @dataclass(frozen=True)
 class Scale(Attack):
-    """Hostile clients send factor x_i instead of x_i, which gives them more weight in a mean.
+    """Byzantine clients send factor x_i instead of x_i, which gives them more weight in a mean.
 
     If the other clients are near their optimum, factor 1/w_i, with w_i the client's weight in the mean, moves the
-    shared model to the hostile client's own: model replacement. Combine it with an attack on what that client learns:
+    global model to the Byzantine client's own: model replacement. Combine it with an attack on what that client learns:
     (Backdoor(hostile), Scale(hostile, factor)) with the same share or numbers affects the same clients.
 
     Paper: Bagdasaryan, Veit, Hua, Estrin, Shmatikov, How To Backdoor Federated Learning, 2020,

@@ -49,7 +49,7 @@ def write_corpus(folder: Path, shards: int) -> None:
 class DecoderLoop:
     """A loop with torch's fused AdamW that holds no more than its method needs.
 
-    All workers use one network and its gradient in turn. Under DiLoCo each has its own AdamW, beside the shared model,
+    All workers use one network and its gradient in turn. Under DiLoCo each has its own AdamW, beside the global model,
     the sum of their changes and the outer momentum. Data-parallel workers add up their gradients for a single AdamW.
 
     Args:

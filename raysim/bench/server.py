@@ -52,7 +52,7 @@ def llama(vocabulary: int = 19_200, width: int = 512, hidden: int = 1408, depth:
 
 
 def time_steppers(optimizer: Optimizer, shapes: Shapes, steppers: list[Stepper], steps: int) -> list[float]:
-    """Return the median seconds of a step for each stepper. They take turns, and must give the same bits."""
+    """Return the median seconds of a step for each stepper. They take turns, and must give bit-identical results."""
     optimizer = with_layers(optimizer, shapes)
     size = sum(shape.numel() for shape in shapes.values())
     grad_P = torch.randn(size, generator=torch.Generator().manual_seed(0))

@@ -28,7 +28,7 @@ from raysim.simulation import Simulation
 from raysim.topologies import Ring
 
 LR = 0.05
-"""Step size of SGD."""
+"""Learning rate of SGD."""
 
 
 @dataclass(frozen=True)

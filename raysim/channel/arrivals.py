@@ -24,7 +24,7 @@ BITS = "bits"  # reported by clients that train ahead of time: the size of each 
 
 
 class Arrivals(Ledger):
-    """The clients that update the server's model in this round.
+    """The clients that update the global model in this round.
 
     Args:
         done: the finished tasks.
@@ -82,7 +82,7 @@ class Arrivals(Ledger):
         return torch.stack(self._starts(self.done.version_C.tolist()))
 
     def _starts(self, versions: list[int]) -> list[Tensor]:
-        """Return the server's model at each of these versions."""
+        """Return the global model at each of these versions."""
         return [self._before.starts.get(v, self._server.x_P) for v in versions]
 
     @property

@@ -86,7 +86,7 @@ class Clients(Ledger):
         channel: transforms and compressor of the messages.
         state: the server's state, from which the channel and its transforms continue.
         clock: simulated time; None if the experiment simulates none.
-        statistics: the running statistics of the server's model, if they are averaged apart from the rule's rows.
+        statistics: the running statistics of the global model, if they are averaged apart from the rule's rows.
         recording: hosts keep what each client sends, for ``Simulation.record``.
         late: clients that began but are not counted, and nanoseconds until each was done or lost.
 
@@ -431,7 +431,7 @@ class Clients(Ledger):
 
     @property
     def lr(self) -> float:
-        """Step size of the clients' local training in this round."""
+        """Learning rate of the clients' local training in this round."""
         if math.isnan(self.plan.lr):
             raise ConfigError(UNKNOWN_STEP_SIZE)
         return self.plan.lr
@@ -717,7 +717,7 @@ class Clients(Ledger):
         """Norm of the update that each client sent in this round, and its cosine with the server's step, by name, [C].
 
         Args:
-            step_P: how the round changed the server's model.
+            step_P: how the round changed the global model.
         """
         if not self._rows_fit:
             warnings.warn(NO_COSINES, stacklevel=2)

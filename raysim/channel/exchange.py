@@ -71,7 +71,7 @@ class Exchange:
         plan: the cohort, or a host's part of it; its weights need not sum to 1.
         reduce: how the rows are reduced.
         measure: do not change the rows that clients keep.
-        statistics_S: running statistics of the server's model, if clients send their changes apart from the rows that
+        statistics_S: running statistics of the global model, if clients send their changes apart from the rows that
             rules receive (see ``server_statistics.py``).
         number: exchanges that the rule has made in this round before, without measurements.
         name: under which transforms keep memories and draw random numbers (see ``message_names.py``).

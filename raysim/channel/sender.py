@@ -1,4 +1,4 @@
-"""The senders of a message: their random keys, their memory of earlier messages, and which of them are hostile."""
+"""The senders of a message: their random keys, their memory of earlier messages, and which of them are Byzantine."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class Sender:
         return Sender(self.ids_C, key, memory, shapes, self.population, self.known, self.report, self.round)
 
     def hostile(self, hostile: float | tuple[int | str, ...]) -> Tensor:
-        """Hostile senders, [C] bool."""
+        """Byzantine senders, [C] bool."""
         return torch.from_numpy(np.isin(self.ids_C, hostile_ids(hostile, *self.population)))
 
     @classmethod
@@ -98,7 +98,7 @@ class Sender:
 
 @functools.lru_cache(maxsize=8)
 def hostile_ids(hostile: float | tuple[int | str, ...], clients: int, seed: int) -> np.ndarray:
-    """Numbers of the hostile clients, in increasing order: those given, or a share drawn once for the experiment.
+    """Numbers of the Byzantine clients, in increasing order: those given, or a share drawn once for the experiment.
 
     Names must have been replaced by numbers, as they are in the transforms of a run's ``Channel``.
     """

@@ -145,7 +145,7 @@ def _copy_if_shared(cohort: Cohort, rows_CP: Tensor, others: tuple[Any, ...]) ->
 def honest_rows(
     cohort: Cohort, function: Callable[..., Any], squares: float, *shared: Any
 ) -> tuple[Tensor, ...]:
-    """Client function: the rows of another one as hostile clients observe them.
+    """Client function: the rows of another one as Byzantine clients observe them.
 
     Args:
         cohort: the clients. Those without weight give zeros, since their rows may not be finite.

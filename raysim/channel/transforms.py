@@ -1,6 +1,6 @@
 """Base classes of the plug-ins between a client and the server: attacks, privacy, compressors.
 
-Shape letters as in ``core/interfaces.py``, and H for the hostile clients of a block.
+Shape letters as in ``core/interfaces.py``, and H for the Byzantine clients of a block.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Transform(Plugin):
     """The rounds, from 0, in which an attack acts. ``During`` sets them."""
 
     joins_cohort: ClassVar[bool] = False
-    """True if its hostile clients take part in all of these rounds."""
+    """True if its Byzantine clients take part in all of these rounds."""
 
     def fit(self, rule: RuleTraits, clients: int) -> None:
         """Raise ConfigError if it cannot be used with this rule or number of clients."""
@@ -179,7 +179,7 @@ class SideBySide(Compressor):
 
 
 class Attack(Transform):
-    """Changes what hostile clients send, or the data that they train on.
+    """Changes what Byzantine clients send, or the data that they train on.
 
     The field ``hostile`` selects the clients: a share of all, drawn once for the experiment, or their numbers. A
     field of the type ``Hostile`` also takes names, which a run replaces by numbers.
@@ -191,7 +191,7 @@ class Attack(Transform):
         """Refuse unknown clients, and shares that select no client."""
         if self.watches and not rule.waits:
             warnings.warn(
-                f"With {type(self).__name__} hostile clients know what honest ones send. {type(rule).__name__} does "
+                f"With {type(self).__name__} Byzantine clients know what honest ones send. {type(rule).__name__} does "
                 "not wait for its clients, so they only know the updates that arrive together with theirs.",
                 stacklevel=2,
             )
@@ -210,15 +210,15 @@ class Attack(Transform):
 
     @property
     def fills(self) -> bool:
-        """Hostile rows are dense."""
+        """Byzantine rows are dense."""
         return not self.on_data
 
     def lie(self, rows_HP: Tensor, key_H: Tensor, known: Mapping[str, Tensor]) -> Tensor:
-        """The rows that hostile clients send instead of theirs, [H, P]."""
+        """The rows that Byzantine clients send instead of theirs, [H, P]."""
         return rows_HP
 
     def apply(self, rows_CP: Tensor, sender: Sender) -> tuple[Tensor, Tensor | float | None]:
-        """Replace the rows of hostile clients."""
+        """Replace the rows of Byzantine clients."""
         hostile_C = sender.hostile(self.hostile).to(rows_CP.device)
         if hostile_C.any():
             key_H = sender.key("attack")[hostile_C]

@@ -207,7 +207,7 @@ class Devices(Plugin):
         """Refuse failures by steps that are not known, and peers that would give away what is private."""
         local = experiment.local
         if self.dropout_steps and not local.steps:
-            yield "Devices.dropout_steps needs the number of steps in a task. Set Local.steps, or leave it out."
+            yield "Devices.dropout_steps needs a fixed number of local steps. Set Local.steps, or leave it out."
         private = {
             "the layers in Simulation.keep": experiment.keep,
             "Local.privacy": local.privacy,

@@ -88,7 +88,7 @@ class Flight:
     """All working clients, in a queue ordered by the end of their tasks.
 
     Clients that end at the same time are ordered by number. Each is replaced at once by a client drawn uniformly from
-    those that are idle, itself included. If the server's model changes at the same time, the next client begins from
+    those that are idle, itself included. If the global model changes at the same time, the next client begins from
     the new model.
 
     Args:

@@ -29,7 +29,7 @@ class Bins(Compressor):
     round((v - μ) B / (span σ)) + B/2, limited to 0..B-1. With the defaults that is round((v - μ) / (1.5 σ)) + 2, as
     in SparseLoCo's code: one bin around the mean, two below it and one above.
 
-    The error is never longer than the row, but it is biased, and a zero becomes its bin's mean. So wrap it in
+    The error's norm is at most the row's, but it is biased, and a zero becomes its bin's mean. So wrap it in
     ``Feedback``. A layer takes ``bits`` for each number, and 32 for each bin's mean.
 
     Paper: Sarfi, Thérien, Lidin, Belilovsky, Communication Efficient LLM Pre-training with SparseLoCo, 2025,

@@ -26,7 +26,7 @@ class DPSign(Compressor):
     so. The guarantee is for a single message. Privacy loss adds up over rounds, which this class does not account
     for.
 
-    Δ is the largest change in a row's length when the protected data change. It is not enforced. To protect one
+    Δ is the largest change of a row in L2 norm when the protected data change. It is not enforced. To protect one
     example in a batch of B with example gradients clipped to C, it is 2C/B; to protect all of a client's data, with
     ``Clip(norm=S)`` before this in the uplink, it is 2S.
 

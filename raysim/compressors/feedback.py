@@ -20,7 +20,7 @@ class Feedback(Compressor):
     """Error feedback for any compressor: every client adds to a row what earlier messages left out.
 
     v_i = m_i + x_i;  sends C(v_i);  m_i ← v_i - C(v_i), with m_i = 0 at first. Nothing is lost: everything sent plus
-    the memory equals everything that was to be sent. x_i is the update including local step sizes, so the memory
+    the memory equals everything that was to be sent. x_i is the update including local learning rates, so the memory
     holds changes of the model (the order of Stich et al. and of EF-SGD). Clients outside the cohort keep their
     memory.
 

@@ -27,7 +27,7 @@ class MomentumCorrection(Compressor):
     one step, here it is what clients send. The paper's clipping and warm-up with weak compression are not included.
 
     In the long run everything sent adds up to 1 / (1 - m) times all x_i without masking, and to less with it: choose
-    the step size as for momentum.
+    the learning rate as for momentum.
 
     Paper: Lin, Han, Mao, Wang, Dally, Deep Gradient Compression: Reducing the Communication Bandwidth for Distributed
     Training, 2018, https://arxiv.org/abs/1712.01887.

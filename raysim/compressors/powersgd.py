@@ -30,7 +30,7 @@ class PowerSGD(Compressor):
     P = M Q with orthonormalised columns;  Q ← Mᵀ P;  C(M) = P Qᵀ, the projection of M onto the span of P. Q is kept
     for the next message (warm start), so it approaches the leading singular vectors over the rounds. It starts
     normally distributed, equal for all clients. Parameters with more than two dimensions are flattened to matrices,
-    first dimension by all others. C(x) is never longer than x, nor further from it than zero is. It is biased, so
+    first dimension by all others. C(x) has at most x's norm, and is no further from it than zero is. It is biased, so
     wrap it in ``Feedback``.
 
     In the paper all workers share one P and one Q, averaged before orthonormalisation. Here every client compresses

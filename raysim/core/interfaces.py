@@ -299,7 +299,7 @@ class RuleTraits(Plugin):
     """Fields of ``Local`` that the rule requires, as in YAML: ``{"steps": 1}`` for one gradient a round."""
 
     needs_one_step_size: ClassVar[bool] = False
-    """The server reads the clients' step size, so that ``Local.layers`` cannot give layers their own."""
+    """The server reads the clients' learning rate, so that ``Local.layers`` cannot give layers their own."""
 
     takes_plain_mean: ClassVar[bool] = False
     """Without a ``server`` optimiser, the new model is the clients' mean. Subclasses do not inherit this."""
@@ -321,7 +321,7 @@ class RuleTraits(Plugin):
 
     fetched_rows: ClassVar[tuple[str, ...]] = ()
     """Rows that a worker copies from a peer when it joins a ring, such as "optimizer" and "model". It also gets the
-    server's model and state. A rule that names none refuses a ring whose workers fail or leave. With ``everyone``,
+    global model and state. A rule that names none refuses a ring whose workers fail or leave. With ``everyone``,
     subclasses do not inherit this."""
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:

@@ -22,8 +22,8 @@ class Layers(Plugin):
     """An entry of ``Local.layers``: other settings for the parameters with these names and numbers of axes.
 
     ``Layers(max_axes=1, weight_decay=0)`` exempts the biases and gains of any network from weight decay, and
-    ``Layers("head.*", lr_factor=10)`` gives the head a larger step size. A parameter takes the settings of all entries
-    that match it; where two set the same, the later one counts.
+    ``Layers("head.*", lr_factor=10)`` gives the head a larger learning rate. A parameter takes the settings of all
+    entries that match it; where two set the same, the later one counts.
 
     Paper: none; the parameter groups of PyTorch.
 
@@ -31,9 +31,9 @@ class Layers(Plugin):
         names: patterns of parameters' names, with the wildcards of ``Simulation.keep``, such as ``head.*``.
         min_axes: only parameters with at least so many axes; 2 for matrices and filters.
         max_axes: only those with at most so many; 1 for biases and gains. None for no limit.
-        optimizer: their optimiser, with its own step size; None for that of ``Local``.
-        lr: their step size, above 0, or a schedule, in place of the optimiser's; None for the optimiser's.
-        lr_factor: factor of their step size, at least 0, which thus follows the optimiser's schedule; None for 1.
+        optimizer: their optimiser, with its own learning rate; None for that of ``Local``.
+        lr: their learning rate, above 0, or a schedule, in place of the optimiser's; None for the optimiser's.
+        lr_factor: factor of their learning rate, at least 0, which thus follows the optimiser's schedule; None for 1.
         weight_decay: their weight decay, at least 0; None for the optimiser's.
     """
 
@@ -85,8 +85,8 @@ class Group(NamedTuple):
     """What trains some parameters.
 
     Args:
-        optimizer: their optimiser, with their step size and weight decay.
-        lr_factor: factor of its step size.
+        optimizer: their optimiser, with their learning rate and weight decay.
+        lr_factor: factor of its learning rate.
     """
 
     optimizer: Optimizer
@@ -113,7 +113,7 @@ class Group(NamedTuple):
 
 
 def _deciding_entries(entries: Sequence[Layers]) -> dict[str, int]:
-    """Return for each setting the entry that decides it. An optimiser brings its own step size."""
+    """Return for each setting the entry that decides it. An optimiser brings its own learning rate."""
     found: dict[str, int] = {}
     for i, entry in enumerate(entries):
         if entry.optimizer is not None:

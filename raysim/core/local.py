@@ -35,7 +35,7 @@ class Local(Plugin):
     Paper: none; the local loop of every method.
 
     Args:
-        optimizer: the clients' optimiser. Its step size may be a schedule over rounds or steps. Also a class of
+        optimizer: the clients' optimiser. Its learning rate may be a schedule over rounds or steps. Also a class of
             ``torch.optim``, or a function that returns such an optimiser for a model. With ``train``, only such a
             one, for a function that has a parameter ``optimizer``; otherwise None.
         steps: steps per round; 0 returns the model unchanged, to measure overhead.
@@ -62,7 +62,7 @@ class Local(Plugin):
             layers together, with the rule's term and before weight decay. None for no limit.
         accumulate: batches per step, at least 1. They pass through the network one after the other, and the step uses
             the mean gradient over their examples. The last step of an epoch may have fewer.
-        layers: other step sizes, weight decays or optimisers for some layers, as a list of ``Layers``.
+        layers: other learning rates, weight decays or optimisers for some layers, as a list of ``Layers``.
         privacy: ``DPSGD`` protects each example: every step draws a new batch, of ``batch_size`` examples on
             average, clips the gradient of each, and adds noise. None for ordinary training.
     """

@@ -167,7 +167,7 @@ class Optimizer(Plugin):
             x_CP: parameters.
             grad_CP: gradients; they may be overwritten.
             state: the state returned by ``init``.
-            lr: step size, a number or a column [C, 1].
+            lr: learning rate, a number or a column [C, 1].
         """
         raise NotImplementedError
 
@@ -178,7 +178,7 @@ class Optimizer(Plugin):
             objective: the clients' losses, on the same batch however often they are computed.
             x_CP: parameters, changed in place.
             state: the state returned by ``init``.
-            lr: step size, a number or a column [C, 1].
+            lr: learning rate, a number or a column [C, 1].
         """
         loss_C, grad_CP = objective.value_and_grad(x_CP)
         self.update(x_CP, grad_CP, state, lr)
@@ -206,7 +206,7 @@ class Optimizer(Plugin):
         """Return what ``update`` computes as a ``Velocity`` or ``Scaled``, or None if there is none.
 
         Called before a series of steps with the same ``lr``; it may prepare the state for them. If neither the formula
-        nor this depends on ``lr``, the step size may also change within the series.
+        nor this depends on ``lr``, the learning rate may also change within the series.
         """
         return None
 

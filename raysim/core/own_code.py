@@ -58,13 +58,13 @@ class OwnOptimizer(OwnCode, Optimizer):
     _hints: ClassVar[Mapping[str, Any]] = {"lr": Rate}
 
     def __getattr__(self, name: str) -> Any:
-        """Give a step size of NaN to code that has no parameter ``lr``: raysim cannot know it."""
+        """Give a learning rate of NaN to code that has no parameter ``lr``: raysim cannot know it."""
         if name == "lr":
             return math.nan
         raise AttributeError(name)
 
     def of_model(self) -> Callable[[nn.Module, Any, float], Any]:
-        """Return a function (model, client, step size) -> optimiser; a step size of NaN is not passed on."""
+        """Return a function (model, client, learning rate) -> optimiser; a learning rate of NaN is not passed on."""
         code, first = self.bound(), next(iter(inspect.signature(type(self).thing).parameters))
 
         def optimizer(model: nn.Module, client: Any, lr: float) -> Any:
@@ -130,7 +130,7 @@ class OwnEvaluation(OwnFunction):
 
 
 class NoOptimizer(Optimizer):
-    """Stands for None in ``Local.optimizer``: a training function has its own, whose step size is unknown."""
+    """Stands for None in ``Local.optimizer``: a training function has its own, whose learning rate is unknown."""
 
     lr: Rate = math.nan
 
@@ -158,7 +158,7 @@ NOT_ON_ROWS = (
 )
 
 UNKNOWN_STEP_SIZE = (
-    "This rule computes with the clients' step size, which only your own code or its scheduler knows. Train "
+    "This rule computes with the clients' learning rate, which only your own code or its scheduler knows. Train "
     "with a Local.optimizer that has a parameter lr, and without Local.scheduler or Local.train. Or use a rule that "
     "only needs the clients' updates, such as Averaging."
 )
@@ -270,7 +270,9 @@ def require_one_way(local: Any) -> None:
         cures["layers"] = "Give the optimiser groups of parameters instead."
     else:
         unread, reason = "scheduler", "Local.optimizer is not a torch optimiser"
-        cures = {"scheduler": "Use a class of torch.optim, or a schedule such as Cosine as the step size."}
+        cures = {
+            "scheduler": "Use a class of torch.optim, or a schedule such as Cosine as the learning rate."
+        }
     for field in dataclasses.fields(local):
         value = getattr(local, field.name)
         if field.name in unread.split() and value != field.default and not isinstance(value, NoOptimizer):

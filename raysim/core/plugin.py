@@ -349,11 +349,11 @@ class Schedule(Plugin):
 
 
 Rate = typing.Union[Positive, Schedule]  # noqa: UP007 (an alias, evaluated on 3.10)
-"""A step size: a positive number, or a schedule."""
+"""A learning rate: a positive number, or a schedule."""
 
 
 def at_round(rate: float | Schedule, round: int) -> float:
-    """Return the step size of a round."""
+    """Return the learning rate of a round."""
     return rate.value(round) if isinstance(rate, Schedule) else rate
 
 

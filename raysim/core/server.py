@@ -1,4 +1,4 @@
-"""The server: the shared model, and the state that each part of a run keeps from round to round."""
+"""The server: the global model, and the state that each part of a run keeps from round to round."""
 
 from __future__ import annotations
 
@@ -276,10 +276,10 @@ class Deferred:
 
 @dataclass(frozen=True, init=False)
 class Server:
-    """The shared model and the server's state. A server is never modified, only replaced.
+    """The global model and the server's state. A server is never modified, only replaced.
 
     Args:
-        x_P: parameters of the shared model, float32 [P]. If they are ``Deferred``, reading them fetches them.
+        x_P: parameters of the global model, float32 [P]. If they are ``Deferred``, reading them fetches them.
         round: rounds done so far.
         state: named tensors and plain values that a rule keeps, or a whole ``ServerState``.
         statistics: number of trailing entries of ``x_P`` that are running statistics, which gradients do not change.
@@ -327,7 +327,7 @@ class Server:
     def step(self, optimizer: Optimizer | None, grad_P: Tensor, **state: Any) -> Server:
         """One step of a server optimiser along a pseudo-gradient; ``None`` is plain ``x <- x - grad``.
 
-        The optimiser's state is kept from round to round. Its step size may be a schedule over rounds.
+        The optimiser's state is kept from round to round. Its learning rate may be a schedule over rounds.
         """
         if optimizer is None:
             return self.at(vectors.add(self.x_P, grad_P, -1), **state)
@@ -337,7 +337,7 @@ class Server:
         return replace(after, state=replace(after.state, optimizer=kept))
 
     def averaging(self, x_P: Tensor, change_P: Tensor, times: float = 1) -> Tensor:
-        """``x_P`` with running statistics moved by the clients' mean change, without step size or momentum.
+        """``x_P`` with running statistics moved by the clients' mean change, without learning rate or momentum.
 
         Args:
             x_P: parameters after the round; overwritten.

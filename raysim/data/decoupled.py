@@ -20,8 +20,8 @@ class ComponentDecoupled(Data):
     """Linear regression without noise on inputs with a single non-zero coordinate, x = σ_i z e_i.
 
     i is uniform over the d coordinates and z ~ N(0, 2); y = <w, x> with w ~ N(0, I). The curvature is
-    H = diag(2 σ_i² / d), and for SGD and MaSS (see ``Constants``) L1 = 6 max σ_i² and κ̃ = 3 d. With d = 2, a step size
-    of 1 / L1 and single examples, Nesterov's SGD diverges for momenta from 0.6.
+    H = diag(2 σ_i² / d), and for SGD and MaSS (see ``Constants``) L1 = 6 max σ_i² and κ̃ = 3 d. With d = 2, a learning
+    rate of 1 / L1 and single examples, Nesterov's SGD diverges for momenta from 0.6.
 
     The model to use is ``Linear(bias=False)``. ``optimum`` is w.
 

@@ -34,7 +34,7 @@ class Loaders(Data):
         train: a list with a loader for each client, a mapping from clients' names to them, or a function from a
             client's id to its loader; or one ``Dataset`` or ``DataLoader``, which the partition divides; or a function
             without arguments that returns one of these. None for programs without a data set.
-        test: the loader that the shared model is tested on, or a function without arguments that returns it.
+        test: the loader that the global model is tested on, or a function without arguments that returns it.
         client_tests: each client's test loader, as a list, a mapping or a function. A client may have None.
         validation: likewise each client's validation loader.
         clients: the number of clients, whose ids count from 0, or a list of their ids. Functions of the client need it.
@@ -147,7 +147,7 @@ class Loaders(Data):
             )
         elif sizes is not None:
             raise ConfigError(
-                "Loaders.sizes needs a loader for each client. With one data set the partition decides."
+                "Loaders.sizes needs a loader for each client. With one data set, leave it out."
             )
         else:
             return LoaderSource("train", [given], range(1)), None

@@ -25,7 +25,7 @@ class Quadratic(Data):
     X_iᵀ X_i / M = H_i. All H_i have the same random eigenvectors; their eigenvalues are spaced geometrically
     from 1 / condition to 1, each times exp(curvature_spread z) with z ~ N(0, 1) for every client and
     direction. The optima are w_i = w + heterogeneity u_i, with ||w|| = 1 and random u_i that have mean 0 and
-    mean square length 1 (a single client has u = 0). The model to use is ``nn.Linear(dimension, 1,
+    mean squared norm 1 (a single client has u = 0). The model to use is ``nn.Linear(dimension, 1,
     bias=False)``. Training and test set are the same arrays, as the objective itself is of interest.
     ``groups`` is the client, ``optimum`` the minimiser of the mean over all examples, in the order of that
     layer's weight, solved in float64 from the float32 data.

@@ -46,7 +46,7 @@ class OneHotError(SquaredError):
 
 @dataclass(frozen=True)
 class UnitSphere(Data):
-    """Another data set with every input flattened and divided by its length, x / ||x||.
+    """Another data set with every input flattened and divided by its L2 norm, x / ||x||.
 
     Convergence theory of wide networks assumes ||x|| = 1 and regression. By default, the loss on labels is therefore
     ½||f(x) - e_y||² for the unit vector e_y of label y; accuracy uses the largest output. Labels stay integers, so that

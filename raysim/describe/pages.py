@@ -30,7 +30,7 @@ TITLES = {
     "models.md": ("Models and losses", "networks, losses and objectives"),
     "optimizers.md": (
         "Optimisers and schedules",
-        "optimisers of clients and server, and schedules of their step sizes",
+        "optimisers of clients and server, and schedules of their learning rates",
     ),
     "rules.md": (
         "Rules, topologies and aggregators",
@@ -39,7 +39,7 @@ TITLES = {
     "selection.md": ("Selections", "which clients take part in a round"),
     "compressors.md": ("Compressors", "compression of messages"),
     "privacy.md": ("Privacy", "clipping and differential privacy"),
-    "attacks.md": ("Attacks", "what hostile clients do"),
+    "attacks.md": ("Attacks", "what Byzantine clients do"),
     "devices.md": ("Devices", "speeds and availability of clients, and how long the server waits"),
     "measuring.md": ("Measuring", "metrics of models, probes and loggers"),
     "result.md": ("The result of a run", "`Result`: metrics, the trained model, figures"),
@@ -62,7 +62,7 @@ _KINDS = {
     "loss": ("models.md", "Losses", "the field `loss`"),
     "objective": ("models.md", "Objectives", "the field `local.objective`"),
     "optimizer": ("optimizers.md", "Optimisers", "the field `local.optimizer`, or a rule's `server`"),
-    "schedule": ("optimizers.md", "Schedules", "a step size, such as `local.optimizer.lr`"),
+    "schedule": ("optimizers.md", "Schedules", "a learning rate, such as `local.optimizer.lr`"),
     "rule": ("rules.md", "Rules", "the field `rule`"),
     "topology": ("rules.md", "Topologies", "a rule's `topology`"),
     "aggregator": ("rules.md", "Aggregators", "the `aggregator` of the rule `Robust`"),
@@ -179,6 +179,9 @@ def _index() -> Iterator[str]:
         "terminal, `raysim describe FedProx` shows one part, and `raysim describe bits_up` one column."
     )
     yield markdown.items(f"[{title}]({name}): {about}." for name, (title, about) in TITLES.items())
+    yield markdown.items(
+        ["[Edge cases and details](details/README.md): what the pages of the guide leave out."]
+    )
     yield "## Reading an entry"
     yield markdown.paragraph(
         "A part has a name and fields, which are the same in Python and in YAML: `rs.rules.FedProx(mu=0.1)`, after "
@@ -186,7 +189,7 @@ def _index() -> Iterator[str]:
         "Each field is listed with its type and its default, written as in YAML: `null` is Python's `None`."
     )
     yield markdown.paragraph(
-        "In formulas, x ← y assigns, and ||x|| is the Euclidean length. A row is one client's vector, such as its "
+        "In formulas, x ← y assigns, and ||x|| is the L2 norm. A row is one client's vector, such as its "
         "model or its update. Letters at the end of a name, as in `x_CP`, and in brackets, as in [C, P], are the axes "
         "of a tensor: C clients, P parameters, B examples of a batch, N all clients. [Concepts](../concepts.md) "
         "explains the other words."
@@ -353,7 +356,7 @@ def _own_parts() -> Iterator[str]:
     bases = [name for name, thing in defined.items() if isinstance(thing, type) and issubclass(thing, Plugin)]
     yield from members.sections(docstrings.read(parts.__doc__))
     shared = ", ".join(markdown.link(name, "simulation.md") for name in parts.__all__ if name not in exported)
-    yield markdown.paragraph(f"[Parts of your own](../parts.md) has examples. The module also has {shared}.")
+    yield markdown.paragraph(f"[Custom components](../parts.md) has examples. The module also has {shared}.")
     for heading, names in (
         ("Base classes", bases),
         ("What parts work with", [n for n in defined if n not in bases]),
@@ -397,7 +400,9 @@ def _columns() -> Iterator[str]:
 
 
 def _commands(functions: Sequence[Callable[..., Any]]) -> Iterator[str]:
-    yield markdown.paragraph("`raysim COMMAND --help` prints the same, and `raysim --version` the version.")
+    yield markdown.paragraph(
+        "`raysim COMMAND --help` prints the same with an example, and `raysim --version` the version."
+    )
     summary = lambda function: markdown.text(docstrings.read(function.__doc__).body[0].lines[0])
     yield markdown.items(f"{markdown.link(f'raysim {f.__name__}')}: {summary(f)}" for f in functions)
     for function in functions:

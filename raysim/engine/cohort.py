@@ -63,8 +63,8 @@ from raysim.network.scores import Scores
 from raysim.network.view import find_head, head_names
 
 ONE_STEP_SIZE = (
-    "{} needs one step size for all layers, but Local.layers gives some their own. Set only weight_decay by layer, or "
-    "use a rule that only needs the clients' updates, such as Averaging."
+    "{} needs one learning rate for all layers, but Local.layers gives some their own. Set only weight_decay by "
+    "layer, or use a rule that only needs the clients' updates, such as Averaging."
 )
 UNCOUNTED = (
     "This rule computes with Cohort.data or Cohort.module, which takes no simulated time and adds nothing to "
@@ -250,18 +250,18 @@ class Cohort:
 
     @property
     def lr(self) -> Any:
-        """Step size of local training in this round: a number, or a column [C, 1].
+        """Learning rate of local training in this round: a number, or a column [C, 1].
 
-        Under a schedule by step it is the mean of each client's step sizes.
+        Under a schedule by step it is the mean of each client's learning rates.
 
         Raises:
-            ConfigError: layers have step sizes of their own, or only the user's code knows them.
+            ConfigError: layers have learning rates of their own, or only the user's code knows them.
         """
         self.require_one_step_size()
         return self.step.lr
 
     def require_one_step_size(self) -> None:
-        """Raise ConfigError if layers have step sizes of their own, or only the user's code knows them."""
+        """Raise ConfigError if layers have learning rates of their own, or only the user's code knows them."""
         local = self.host.local
         if local.is_own and (local.train or local.scheduler or math.isnan(self.plan.lr)):
             raise ConfigError(UNKNOWN_STEP_SIZE)
@@ -269,7 +269,7 @@ class Cohort:
             raise ConfigError(ONE_STEP_SIZE.format("This rule"))
 
     def _local_step(self, phase: Phase | None = None) -> LocalStep:
-        """The step of ``Local``, with the step sizes of these clients."""
+        """The step of ``Local``, with the learning rates of these clients."""
         local = self.host.local
         plan = self.plan
         version_C = self.tasks.version_C
@@ -283,7 +283,7 @@ class Cohort:
         steps_C = self.steps_C if phase is None else phase.steps_of(self.host, self.ids_C)
         stretch = self.host.examples.shards.stretch(local, plan.pace)
         round_C = np.full(len(self), self.round) if version_C is None else version_C
-        if layers and several:  # the factors are the step sizes themselves, since any of these may be 0
+        if layers and several:  # the factors are the learning rates themselves, since any of these may be 0
             sizes_CKG = stretch.of_clients([g.optimizer.lr for g in layers.groups], round_C, steps_C)
             return replace(step, lr=1.0, factor_CKG=sizes_CKG * [g.lr_factor for g in layers.groups])
         if version_C is not None:
@@ -345,9 +345,9 @@ class Cohort:
             pull: a move towards a point after every step.
             inplace: train in the rows ``start`` themselves. Otherwise the result is in a buffer that the next training
                 reuses.
-            lr: step size, or its mean under a schedule by step; None for ``self.lr``.
+            lr: learning rate, or its mean under a schedule by step; None for ``self.lr``.
             optimizer: replaces the local optimiser, and must have state of the same names.
-            steps: take only these of the round's steps, with their batches and step sizes. The optimiser continues
+            steps: take only these of the round's steps, with their batches and learning rates. The optimiser continues
                 from the steps before only with ``Local.keep_state``. A number takes so many steps on new batches.
             only: names or patterns, such as ``head.*``, of the parameters that move; None for all.
             epochs: train for so many epochs on new batches, whatever the length of ``Local``.
@@ -486,7 +486,7 @@ class Cohort:
     def _in_phase(
         self, step: LocalStep, part: Phase | range | None, only: str | Sequence[str] | None
     ) -> LocalStep:
-        """Return a step with a phase's step sizes and frozen layers."""
+        """Return a step with a phase's learning rates and frozen layers."""
         if isinstance(part, Phase):
             step = replace(step, factor_CKG=self._local_step(part).factor_CKG)
         elif only is None:
@@ -536,7 +536,7 @@ class Cohort:
     def _step(
         self, optimizer: Optimizer | None, lr: float | None, term: Term | None, pull: Pull | None = None
     ) -> LocalStep:
-        """The round's local step, with the rule's own optimiser, step size, term and pull."""
+        """The round's local step, with the rule's own optimiser, learning rate, term and pull."""
         if optimizer is None and lr is None and term is None and pull is None:
             return self.step
         term, pull = self.layout.spread(optimizer, term, pull)
@@ -601,7 +601,7 @@ class Cohort:
         """Gradient of each client's loss, [C, P]; zero for running statistics.
 
         Layers normalise by the batch, as in training, and this updates their running statistics: in place in models
-        that clients keep, otherwise in the server's model, whatever the rule does with the gradient. A step's batch
+        that clients keep, otherwise in the global model, whatever the rule does with the gradient. A step's batch
         updates them once.
 
         Args:

@@ -51,7 +51,7 @@ class Execution(Plugin):
     ``Local.privacy`` runs in the form ``private``.
 
     ``fused`` trains client by client in loops compiled by Numba (about 15 seconds, once per machine), on
-    ``Placement.threads`` threads. Its results have the same bits on any number of threads and on any CPU.
+    ``Placement.threads`` threads. Its results are bit-identical on any number of threads and on any CPU.
 
     Paper: none.
 
@@ -62,8 +62,8 @@ class Execution(Plugin):
             and evaluation, and CPUs as in float32; or "bfloat16" for torch's autocast: local training then computes the
             network with 8 significant bits, several times faster on recent GPUs; client rows, optimisers, sums and
             evaluation stay in float32.
-        deterministic: whether GPUs use algorithms that give the same bits each time, where torch has them, and warn
-            where it has none. False is faster for some networks. CPUs always give the same bits.
+        deterministic: whether GPUs use algorithms that give bit-identical results each time, where torch has them, and
+            warn where it has none. False is faster for some networks. CPUs always give bit-identical results.
     """
 
     form: Literal["auto", "fastest", "loop", "stacked", "inplace", "fused", "compiled", "own"] = "auto"

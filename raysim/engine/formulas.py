@@ -30,7 +30,7 @@ def by_coordinate(optimizer: Optimizer, device: torch.device | str = "cpu") -> b
 
 
 def takes_any_lr(optimizer: Optimizer) -> bool:
-    """Return whether an optimiser's formula stays valid if the step size changes from step to step."""
+    """Return whether an optimiser's formula stays valid if the learning rate changes from step to step."""
     states = [optimizer.init(torch.zeros(1, 1)) for _ in range(2)]
     same = optimizer.formula(states[0], 1.0) == optimizer.formula(states[1], 0.5)
     return same and all(torch.equal(rows, states[1][name]) for name, rows in states[0].items())

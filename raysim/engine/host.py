@@ -99,7 +99,7 @@ class Setup:
         """Refuse a worker's whole corpus as a batch, and an objective for inputs without a gradient."""
         if isinstance(self.dataset.x_train, CorpusArray) and self.local.batch_size is None:
             most = int(self.shards.sizes_N.max())
-            what = f"Without Local.batch_size a step has all {most:,} windows of a worker, whose scores"
+            what = f"Without Local.batch_size a step has all {most:,} windows of a worker, whose logits"
             memory.require(what, float(most) * memory.bytes_of_outputs(self.dataset), "Set batch_size.")
         kind, objective = self.dataset.x_train.dtype, self.local.objective
         tokens = [given.name for given in self.dataset.inputs if given.dtype != "float32"]

@@ -1,8 +1,8 @@
 """The cohort of a round, its order and its blocks: the units of training, of summation and of the work of actors.
 
-On CPUs blocks depend on the experiment alone, so results have the same bits on any number of actors. On GPUs small
+On CPUs blocks depend on the experiment alone, so results are bit-identical on any number of actors. On GPUs small
 blocks take almost as long as large ones, so each actor gets its share of the round in as few blocks as possible, and
-results have the same bits only for the same number of actors. With ``execution.block``, the blocks are those of that
+results are bit-identical only for the same number of actors. With ``execution.block``, the blocks are those of that
 size on any number of actors, also on GPUs. A run records the size of its blocks, and resumes with it.
 """
 
@@ -106,7 +106,7 @@ class Tasks:
         steps_C: local steps; None for those of ``Local``.
         round_C: the round whose random draws each client uses; None for the plan's.
         start_C: index of the row of a ``Table`` that each client receives; None if the table has the indices.
-        version_C: the round in which each client began, which decides its step size; None for the plan's.
+        version_C: the round in which each client began, which decides its learning rate; None for the plan's.
     """
 
     steps_C: np.ndarray | None = None
@@ -142,7 +142,7 @@ class RoundPlan:
         bounds: start of each block in ``ids_C`` and, at the end, the number of clients.
         first: index of the first block in the whole cohort.
         blocks: number of blocks in the whole cohort.
-        lr: step size of local training in this round; the mean, if it changes from step to step.
+        lr: learning rate of local training in this round; the mean, if it changes from step to step.
         tasks: other differences between the clients.
         uniform: whether the cohort is a sample of fixed size in which all clients were equally likely to be.
         shares: number of equal shares of the work (see ``blocks.shares_of``).
@@ -256,7 +256,7 @@ def _split_cohort(number: int, block: int, shares: int, neighbours: bool) -> tup
 
 
 def lr_of_round(local: Local, shards: Shards, round: int, pace: float = 1.0) -> float:
-    """Return the step size of ``Local.optimizer`` in a round."""
+    """Return the learning rate of ``Local.optimizer`` in a round."""
     rate = local.optimizer.lr
     return shards.stretch(local, pace).mean(rate, round) if counts_steps(rate) else at_round(rate, round)
 

@@ -1,6 +1,6 @@
 """The running statistics (of batch normalisation) of a block's clients in one exchange.
 
-Models that clients keep have their own statistics, which are trained and mixed with them. For the server's model, the
+Models that clients keep have their own statistics, which are trained and mixed with them. For the global model, the
 clients' changes are collected here, whatever the rule does with its rows (see ``server_statistics.py``).
 """
 
@@ -21,7 +21,7 @@ class BlockStatistics:
     Args:
         layout: the columns of a row.
         state: the rows that the clients keep.
-        begun: the statistics of the server's model before the round, [S], or [C, S] in a stack of trials; None if they
+        begun: the statistics of the global model before the round, [S], or [C, S] in a stack of trials; None if they
             travel in the rows like parameters.
     """
 

@@ -1,9 +1,9 @@
-"""The step sizes of a round's local steps, from numbers and schedules.
+"""The learning rates of a round's local steps, from numbers and schedules.
 
 Under a schedule by step, round r covers the steps from r K to (r + 1) K, where K is the mean number of local steps of
 all clients. A client divides this stretch evenly among its own steps, and each has the schedule's mean over its share.
-So the mean of a client's step sizes is the same for all, however many steps they take: it is the round's step size, by
-which rules may divide.
+So the mean of a client's learning rates is the same for all, however many steps they take: it is the round's learning
+rate, by which rules may divide.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ class Stretch(NamedTuple):
     pace: float = 1.0
 
     def mean(self, rate: Rate, round: int) -> float:
-        """Return the step size of a round: the mean of its steps'."""
+        """Return the learning rate of a round: the mean of its steps'."""
         return float(self.sizes(rate, round, 1)[0]) if counts_steps(rate) else at_round(rate, round)
 
     def sizes(self, rate: Rate, round: int, steps: int) -> np.ndarray:
-        """Return the step sizes of a client that begins in this round, [steps]."""
+        """Return the learning rates of a client that begins in this round, [steps]."""
         if not isinstance(rate, Schedule) or not rate.by_step:
             return np.full(steps, at_round(rate, round))
         begin, length = round * self.length * self.pace, self.length or 1.0

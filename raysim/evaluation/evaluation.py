@@ -24,28 +24,28 @@ MODELS: tuple[Literal["server", "own", "tuned"], ...] = ("server", "own")
 class Evaluation(Plugin):
     """Held-out data, and metrics of each client besides the server's.
 
-    By default only the server's model is measured, on the data set's test set.
+    By default only the global model is measured, on the data set's test set.
 
     Paper: none.
 
     Args:
-        validation: the share of each client's examples that is held out to choose step sizes, rounds and methods.
-            ``val_loss`` and ``val_accuracy`` are those of the server's model on all of them.
+        validation: the share of each client's examples that is held out to choose learning rates, rounds and methods.
+            ``val_loss`` and ``val_accuracy`` are those of the global model on all of them.
         test: the share of each client's examples that is held out to test each client on its own data.
-        unseen: the share of clients, drawn once, that never train. They test the server's model on new clients. The
+        unseen: the share of clients, drawn once, that never train. They test the global model on new clients. The
             other clients are renumbered in their order.
         models: the models to measure on each client's held-out examples: the "server"'s, the client's "own" if the
             rule keeps one, and the server's as "tuned" by the client's local training. Their metrics begin with these
             words. Those of the last model also begin with ``client_``, to compare methods.
         clients: the clients to measure, as a number or a share, always the same ones; None measures all.
-        every: rounds between measurements of clients, which happen at the next evaluation of the server's model; None
+        every: rounds between measurements of clients, which happen at the next evaluation of the global model; None
             measures at every evaluation. Clients are also measured after the last round, and when a budget is nearly
             spent.
-        statistics: batch normalisation in the server's model uses the clients' running statistics ("averaged"), or
+        statistics: batch normalisation in the global model uses the clients' running statistics ("averaged"), or
             those of all training examples at that model ("reestimated"), which costs one more pass over them for each
             such layer. Training always goes on with the averaged ones.
         metrics: extra metrics for every model, each computed over all examples at once.
-        test_sets: further test sets, on which the server's model is measured at every evaluation.
+        test_sets: further test sets, on which the global model is measured at every evaluation.
         function: your own ``test(model, loader)``, which then measures every model on every set. It returns a loss,
             (loss, accuracy) or a dictionary of numbers, which become columns. A parameter ``client`` receives the
             client, and ``device`` the model's device.

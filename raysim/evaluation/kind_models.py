@@ -1,4 +1,4 @@
-"""The server's model as one kind of client uses it: its columns, with its own factors and running statistics."""
+"""The global model as one kind of client uses it: its columns, with its own factors and running statistics."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def factors_name(kind: int) -> str:
 
 
 def model_of_kind(x_K: Tensor, server: Server, kind: int) -> Tensor:
-    """Return a kind's columns of the server's model with that kind's factors and running statistics, if it has any."""
+    """Return a kind's columns of the global model with that kind's factors and running statistics, if it has any."""
     factor_K = server.state.kinds.get(factors_name(kind))
     if factor_K is not None:
         x_K = x_K * factor_K.to(x_K.device)

@@ -75,8 +75,8 @@ def fit_metrics(metrics: Sequence[Metric], dataset: Dataset) -> None:
     """
     if metrics and dataset.loss.of_network:
         raise ConfigError(
-            f"The metric {type(metrics[0]).__name__} needs the model's scores, but with {type(dataset.loss).__name__} "
-            "only its loss is known. Remove one of them: networks that return scores can train on the data's own loss."
+            f"The metric {type(metrics[0]).__name__} needs the model's logits, but with {type(dataset.loss).__name__} "
+            "only its loss is known. Remove the metric, or let the network return logits and leave the loss out."
         )
     for metric in metrics:
         metric.fit(dataset.loss, dataset.outputs)

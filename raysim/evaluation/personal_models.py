@@ -82,7 +82,7 @@ def _lack_statistics(cohort: Cohort, x: Tensor, rule: Rule, server: Server) -> b
 
 
 def training_loss(cohort: Cohort, x_P: Tensor, of_kinds: dict[str, Tensor]) -> None:
-    """Report the "loss" of the server's model on each client's training examples. This is a client function."""
+    """Report the "loss" of the global model on each client's training examples. This is a client function."""
     x_P = model_of_kind(x_P, Server(x_P, state=ServerState(kinds=of_kinds)), cohort.kind)
     cohort.report("loss", scores(cohort, cohort.layout.whole(x_P, cohort.state), None, ())["loss"])
 

@@ -19,7 +19,7 @@ from raysim.rule import Kept, Rule, predicts
 
 @dataclass(eq=False)
 class Prediction:
-    """Replaces the scores of one client's network by those of the rule.
+    """Replaces the logits of one client's network by those of the rule.
 
     Args:
         rule: a rule that predicts.
@@ -58,7 +58,7 @@ class Prediction:
         scores_BK = self.rule.predict(here(z_BD), here(out_BK), self.server, self.kept)
         if not isinstance(scores_BK, Tensor) or scores_BK.shape != out_BK.shape:
             raise ConfigError(
-                f"{type(self.rule).__name__}.predict must return scores in the shape of the model's, "
+                f"{type(self.rule).__name__}.predict must return logits in the shape of the model's, "
                 f"{list(out_BK.shape)}."
             )
         parts[place] = scores_BK.to(out_BK.device)
@@ -66,13 +66,13 @@ class Prediction:
 
 
 def _place_of_scores(parts: list[Any], z_BD: Tensor, head_BK: Tensor) -> int:
-    """Find the scores among all that a network returns. A softmax may have followed the head."""
+    """Find the logits among all that a network returns. A softmax may have followed the head."""
     places = [i for i, part in enumerate(parts) if isinstance(part, Tensor) and part is not z_BD]
     if len(places) > 1:
         places = [i for i in places if parts[i].shape == head_BK.shape]
     if len(places) != 1:
         raise ConfigError(
-            "This rule predicts in its own way, but it cannot tell which of the model's outputs are the scores. Let "
+            "This rule predicts in its own way, but it cannot tell which of the model's outputs are the logits. Let "
             "the model return only them."
         )
     return places[0]

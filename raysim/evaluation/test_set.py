@@ -1,4 +1,4 @@
-"""Further test sets, on which the server's model is measured under their names."""
+"""Further test sets, on which the global model is measured under their names."""
 
 from __future__ import annotations
 

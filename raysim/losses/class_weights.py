@@ -39,7 +39,7 @@ class ClassWeights(Loss):
     loss: AnyLoss = dataclasses.field(default_factory=CrossEntropy)
 
     def check(self) -> None:
-        """Require a loss of labels and scores."""
+        """Require a loss of labels and logits."""
         object.__setattr__(self, "outputs_per_class", self.loss.outputs_per_class)
         if self.loss.outputs_per_class is False:
             raise ConfigError(

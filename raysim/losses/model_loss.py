@@ -70,7 +70,7 @@ class ModelLoss(Loss):
         if type(data.x_train) is FileArray:
             raise ConfigError(
                 "ModelLoss adds the targets to the inputs, which is not possible for data on disk. Leave it out, and "
-                "let the network return scores."
+                "let the network return logits."
             )
         inputs = data.inputs or (Input("", data.x_train.shape[1:], str(data.x_train.dtype)),)
         with_labels = functools.partial(_with_labels, inputs, self.labels)

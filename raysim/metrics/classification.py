@@ -14,7 +14,7 @@ from raysim.core.plugin import ConfigError, Count
 from raysim.metrics.scores import OfClasses, as_labels, has_several_labels
 
 PIECE = 1 << 18
-"""Scores that are compared at once. Sums of comparisons take 8 bytes for each, more than the scores themselves."""
+"""Logits that are compared at once. Sums of comparisons take 8 bytes for each, more than the logits themselves."""
 
 
 @dataclass(frozen=True)
@@ -61,14 +61,14 @@ class BalancedAccuracy(OfClasses):
 
 @dataclass(frozen=True)
 class TopKAccuracy(OfClasses):
-    """Top-k accuracy: the share of examples with their class among the k largest scores.
+    """Top-k accuracy: the share of examples with their class among the k largest logits.
 
-    Ties are broken by the order of classes, so that constant scores do not count as correct.
+    Ties are broken by the order of classes, so that constant logits do not count as correct.
 
     Paper: none. ImageNet's challenge uses top-5.
 
     Args:
-        k: number of largest scores, fewer than classes.
+        k: number of largest logits, fewer than classes.
     """
 
     k: Count = 5

@@ -26,7 +26,7 @@ class ByClient(ModelWithKinds):
     """Each kind of client has a network of its own architecture, and kinds share no weights.
 
     Weights are averaged within a kind. Kinds learn from each other only by a rule's other messages, such as prototypes
-    or scores on public data. The server's model has one network of each kind, and returns the mean of their scores.
+    or logits on public data. The global model has one network of each kind, and returns the mean of their logits.
 
     Paper: none.
 
@@ -50,7 +50,7 @@ class ByClient(ModelWithKinds):
         require_kinds(self, self.models)
         outputs = {model.output for model in self.models} - {None}
         if len(outputs) > 1:
-            raise ConfigError("The models of ByClient differ in output. Return all scores in the same place.")
+            raise ConfigError("The models of ByClient differ in output. Return all logits in the same place.")
         object.__setattr__(self, "output", next(iter(outputs), None))
 
     def build(self, data: Dataset) -> nn.Module:
@@ -72,11 +72,11 @@ class ByClient(ModelWithKinds):
 
 
 class Ensemble(nn.Module):
-    """The mean of several networks' scores.
+    """The mean of several networks' logits.
 
     Args:
         members: the networks.
-        output: where their scores are, if they return several things.
+        output: where their logits are, if they return several things.
     """
 
     def __init__(self, members: Sequence[nn.Module], output: Output) -> None:
@@ -95,7 +95,7 @@ class Ensemble(nn.Module):
 
 
 def scores_in(out: Any, output: Output) -> Tensor:
-    """Return the scores in what a network returned."""
+    """Return the logits in what a network returned."""
     out = selected(out, output)
     out = out if isinstance(out, Tensor) else parts(out).get("logits")
     if not isinstance(out, Tensor):

@@ -23,7 +23,7 @@ class _Recurrent(nn.Module):
         self.output = nn.Linear(hidden, tokens)
 
     def forward(self, tokens: Tensor) -> Tensor:
-        """Return scores of the next token, starting from a zero state."""
+        """Return logits of the next token, starting from a zero state."""
         return self.output(self.recurrent(self.embedding(tokens))[0])
 
 
@@ -46,7 +46,7 @@ class CharLSTM(Model):
     layers: Layers = 2
 
     def build(self, data: Dataset) -> nn.Module:
-        """Build a network from tokens [B, length] to scores [B, length, vocabulary]."""
+        """Build a network from tokens [B, length] to logits [B, length, vocabulary]."""
         return _Recurrent(nn.LSTM, vocabulary(data, "CharLSTM"), self.embedding, self.hidden, self.layers)
 
 
@@ -68,5 +68,5 @@ class CharGRU(Model):
     layers: Layers = 1
 
     def build(self, data: Dataset) -> nn.Module:
-        """Build a network from tokens [B, length] to scores [B, length, vocabulary]."""
+        """Build a network from tokens [B, length] to logits [B, length, vocabulary]."""
         return _Recurrent(nn.GRU, vocabulary(data, "CharGRU"), self.embedding, self.hidden, self.layers)

@@ -27,7 +27,7 @@ class Custom(Model):
     Args:
         factory: creates a network with outputs that fit the data's loss, or is such a network. It is copied, never
             changed. In YAML it is an import path, ``package.module:function``.
-        output: selects scores or predictions if the network returns several things: a key, an attribute or a position.
+        output: selects logits or predictions if the network returns several things: a key, an attribute or a position.
             None takes the only tensor, the one called ``logits``, or the one that fits the targets.
     """
 

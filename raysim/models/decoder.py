@@ -36,7 +36,7 @@ class Decoder(Model):
         heads: number of attention heads, each of an even width; None for heads of width 64, or for at least four
             narrower ones if that does not fit.
         hidden: size of the MLP's hidden layer; None for 8/3 of the width, rounded up to a multiple of 64.
-        tied: whether the embedding also computes the scores. There is no layer ``head`` then.
+        tied: whether the embedding also computes the logits. There is no layer ``head`` then.
     """
 
     width: Count = 64
@@ -56,7 +56,7 @@ class Decoder(Model):
             )
 
     def build(self, data: Dataset) -> nn.Module:
-        """Build a network from tokens [B, length] to scores [B, length, vocabulary]."""
+        """Build a network from tokens [B, length] to logits [B, length, vocabulary]."""
         widest = max(2, min(WIDEST_HEAD, self.width // FEWEST_HEADS))
         heads = self.heads or self.width // max(d for d in range(2, widest + 1, 2) if self.width % d == 0)
         hidden = self.hidden or MULTIPLE * math.ceil(8 * self.width / (3 * MULTIPLE))
@@ -69,7 +69,7 @@ def is_decoder(module: nn.Module) -> bool:
 
 
 class _Network(nn.Module):
-    """Embedding, blocks, scores."""
+    """Embedding, blocks, logits."""
 
     takes_any_length = True  # so the checks before a run can use short windows
 
@@ -86,7 +86,7 @@ class _Network(nn.Module):
                 nn.init.normal_(p, std=SPREAD / math.sqrt(2 * depth) if added else SPREAD)
 
     def forward(self, tokens: Tensor) -> Tensor:
-        """Return scores of the next token at every position."""
+        """Return logits of the next token at every position."""
         x_BLW = self.embedding(tokens)
         cos_L1D, sin_L1D = _turns(tokens.shape[1], self.head_width, x_BLW)
         for block in self.blocks:

@@ -103,13 +103,13 @@ def made_up_tokens(network: Any, length: int) -> Inputs:
 
 
 def require_same_scores(place: Path, module: nn.Module, inputs: Inputs, failure: str) -> None:
-    """Raise a ConfigError that begins with ``failure`` unless transformers gets a network's scores from a folder."""
+    """Raise a ConfigError that begins with ``failure`` unless transformers gets a network's logits from a folder."""
     from transformers import AutoModelForCausalLM
 
     loaded = AutoModelForCausalLM.from_pretrained(place, trust_remote_code=False)
     wanted, got = (outputs(network.eval(), inputs)[:1] for network in (module, loaded))
     if not agree(wanted, got, tolerance(module)):
         raise ConfigError(
-            f"{failure}: with transformers the network returns different scores, as its configuration does not "
+            f"{failure}: with transformers the network returns different logits, as its configuration does not "
             "describe all that it computes. Its weights can still be saved as .safetensors."
         )

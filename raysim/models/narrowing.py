@@ -28,7 +28,7 @@ _ADVICE = (
     "outputs in Widths.layers."
 )
 Call = Callable[[nn.Module], Tensor]
-"""Returns a network's scores for a few examples."""
+"""Returns a network's logits for a few examples."""
 
 
 class Narrow(NamedTuple):
@@ -85,7 +85,7 @@ def narrowed(wide: nn.Module, rate: float, patterns: Sequence[str], call: Call) 
 
 
 def _hidden_layers(wide: nn.Module, patterns: Sequence[str], call: Call) -> set[str]:
-    """Return the layers that lose outputs. The one that is called last gives the scores, and keeps all."""
+    """Return the layers that lose outputs. The one that is called last gives the logits, and keeps all."""
     module = copy_network(wide).eval()
     called: list[str] = []
     for name, layer in module.named_modules():

@@ -57,7 +57,7 @@ def image(data: Dataset, model: str, smallest: int) -> tuple[int, int, int]:
 
 
 def require_scores_wanted(data: Dataset, model: str) -> None:
-    """Refuse a loss that networks compute themselves for a model that returns scores.
+    """Refuse a loss that networks compute themselves for a model that returns logits.
 
     Args:
         data: the training data.
@@ -65,7 +65,7 @@ def require_scores_wanted(data: Dataset, model: str) -> None:
     """
     if data.loss.of_network:
         raise ConfigError(
-            f"{model} returns scores, but the loss {name_of(data.loss)} is for networks that compute their own loss, "
+            f"{model} returns logits, but the loss {name_of(data.loss)} is for networks that compute their own loss, "
             "such as those of transformers. Leave it out to use the data's own loss."
         )
 

@@ -21,7 +21,7 @@ class DeepReLU(Model):
     """Deep over-parameterised ReLU network, f(W; x) = V σ(W_L σ(W_{L-1} ... σ(W_1 x))) with σ = ReLU and no biases.
 
     All hidden layers have m neurons. Entries of every W_l start as N(0, 2/m) and are trained; entries of V are drawn
-    from N(0, 1/outputs) and frozen. Theory assumes inputs of length 1 (``UnitSphere``) and the squared loss.
+    from N(0, 1/outputs) and frozen. Theory assumes inputs of norm 1 (``UnitSphere``) and the squared loss.
 
     Paper: Deng, Kamani, Mahdavi, Local SGD Optimizes Overparameterized Neural Networks in Polynomial Time, 2022,
     https://arxiv.org/abs/2107.10868; the set-up is that of Allen-Zhu, Li, Song, A Convergence Theory for Deep Learning

@@ -62,12 +62,12 @@ class Transformer(Model):
             )
 
     def build(self, data: Dataset) -> nn.Module:
-        """Build a network from tokens [B, length] to scores [B, length, vocabulary]."""
+        """Build a network from tokens [B, length] to logits [B, length, vocabulary]."""
         return _Decoder(vocabulary(data, "Transformer"), data.x_train.shape[1], self)
 
 
 class _Decoder(nn.Module):
-    """Embedding, blocks, scores."""
+    """Embedding, blocks, logits."""
 
     def __init__(self, tokens: int, length: int, sizes: Transformer) -> None:
         super().__init__()
@@ -83,7 +83,7 @@ class _Decoder(nn.Module):
                 nn.init.zeros_(p)
 
     def forward(self, tokens: Tensor) -> Tensor:
-        """Return scores of the next token at every position."""
+        """Return logits of the next token at every position."""
         x_BLW = self.embedding(tokens)
         if self.position is not None:
             x_BLW = x_BLW + self.position.weight[: tokens.shape[1]]

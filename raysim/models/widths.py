@@ -29,7 +29,7 @@ class Widths(ModelWithKinds):
     """Clients train narrow parts of one network, and each weight is averaged over those who hold it.
 
     At rate r, a hidden linear layer or convolution with n outputs keeps the first ceil(r n). The layers that read or
-    normalise them shrink with it. Inputs, scores, embeddings and recurrent layers keep their size.
+    normalise them shrink with it. Inputs, logits, embeddings and recurrent layers keep their size.
 
     Paper: Diao, Ding, Tarokh, HeteroFL: Computation and Communication Efficient Federated Learning for Heterogeneous
     Clients, 2021, https://arxiv.org/abs/2010.01264

@@ -26,7 +26,7 @@ from raysim.network.scores import Scores, find_scores
 
 NO_HEAD = (
     "This rule needs the model's head, which is the last nn.Linear that it calls, or the features that enter it. "
-    "Use a model that returns scores from such a layer."
+    "Use a model that returns logits from such a layer."
 )
 T = TypeVar("T")
 

@@ -24,8 +24,8 @@ class Adversarial(Objective):
 
     - "linf": d = sign(∇ℓ).
     - "l2": d = ∇ℓ/||∇ℓ||.
-    - "sphere": the data and x' have length 1, and x' stays in the cap {||x'|| = 1, ||x' - x|| <= ρ}. d = g/||g|| with
-      g = (I - x'x'ᵀ)∇ℓ. Π first scales to length 1. Outside the cap it then moves to the rim, cos θ x + sin θ t, with
+    - "sphere": the data and x' have norm 1, and x' stays in the cap {||x'|| = 1, ||x' - x|| <= ρ}. d = g/||g|| with
+      g = (I - x'x'ᵀ)∇ℓ. Π first scales to norm 1. Outside the cap it then moves to the rim, cos θ x + sin θ t, with
       θ = 2 arcsin(ρ/2) and t the direction of x' orthogonal to x.
 
     The random start is uniform in the ball; on the cap its direction and its distance from x are uniform. Every local
@@ -96,7 +96,7 @@ class Adversarial(Objective):
     def _refuse(self, x_CBd: Tensor) -> None:
         if self.norm == "sphere" and bool(((x_CBd.norm(dim=-1) - 1).abs() > 1e-3).any()):
             raise ConfigError(
-                "Adversarial.norm='sphere' needs inputs of length 1, but this data set has others. Use "
+                "Adversarial.norm='sphere' needs inputs of norm 1, but this data set has others. Use "
                 "UnitSphere(data=...), or norm='l2'."
             )
         if self.clip is None:

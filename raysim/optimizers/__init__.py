@@ -1,4 +1,4 @@
-"""Optimisers and schedules. The same classes train the clients, one row each, and the server's model, a single row."""
+"""Optimisers and schedules. The same classes train the clients, one row each, and the global model, a single row."""
 
 from raysim.core.common.name_hints import add_hints
 from raysim.core.layers import Layers

@@ -27,7 +27,7 @@ class Adagrad(Optimizer):
     2011, https://jmlr.org/papers/v12/duchi11a.html
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         eps: added to the root, above 0.
         initial: initial value of v, at least 0.
     """

@@ -27,7 +27,7 @@ class Adam(Optimizer):
     Paper: Kingma, Ba, Adam: A Method for Stochastic Optimization, 2014, https://arxiv.org/abs/1412.6980
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         beta1: decay of m, in [0, 1).
         beta2: decay of v, in [0, 1).
         eps: added to the root, above 0.
@@ -71,7 +71,7 @@ class AdamW(Optimizer):
     Paper: Loshchilov, Hutter, Decoupled Weight Decay Regularization, 2017, https://arxiv.org/abs/1711.05101
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         beta1: decay of the running mean of gradients, in [0, 1).
         beta2: decay of the running mean of squares, in [0, 1).
         eps: added to the root, above 0.

@@ -73,7 +73,7 @@ class Constants(Plugin):
         return MaSS(lr=1 / L_m, alpha=1 / math.sqrt(kappa_m * kappa_tilde_m), kappa=kappa_tilde_m)
 
     def sgd_rate(self, batch_size: float) -> float:
-        """1 - 1/κ_m: the factor by which a step of SGD with step size 1 / L_m reduces the bound on E||w - w*||²."""
+        """1 - 1/κ_m: the factor by which a step of SGD with learning rate 1 / L_m reduces the bound on E||w - w*||²."""
         return 1 - 1 / self.at(batch_size)[1]
 
     def mass_rate(self, batch_size: float) -> float:

@@ -33,15 +33,15 @@ class MaSS(Optimizer):
     γ = (1 - alpha) / (1 + alpha), secondary = (1 - 1/kappa) / (1 + alpha). The authors train a ResNet-32 with
     alpha=0.05, kappa=2. ``Constants`` computes the optimal values for least squares and each batch size.
 
-    When the step size decreases, the momentum restarts from zero, as in the authors' experiments; when it increases, u
-    - w is kept. So where momentum outlives the round (in a server optimiser, or with ``Local(keep_state=True)``), a
-    schedule that decreases in every round would restart it in every round: use ``Step`` instead.
+    When the learning rate decreases, the momentum restarts from zero, as in the authors' experiments; when it
+    increases, u - w is kept. So where momentum outlives the round (in a server optimiser, or with
+    ``Local(keep_state=True)``), a schedule that decreases in every round would restart it each time: use ``Step``.
 
     Paper: Liu, Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
     https://arxiv.org/abs/1810.13395
 
     Args:
-        lr: step size η1, above 0, or a schedule.
+        lr: learning rate η1, above 0, or a schedule.
         momentum: γ, in [0, 1).
         secondary: η2 / η1, in [0, 1).
         alpha: momentum parameter in (0, 1]; smaller values give more momentum. The optimum is 1 / √(condition number
@@ -88,7 +88,7 @@ class MaSS(Optimizer):
         return self.momentum, self.secondary
 
     def init(self, x_CP: Tensor) -> Rows:
-        """A velocity of zero and, for each row, the last step size, which is infinite at first."""
+        """A velocity of zero and, for each row, the last learning rate, which is infinite at first."""
         return {"velocity": torch.zeros_like(x_CP), "lr": x_CP.new_full((len(x_CP), 1), math.inf)}
 
     def update(self, x_CP: Tensor, grad_CP: Tensor, state: Rows, lr: float | Tensor) -> None:
@@ -103,17 +103,17 @@ class MaSS(Optimizer):
         add(x_CP, grad_CP, -lr)
 
     def formula(self, state: Rows, lr: Coefficient) -> Velocity:
-        """Return the formula: gradient plus (γ - secondary) times the velocity, rescaled for a new step size."""
+        """Return the formula: gradient plus (γ - secondary) times the velocity, rescaled for a new learning rate."""
         gamma, secondary = self.coefficients()
         state["velocity"].mul_(_velocity_factor(state["lr"], lr))
         return Velocity(gamma, 1.0, gamma - secondary, self.weight_decay)
 
 
 def _velocity_factor(last_C1: Tensor, lr: float | Tensor) -> Tensor:
-    """Return the factor for each row's velocity after a change of step size; store the new size in ``last_C1``.
+    """Return the factor for each row's velocity after a change of learning rate; store the new size in ``last_C1``.
 
-    0 after a decrease; otherwise old over new step size, because u - w, which is kept, is the velocity times the step
-    size.
+    0 after a decrease; otherwise old over new learning rate, because u - w, which is kept, is the velocity times the
+    learning rate.
     """
     new_C1 = torch.zeros_like(last_C1).add_(lr)
     kept_C1 = torch.where(new_C1 < last_C1, 0, last_C1 / new_C1.clamp(min=TINY))

@@ -37,7 +37,7 @@ class Muon(Optimizer):
     A filter is a matrix of its first axis by all others. A tensor [experts, rows, columns] is a matrix for each expert;
     it is recognised by ``experts``, ``expert_`` or ``moe`` in its name or in that of its module's class.
 
-    The other layers take steps of ``AdamW`` with the step size ``adamw_factor`` times ``lr``, so both follow one
+    The other layers take steps of ``AdamW`` with the learning rate ``adamw_factor`` times ``lr``, so both follow one
     schedule. The authors of MuLoCo use a variant, ``MuLoCoMuon``.
 
     By default the matrices are all parameters with two or more axes, except
@@ -54,13 +54,13 @@ class Muon(Optimizer):
     networks, 2024, https://kellerjordan.github.io/posts/muon/
 
     Args:
-        lr: step size of the matrices, above 0, or a schedule; 0.02 is usual.
+        lr: learning rate of the matrices, above 0, or a schedule; 0.02 is usual.
         momentum: β, in [0, 1).
-        weight_decay: every layer shrinks by its step size times this in every step, at least 0.
+        weight_decay: every layer shrinks by its learning rate times this in every step, at least 0.
         matrices: patterns of the matrices' names, with the wildcards of ``Simulation.keep``, such as ``blocks.*``.
             They select among the parameters with two or more axes. None for the hidden matrices, as above.
         nesterov: use Nesterov's momentum.
-        adamw_factor: step size of the other layers over ``lr``, above 0.
+        adamw_factor: learning rate of the other layers over ``lr``, above 0.
         beta1: AdamW's decay of the running mean of gradients, in [0, 1).
         beta2: AdamW's decay of the running mean of squares, in [0, 1).
         eps: added to AdamW's root, above 0.
@@ -157,7 +157,7 @@ class Muon(Optimizer):
 
 @dataclass(frozen=True)
 class MuLoCoMuon(Muon):
-    """Muon as the authors of MuLoCo use it: wide matrices take shorter steps, and AdamW has the same step size.
+    """Muon as the authors of MuLoCo use it: wide matrices take shorter steps, and AdamW has the same learning rate.
 
     For a matrix W with gradient g:  m ← β m + (1 - β) g;  X = m / max(||m||, 1e-7);
     five times X ← a X + b (X Xᵀ) X + c (X Xᵀ)² X;  W ← (1 - lr weight_decay) W - lr √(rows / columns) X.
@@ -176,19 +176,19 @@ class MuLoCoMuon(Muon):
           keep_state: true
           clip_norm: 1.0
 
-    With compression and error feedback, that code multiplies by the outer step size η twice, before and after the
+    With compression and error feedback, that code multiplies by the outer learning rate η twice, before and after the
     compressor. ``DiLoCo`` does so once: use lr = η² to follow it.
 
     Paper: Thérien et al., MuLoCo: Muon is a practical inner optimizer for DiLoCo, 2025,
     https://arxiv.org/abs/2505.23725
 
     Args:
-        lr: step size of the matrices, above 0, or a schedule.
+        lr: learning rate of the matrices, above 0, or a schedule.
         momentum: β, in [0, 1).
-        weight_decay: every layer shrinks by its step size times this in every step, at least 0.
+        weight_decay: every layer shrinks by its learning rate times this in every step, at least 0.
         matrices: patterns of the matrices' names, as for ``Muon``; None for the hidden matrices.
         nesterov: use Nesterov's momentum, as ``Muon`` does.
-        adamw_factor: step size of the other layers over ``lr``, above 0.
+        adamw_factor: learning rate of the other layers over ``lr``, above 0.
         beta1: AdamW's decay of the running mean of gradients, in [0, 1).
         beta2: AdamW's decay of the running mean of squares, in [0, 1).
         eps: added to AdamW's root, above 0.

@@ -29,11 +29,11 @@ class SAM(SGD):
     2020 (ICLR 2021), https://arxiv.org/abs/2010.01412
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         momentum: decay of the velocity, in [0, 1).
         nesterov: use Nesterov's momentum; needs momentum above 0.
         weight_decay: multiple of x added to the gradient at x + ε, at least 0.
-        rho: length of ε, above 0.
+        rho: L2 norm of ε, above 0.
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"momentum": "complement", "rho": "log"}
@@ -80,11 +80,11 @@ class ASAM(SAM):
     Neural Networks, 2021, https://arxiv.org/abs/2102.11600
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         momentum: decay of the velocity, in [0, 1).
         nesterov: use Nesterov's momentum; needs momentum above 0.
         weight_decay: multiple of x added to the gradient at x + ε, at least 0.
-        rho: length of ε / T, above 0.
+        rho: L2 norm of ε / T, above 0.
         eta: added to |x|, above 0, so that parameters of zero move too.
     """
 

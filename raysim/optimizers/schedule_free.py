@@ -1,4 +1,4 @@
-"""Schedule-free AdamW: a running mean of the iterates takes the place of a decaying step size."""
+"""Schedule-free AdamW: a running mean of the iterates takes the place of a decaying learning rate."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ class ScheduleFreeAdamW(Optimizer):
     y = beta1 x + (1 - beta1) z;  g = ∇f(y);  v ← beta2 v + (1 - beta2) g²;
     z ← z - lr (g / (√(v / (1 - beta2^t)) + eps) + weight_decay y);  x ← (1 - c) x + c z.
 
-    z = x at first. A step's weight is the square of the largest step size so far, and c is its share in the sum of
-    all weights. The step size is a number or a warm-up: ``WarmUp(steps=n - 1, ...)`` is the authors'
+    z = x at first. A step's weight is the square of the largest learning rate so far, and c is its share in the sum of
+    all weights. The learning rate is a number or a warm-up: ``WarmUp(steps=n - 1, ...)`` is the authors'
     ``warmup_steps=n``. This follows their package, schedulefree, with its defaults.
 
     Clients receive and send x, so the run evaluates and saves what that package has after ``optimizer.eval()``. The
@@ -43,7 +43,7 @@ class ScheduleFreeAdamW(Optimizer):
     https://arxiv.org/abs/2405.15682
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         beta1: the share of x in y, in [0, 1).
         beta2: decay of the running mean of squares, in [0, 1).
         eps: added to the root, above 0.

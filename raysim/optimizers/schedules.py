@@ -1,4 +1,4 @@
-"""Step sizes that change with the round or step. A ``Schedule`` can be used wherever a step size is a number."""
+"""Learning rates that change with the round or step. A ``Schedule`` can take the place of any of them."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from raysim.core.plugin import (
 
 @dataclass(frozen=True)
 class Constant(Schedule):
-    """The same step size in every round, as for a plain number.
+    """The same learning rate in every round, as for a plain number.
 
     Paper: none; the baseline of every schedule.
 
     Args:
-        lr: step size, above 0.
+        lr: learning rate, above 0.
     """
 
     lr: Positive
@@ -40,14 +40,14 @@ class Constant(Schedule):
 
 @dataclass(frozen=True)
 class Step(Schedule):
-    """Multiplies the step size by a factor at regular intervals: lr factor^floor(round / every).
+    """Multiplies the learning rate by a factor at regular intervals: lr factor^floor(round / every).
 
     Paper: none; common practice.
 
     Args:
-        lr: step size of the first ``every`` rounds, above 0.
+        lr: learning rate of the first ``every`` rounds, above 0.
         every: rounds between two changes, at least 1.
-        factor: factor of the step size at each change, above 0.
+        factor: factor of the learning rate at each change, above 0.
     """
 
     lr: Positive
@@ -55,7 +55,7 @@ class Step(Schedule):
     factor: Positive = 0.1
 
     def value(self, round: int) -> float:
-        """Return the step size, which is constant for ``every`` rounds."""
+        """Return the learning rate, which is constant for ``every`` rounds."""
         return self.lr * self.factor ** (round // self.every)
 
 
@@ -87,13 +87,13 @@ def _require_falling(schedule: Cosine | StableDecay) -> None:
     if schedule.final > schedule.lr:
         raise ConfigError(
             f"{type(schedule).__name__}.final must be at most lr, got final={schedule.final} and lr={schedule.lr}. "
-            "Exchange the two, or use WarmUp for a step size that rises."
+            "Exchange the two, or use WarmUp for a learning rate that rises."
         )
 
 
 @dataclass(frozen=True)
 class Cosine(_OfLength):
-    """Lowers the step size along half a cosine: final + (lr - final) (1 + cos(pi t / T)) / 2.
+    """Lowers the learning rate along half a cosine: final + (lr - final) (1 + cos(pi t / T)) / 2.
 
     t is the round and T is ``rounds``, or t is the local step, counted through all rounds, and T is ``steps``.
 
@@ -101,9 +101,9 @@ class Cosine(_OfLength):
     https://arxiv.org/abs/1608.03983 (one cycle of it, without restarts)
 
     Args:
-        lr: first step size, above 0.
+        lr: first learning rate, above 0.
         rounds: round that reaches ``final``, at least 1. A run of this many rounds ends just before it.
-        final: step size from then on, from 0 to lr.
+        final: learning rate from then on, from 0 to lr.
         steps: local step that reaches ``final``, at least 1, instead of ``rounds``.
     """
 
@@ -115,31 +115,31 @@ class Cosine(_OfLength):
     steps: Count | None = None
 
     def check(self) -> None:
-        """Require one length, and refuse a final step size above the first."""
+        """Require one length, and refuse a final learning rate above the first."""
         super().check()
         _require_falling(self)
 
     def value(self, round: int) -> float:
-        """Return the step size, which decreases until T and then stays constant."""
+        """Return the learning rate, which decreases until T and then stays constant."""
         share = min(round / self._length, 1.0)
         return self.final + (self.lr - self.final) * (1 + math.cos(math.pi * share)) / 2
 
 
 @dataclass(frozen=True)
 class StableDecay(_OfLength):
-    """Keeps the step size, and lowers it linearly at the end: final + (lr - final) min(1, (1 - t / T) / decay).
+    """Keeps the learning rate, and lowers it linearly at the end: final + (lr - final) min(1, (1 - t / T) / decay).
 
     t and T are as for ``Cosine``. After a ``WarmUp`` this is the schedule "warm-up, stable, decay" of language models.
-    With ``decay=1`` the step size falls from the start.
+    With ``decay=1`` the learning rate falls from the start.
 
     Paper: none; common practice.
 
     Args:
-        lr: step size until the decay begins, above 0.
+        lr: learning rate until the decay begins, above 0.
         rounds: round that reaches ``final``, at least 1.
-        final: step size from then on, from 0 to lr.
+        final: learning rate from then on, from 0 to lr.
         steps: local step that reaches ``final``, at least 1, instead of ``rounds``.
-        decay: share of the rounds or steps in which the step size falls, in (0, 1].
+        decay: share of the rounds or steps in which the learning rate falls, in (0, 1].
     """
 
     example_fields = ({"lr": 0.1, "steps": 8, "decay": 0.5}, {"lr": 0.1, "rounds": 3, "decay": 0.5})
@@ -151,24 +151,24 @@ class StableDecay(_OfLength):
     decay: Annotated[float, Field(gt=0, le=1)] = 0.2
 
     def check(self) -> None:
-        """Require one length, and refuse a final step size above the first."""
+        """Require one length, and refuse a final learning rate above the first."""
         super().check()
         _require_falling(self)
 
     def value(self, round: int) -> float:
-        """Return the step size, which is constant, falls until T, and is constant again."""
+        """Return the learning rate, which is constant, falls until T, and is constant again."""
         left = max(0.0, 1 - round / self._length) / self.decay
         return self.lr if left >= 1 else self.final + (self.lr - self.final) * left
 
 
 @dataclass(frozen=True)
 class InverseSqrt(Schedule):
-    """Lowers the step size with the square root of time: lr / sqrt(round + 1).
+    """Lowers the learning rate with the square root of time: lr / sqrt(round + 1).
 
     Paper: none; the textbook rate for convex stochastic problems.
 
     Args:
-        lr: step size of round 0, above 0.
+        lr: learning rate of round 0, above 0.
     """
 
     lr: Positive
@@ -180,18 +180,18 @@ class InverseSqrt(Schedule):
 
 @dataclass(frozen=True)
 class WarmUp(_OfLength):
-    """Raises the step size linearly to the first value of another schedule, then follows that schedule.
+    """Raises the learning rate linearly to the first value of another schedule, then follows that schedule.
 
-    In round or step t < T the step size is (t + 1) / (T + 1) times that first value, so it is never zero. T is
+    In round or step t < T the learning rate is (t + 1) / (T + 1) times that first value, so it is never zero. T is
     ``rounds`` or ``steps``.
 
     Paper: Goyal et al., Accurate, Large Minibatch SGD: Training ImageNet in 1 Hour, 2017,
     https://arxiv.org/abs/1706.02677
 
     Args:
-        rounds: number of rounds with a rising step size, at least 1.
-        then: step size afterwards, above 0, or a schedule in the same unit, which starts when the warm-up ends.
-        steps: number of local steps with a rising step size, at least 1, instead of ``rounds``.
+        rounds: number of rounds with a rising learning rate, at least 1.
+        then: learning rate afterwards, above 0, or a schedule in the same unit, which starts when the warm-up ends.
+        steps: number of local steps with a rising learning rate, at least 1, instead of ``rounds``.
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"then": "log"}
@@ -202,11 +202,11 @@ class WarmUp(_OfLength):
     steps: Count | None = None
 
     def check(self) -> None:
-        """Require one length, and a step size afterwards that counts in the same unit."""
+        """Require one length, and a learning rate afterwards that counts in the same unit."""
         super().check()
         if self.then is None:
             raise ConfigError(
-                "WarmUp needs then: the step size or schedule that follows it, such as then=0.1."
+                "WarmUp needs then: the learning rate or schedule that follows it, such as then=0.1."
             )
         changes = isinstance(self.then, Schedule) and not isinstance(self.then, Constant)
         if changes and counts_steps(self.then) != self.by_step:
@@ -216,7 +216,7 @@ class WarmUp(_OfLength):
             )
 
     def value(self, round: int) -> float:
-        """Return the step size, which rises until T and then follows ``then``."""
+        """Return the learning rate, which rises until T and then follows ``then``."""
         assert self.then is not None
         if round < self._length:
             return at_round(self.then, 0) * (round + 1) / (self._length + 1)

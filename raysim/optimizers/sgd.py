@@ -29,7 +29,7 @@ class SGD(Optimizer):
     learning, 2013, https://proceedings.mlr.press/v28/sutskever13.html
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         momentum: mu, decay of the velocity v, in [0, 1).
         nesterov: use Nesterov's momentum; needs momentum above 0.
         weight_decay: multiple of x added to the gradient, at least 0.

@@ -27,7 +27,7 @@ class Yogi(Optimizer):
     https://papers.nips.cc/paper/8186-adaptive-methods-for-nonconvex-optimization
 
     Args:
-        lr: step size, above 0, or a schedule.
+        lr: learning rate, above 0, or a schedule.
         beta1: decay of m, in [0, 1).
         beta2: v changes by (1 - beta2) g², in [0, 1).
         eps: added to the root, above 0.

@@ -36,7 +36,7 @@ class Tried:
     Args:
         experiments: their number.
         failed: the error of each one that failed, by label.
-        timed: experiments that were timed; the others differ from one of these in numbers like the step size.
+        timed: experiments that were timed; the others differ from one of these in numbers like the learning rate.
         core_s: predicted seconds of those that did not fail, with one seed, on one core of this machine.
         h200_s: the same on one H200, by the model of ``h200.py``.
     """

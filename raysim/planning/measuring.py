@@ -467,7 +467,7 @@ def _advance(run: Coordinator, rounds: int) -> None:
     if outcome.status == "diverged":
         raise ConfigError(
             f"The experiment diverged in round {run.server.round + 1} of its calibration, so there is nothing to "
-            "predict. Use a smaller step size."
+            "predict. Use a smaller learning rate."
         )
     if run.ending.reason:
         raise ConfigError(
@@ -476,7 +476,7 @@ def _advance(run: Coordinator, rounds: int) -> None:
 
 
 def _evaluate(run: Coordinator, fleet: _Meter, parts: list[str]) -> None:
-    """Measure the server's model on the test sets, as the run would."""
+    """Measure the global model on the test sets, as the run would."""
     if run.simulation.evaluation.function is not None:
         run.evaluator.of_server(run.server)
     elif not run.ready.network.facts.uncalled:

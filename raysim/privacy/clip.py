@@ -45,7 +45,7 @@ class Clipping(Privacy):
 
 @dataclass(frozen=True)
 class Clip(Clipping):
-    """Clipping: x_i min(1, S / ||x_i||), so that no client's row is longer than S. Clipping alone gives no privacy.
+    """Clipping: x_i min(1, S / ||x_i||), so that no client's row has a norm above S. Clipping alone gives no privacy.
 
     The metric "clipped" is the share of clients with a longer row.
 
@@ -53,7 +53,7 @@ class Clip(Clipping):
     https://arxiv.org/abs/1710.06963.
 
     Args:
-        norm: S, the largest length of a row.
+        norm: S, the largest L2 norm of a row.
     """
 
     example_fields = ({"norm": 0.5},)
@@ -67,7 +67,7 @@ class Clip(Clipping):
 
 @dataclass(frozen=True)
 class AdaptiveClip(Clipping):
-    """Clipping to a length that follows a quantile of the rows' lengths. Clipping alone gives no privacy.
+    """Clipping to an L2 norm that follows a quantile of the rows' norms. Clipping alone gives no privacy.
 
     x_i ← x_i min(1, S / ||x_i||);  b = (number of clients of the cohort with ||x_i|| <= S, + N(0, noise²)) / cohort;
     S ← S exp(-rate (b - quantile)) after the round, with S = initial at first.

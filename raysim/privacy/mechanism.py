@@ -41,7 +41,7 @@ NO_PLD = (
 
 @dataclass(frozen=True)
 class GaussianMechanism(Privacy):
-    """Differential privacy for clients: rows are clipped to length S, and noise is added. With averaging: DP-FedAvg.
+    """Client-level differential privacy: rows are clipped to L2 norm S, and noise is added. With averaging: DP-FedAvg.
 
     at="server": every mean Σ_i w_i x_i of clipped rows gets noise N(0, (z S max_i w_i)²) in each number, and every
     sum N(0, (z S)²); with equal weights the standard deviation is z S / cohort. This protects against everyone who

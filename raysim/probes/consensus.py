@@ -19,7 +19,7 @@ from raysim.rule import Rule
 class Consensus(Probe):
     """Consensus distance after the round: consensus = (1/n) Σ_i ||x_i - x̄||² with x̄ = (1/n) Σ_i x_i.
 
-    x_i is the model that client i keeps, and the sums are over the round's cohort. It is 0 for rules with one shared
+    x_i is the model that client i keeps, and the sums are over the round's cohort. It is 0 for rules with one global
     model.
 
     Metrics: ``consensus``; ``consensus_relative`` = consensus / ||x̄||², omitted if x̄ = 0.

@@ -31,7 +31,7 @@ _USUAL = 32  # examples in a batch if local training has no batches
 class NoiseScale(Probe):
     """The gradient noise scale tr(Σ) / ||G||², which estimates the critical batch size of all clients together.
 
-    G is the gradient of the cohort's training loss at the server's model after the round, and Σ the covariance of one
+    G is the gradient of the cohort's training loss at the global model after the round, and Σ the covariance of one
     example's gradient within its client; clients are weighted by their examples. A step on B examples has the variance
     tr(Σ) / B. Below the noise scale, doubling the batch about halves the steps that training needs.
 

@@ -1,4 +1,4 @@
-"""The disagreement of the clients' gradients at the shared model."""
+"""The disagreement of the clients' gradients at the global model."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CANCELLED = 1e-2
 class GradientVariance(Probe):
     """Dissimilarity of the clients' gradients: V(x) = (1/n) Σ_i ||∇f_i(x) - ∇f(x)||², and their alignment.
 
-    x is the server's model before the round, ∇f_i the gradient of client i's full local loss, and ∇f = (1/n) Σ_i ∇f_i
+    x is the global model before the round, ∇f_i the gradient of client i's full local loss, and ∇f = (1/n) Σ_i ∇f_i
     over the round's cohort. Alignment is the mean cosine between two clients' gradients, (||Σ_i u_i||² - m) / (m (m -
     1)), over the m clients with a non-zero gradient ∇f_i = ||∇f_i|| u_i.
 

@@ -397,7 +397,7 @@ def _draft(
         summary = f"Predicts {y.name} from text, with a pretrained encoder."
         return Draft(choices, partition, texts.MODEL, texts.encoder_training(clients), summary, chosen)
     model = [Choice("name", "MLP"), Choice("hidden", [64], "[] is a linear model")]
-    # Squared error diverges at a step size that falls with the number of inputs, if these are alike.
+    # Squared error diverges at a learning rate that falls with the number of inputs, if these are alike.
     lr = 0.1 if plan.classes else float(f"{min(0.03, 0.5 / len(plan.features)):.1g}")
     summary = f"Predicts {y.name} from {len(plan.features)} column{'s' * (len(plan.features) > 1)}."
     return Draft(choices, partition, model, fedavg_training(lr, clients), summary, chosen)

@@ -152,7 +152,7 @@ TOTALS = ColumnGroup(
 
 OF_MODELS = ColumnGroup(
     RESULT_METRICS,
-    "The server's model",
+    "The global model",
     "The model is measured after the round, on the data set's whole test set. With ``evaluation.function``, the "
     "columns are the numbers that it returns.",
     (
@@ -180,7 +180,7 @@ OF_MODELS = ColumnGroup(
         ),
         ColumnInfo(
             "topK_accuracy",
-            "share of examples whose class is among the K largest scores.",
+            "share of examples whose class is among the K largest logits.",
             unit="fraction",
             when="with the metric ``TopKAccuracy``",
             better="max",
@@ -232,7 +232,7 @@ _KINDS = ColumnGroup(
     (
         ColumnInfo(
             "kindG_METRIC",
-            "that kind's part of the server's model, on the test set.",
+            "that kind's part of the global model, on the test set.",
             when="with kinds of client",
         ),
         ColumnInfo(
@@ -247,7 +247,7 @@ SUCCESS = "attack_success"
 _FURTHER = ColumnGroup(
     RESULT_METRICS,
     "Further test sets",
-    "The server's model is measured on these whenever it is measured on the test set.",
+    "The global model is measured on these whenever it is measured on the test set.",
     (
         ColumnInfo(
             "SET_METRIC",
@@ -275,7 +275,7 @@ _HELD_OUT = ColumnGroup(
     (
         ColumnInfo(
             "val_METRIC",
-            "the server's model on the validation examples of all clients together.",
+            "the global model on the validation examples of all clients together.",
             when="with ``evaluation.validation``",
         ),
         ColumnInfo(
@@ -292,7 +292,7 @@ _HELD_OUT = ColumnGroup(
         ),
         ColumnInfo(
             "unseen_METRIC",
-            "the server's model on all examples of the clients that never train, as the mean over "
+            "the global model on all examples of the clients that never train, as the mean over "
             "these clients weighted by their examples.",
             when="with ``evaluation.unseen``",
         ),
@@ -340,7 +340,7 @@ _TRAINING = ColumnGroup(
         ),
         ColumnInfo(
             "step",
-            "step size that a client found for its last local step, as the mean over the cohort.",
+            "learning rate that a client found for its last local step, as the mean over the cohort.",
             when=f"{_SEARCH} or ``PolyakStep``",
         ),
         ColumnInfo(
@@ -350,11 +350,13 @@ _TRAINING = ColumnGroup(
             better="min",
         ),
         ColumnInfo(
-            "server_lr", "the server's extrapolated step size η, at least 1.", when="with the rule ``FedExP``"
+            "server_lr",
+            "the server's extrapolated learning rate η, at least 1.",
+            when="with the rule ``FedExP``",
         ),
         ColumnInfo(
             "update_norm",
-            "length of a client's update as the server received it, as the mean over the cohort.",
+            "L2 norm of a client's update as the server received it, as the mean over the cohort.",
             when="with the rule ``FedExP``",
         ),
         ColumnInfo(
@@ -410,16 +412,16 @@ _MESSAGES = ColumnGroup(
         ),
         ColumnInfo(
             "clipped",
-            "share of the cohort, weighted by examples, whose row was longer than the limit.",
+            "share of the cohort, weighted by examples, whose row's L2 norm was above the limit.",
             unit="fraction",
             when="with ``Clip``, ``AdaptiveClip`` or ``GaussianMechanism``",
         ),
         ColumnInfo(
-            "clip_norm", "the limit S on the length of a row in this round.", when="with ``AdaptiveClip``"
+            "clip_norm", "the limit S on the L2 norm of a row in this round.", when="with ``AdaptiveClip``"
         ),
         ColumnInfo(
             "example_epsilon",
-            "privacy loss ε of single examples so far, at the δ of ``DPSGD``, for the client that lost most; "
+            "example-level privacy loss ε so far, at the δ of ``DPSGD``, for the client that lost most; "
             "NaN once the guarantee does not hold.",
             when="with ``Local.privacy``, if it adds noise",
             better="min",
@@ -497,7 +499,7 @@ _TIME = ColumnGroup(
         ),
         ColumnInfo(
             "staleness",
-            "updates of the server's model between a client's start and its arrival, as the plain mean "
+            "updates of the global model between a client's start and its arrival, as the plain mean "
             "over the round's arrivals.",
             unit="rounds",
             when="with an asynchronous rule",
@@ -536,7 +538,7 @@ _PROBES = ColumnGroup(
         ),
         ColumnInfo(
             "consensus_relative",
-            "``consensus`` divided by the squared length of the mean model.",
+            "``consensus`` divided by the squared norm of the mean model.",
             when=_CONSENSUS,
             better="min",
         ),
@@ -557,7 +559,7 @@ _PROBES = ColumnGroup(
         ColumnInfo("deviation_squared", "mean square of that distance.", when=_DEVIATION, better="min"),
         ColumnInfo(
             "deviation_relative",
-            "``deviation`` divided by the mean length of the clients' gradients at the mean model.",
+            "``deviation`` divided by the mean norm of the clients' gradients at the mean model.",
             when=_DEVIATION,
             better="min",
         ),
@@ -576,26 +578,26 @@ _PROBES = ColumnGroup(
         ColumnInfo(
             "gradient_variance",
             "mean squared distance of the clients' full gradients from their mean, at the "
-            "server's model before the round.",
+            "global model before the round.",
             when=_VARIANCE,
             better="min",
         ),
         ColumnInfo(
             "gradient_variance_relative",
-            "``gradient_variance`` divided by the squared length of the mean gradient.",
+            "``gradient_variance`` divided by the squared norm of the mean gradient.",
             when=_VARIANCE,
             better="min",
         ),
         ColumnInfo("gradient_cosine", "mean cosine between the gradients of two clients.", when=_VARIANCE),
         ColumnInfo(
             "gradient_noise",
-            "variance of one example's gradient within its client, summed over the parameters, at the server's model "
+            "variance of one example's gradient within its client, summed over the parameters, at the global model "
             "after the round. Clients are weighted by their examples.",
             when=_NOISE,
         ),
         ColumnInfo(
             "gradient_square",
-            "unbiased estimate of the squared length of the cohort's gradient there. It may be negative.",
+            "unbiased estimate of the squared norm of the cohort's gradient there. It may be negative.",
             when=_NOISE,
         ),
         ColumnInfo(
@@ -670,7 +672,7 @@ _COHORT = ColumnGroup(
         ColumnInfo("train_loss", "its mean loss on the batches of its local steps."),
         ColumnInfo(
             "update_norm",
-            "length of its update as the server received it, after attacks, clipping and compression.",
+            "L2 norm of its update as the server received it, after attacks, clipping and compression.",
             when=_UPDATES,
         ),
         ColumnInfo(
@@ -682,10 +684,10 @@ _COHORT = ColumnGroup(
         ),
         ColumnInfo(
             "loss_before",
-            "loss of the server's model before the round on the client's training examples, in "
+            "loss of the global model before the round on the client's training examples, in "
             "evaluation mode and with the layers that the client keeps.",
         ),
-        ColumnInfo("loss_after", "the same for the server's model after the round."),
+        ColumnInfo("loss_after", "the same for the global model after the round."),
         ColumnInfo("bits_up", "bits that it sent in this round.", unit="bits"),
         ColumnInfo(
             "sim_seconds",
@@ -702,7 +704,7 @@ _COHORT = ColumnGroup(
         ),
         ColumnInfo(
             "staleness",
-            "updates of the server's model between its start and its arrival.",
+            "updates of the global model between its start and its arrival.",
             unit="rounds",
             when="with an asynchronous rule",
         ),
@@ -889,8 +891,8 @@ PLACEHOLDERS = {
     "RATE": "bits per second, as in ``sim_seconds_at_10Mbit`` and ``sim_seconds_at_2.5Gbit``.",
     "METRIC": "``loss``, ``accuracy``, the column of a metric in ``evaluation.metrics``, or a number that "
     "``evaluation.function`` returns.",
-    "MODEL": "``server`` for the server's model; ``own`` for the model or layers that a client keeps; ``tuned`` for "
-    "the server's model after the client's local training; ``client`` for the last of these three that is measured, "
+    "MODEL": "``server`` for the global model; ``own`` for the model or layers that a client keeps; ``tuned`` for "
+    "the global model after the client's local training; ``client`` for the last of these three that is measured, "
     "so that rules with and without personal models can be compared. ``evaluation.models`` chooses among them.",
     "SET": "the ``name`` of a ``TestSet``.",
     "CLIENTS": "``MODEL_METRIC``, ``val_client_METRIC`` or ``unseen_METRIC``.",

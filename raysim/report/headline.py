@@ -1,6 +1,6 @@
 """A run's headline: the loss of the models that are used, by which tables, figures, sweeps and patience judge it.
 
-It is ``loss``, that of the server's model, or ``client_loss`` for a personal run. Runs that are compared share one
+It is ``loss``, that of the global model, or ``client_loss`` for a personal run. Runs that are compared share one
 headline, which is the clients' if any of them is personal.
 """
 
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 OF_SERVER = ("loss", "accuracy")
 OF_CLIENTS = ("client_loss", "client_accuracy")
 UNMEASURED = (
-    "Clients use models of their own, but this judges the server's model, which may be much worse. To judge theirs "
+    "Clients use models of their own, but this judges the global model, which may be much worse. To judge theirs "
     "(client_loss, client_accuracy), hold out examples in every run: evaluation.test=0.2."
 )
-ALSO_OWN = "This judges the server's model. The clients' own models are measured too, as client_loss."
+ALSO_OWN = "This judges the global model. The clients' own models are measured too, as client_loss."
 
 # ---- from experiments ------------------------------------------------------------------------------------------------
 
@@ -90,7 +90,7 @@ def caution(field: str, column: str, experiments: Collection[Experiment]) -> str
     other = intended_column(column, experiments)
     if other == column:
         return f"{field} reads {column}. {UNMEASURED}"
-    return f"{field} reads {column}, which is that of the server's model. That of the clients' own models is {other}."
+    return f"{field} reads {column}, which is that of the global model. That of the clients' own models is {other}."
 
 
 # ---- from metrics ----------------------------------------------------------------------------------------------------
@@ -135,7 +135,7 @@ def headline(tables: Collection[DataFrame]) -> str:
 
 
 def on_test_sets(table: DataFrame) -> list[str]:
-    """Return the columns of the server's model on test sets, whatever their names. They follow the round in a row."""
+    """Return the columns of the global model on test sets, whatever their names. They follow the round in a row."""
 
     def is_tested(name: str) -> bool:
         return name in BUILT_IN or (known_column(name) is None and metric_of(name) == name)

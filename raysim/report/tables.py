@@ -109,8 +109,8 @@ def advice(result: EndedRun) -> str:
     kept = f" Everything written so far is kept in {result.folder}." if result.folder else ""
     if result.status == "diverged":
         return (
-            "The run diverged: the model or a loss is no longer finite. Try a smaller step size, such as a third of "
-            "it, fewer local steps, or a gentler server optimiser." + kept
+            "The run diverged: the model or a loss is no longer finite. Try a smaller learning rate, such as a third "
+            "of it, fewer local steps, or a gentler server optimiser." + kept
         )
     if result.status == "stopped":
         again = f" Continue with:\n  {command('resume', result.folder)}" if result.folder else ""
@@ -120,7 +120,7 @@ def advice(result: EndedRun) -> str:
         return ""
     name = headline([result.metrics])
     if name.endswith("loss") and name in result.metrics and summary(result.metrics, name)[2] == 0:
-        return f"The {label(name)} never fell below that of the initial model. Try a smaller step size."
+        return f"The {label(name)} never fell below that of the initial model. Try a smaller learning rate."
     return ""
 
 

@@ -35,7 +35,7 @@ class AgnosticFL(Rule):
     Paper: Mohri, Sivek, Suresh, Agnostic Federated Learning, 2019, https://arxiv.org/abs/1902.00146
 
     Args:
-        lr: γ, step size of λ in units of 1 / loss, above 0, or a schedule over rounds.
+        lr: γ, learning rate of λ in units of 1 / loss, above 0, or a schedule over rounds.
         server: server optimiser on the pseudo-gradient of w; None adds the sum.
     """
 

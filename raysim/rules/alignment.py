@@ -58,9 +58,9 @@ class GradAlign(_Aligning):
 
     v_i = β (∇f_i(x) - ∇f(x));  x ← x - α Σ_i w_i ∇f_i(x + v_i), or a server step along α Σ_i w_i ∇f_i(x + v_i).
 
-    All gradients are over the clients' full data. α is the step size of ``Local.optimizer``; the rest of ``Local`` is
-    not used. To first order in β this is gradient descent on f + (β/2) V, where V(x) = Σ_i w_i ||∇f_i(x) - ∇f(x)||² is
-    the variance of the gradients, so β > 0 aligns them. β = α/2 has the same effect as a sequential pass of SGD over
+    All gradients are over the clients' full data. α is the learning rate of ``Local.optimizer``; the rest of ``Local``
+    is not used. To first order in β this is gradient descent on f + (β/2) V, where V(x) = Σ_i w_i ||∇f_i(x) - ∇f(x)||²
+    is the variance of the gradients, so β > 0 aligns them. β = α/2 has the same effect as a sequential pass of SGD over
     the clients.
 
     Paper: Dandi, Barba, Jaggi, Implicit Gradient Alignment in Distributed and Federated Learning, 2022,
@@ -85,7 +85,7 @@ class GradAlign(_Aligning):
     weighting: Weighting = "examples"
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """Refuse optimisers with more than a step size, since the rule would ignore the rest."""
+        """Refuse optimisers with more than a learning rate, since the rule would ignore the rest."""
         if not is_plain(local.optimizer):
             raise ConfigError(
                 "GradAlign takes one plain gradient step of size Local.optimizer.lr and would ignore the rest "

@@ -1,4 +1,4 @@
-"""APFL: each client mixes the shared model with a personal one."""
+"""APFL: each client mixes the global model with a personal one."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from raysim.rules.local_checks import require_gradients, require_one_memory
 class APFL(Weighted):
     """APFL, adaptive personalised federated learning: client i uses the mixture v̄_i = α_i v_i + (1 - α_i) w.
 
-    The shared model w is trained as in FedAvg. In every local step client i updates, starting from w_i = w,
+    The global model w is trained as in FedAvg. In every local step client i updates, starting from w_i = w,
     w_i ← w_i - η ∇f_i(w_i)  and  v_i ← v_i - η α_i ∇f_i(v̄_i),
     with v̄_i mixed from v_i and w_i, and both gradients computed before either model moves. Then
     w ← w + Σ_i p_i (w_i - w), or a server step along that sum. Both models take steps of the local optimiser.

@@ -40,7 +40,7 @@ class AsyncDiLoCo(Asynchronous):
     Modeling, 2024, https://arxiv.org/abs/2401.09135
 
     Args:
-        lr: outer step size, above 0, or a schedule over rounds.
+        lr: outer learning rate, above 0, or a schedule over rounds.
         momentum: decay of the outer velocity v, in [0, 1).
         power: exponent of the discount for stale updates; 0 for no discount.
         buffer: N, number of arrivals for one update of the velocity.

@@ -19,13 +19,13 @@ class AsyncSGD(Asynchronous):
 
     g_i is the gradient of the client that finishes, at the model x' that it started from. K clients train at a time.
     Since this client started, τ gradients have arrived, including its own; τ = K for equally fast clients. Without
-    ``adaptive`` the step size is η for any τ, and a single slow client can make the run diverge.
+    ``adaptive`` the learning rate is η for any τ, and a single slow client can make the run diverge.
 
     Paper: Mishchenko, Bach, Even, Woodworth, Asynchronous SGD Beats Minibatch SGD Under Arbitrary Delays, 2022,
     https://arxiv.org/abs/2206.07638
 
     Args:
-        adaptive: scale the step size by min(1, K/τ).
+        adaptive: scale the learning rate by min(1, K/τ).
     """
 
     example_fields = ({}, {"adaptive": False})
@@ -49,8 +49,8 @@ class AsyncSGD(Asynchronous):
 class AsyncDownpour(Asynchronous):
     """Asynchronous DOWNPOUR SGD: z ← z + (y_i - z') whenever worker i finishes its local training from z' to y_i.
 
-    The worker continues from the new z. Updates are added without averaging, so with p workers the local step size must
-    be about p times smaller than with one. ``Downpour`` is the synchronous version.
+    The worker continues from the new z. Updates are added without averaging, so with p workers the local learning rate
+    must be about p times smaller than with one. ``Downpour`` is the synchronous version.
 
     Paper: Dean, Corrado, Monga, Chen, Devin, Mao, Ranzato, Senior, Tucker, Yang, Le, Ng, Large Scale Distributed
     Deep Networks, 2012, https://papers.nips.cc/paper/2012/hash/6aca97005c68f1206823815f66102863-Abstract.html.

@@ -24,7 +24,7 @@ class Asynchronous(Rule):
 
     ``Simulation.cohort`` clients train at any time. When one finishes, the server may update its model, and an idle
     client (or the same one, if all clients always train) starts from the current model. A round is one update of the
-    server's model. The staleness of a client's result is the number of updates since the client started.
+    global model. The staleness of a client's result is the number of updates since the client started.
 
     A subclass defines ``arrive``, and ``work`` if clients send something other than their update.
 
@@ -57,7 +57,7 @@ class Asynchronous(Rule):
         raise NotImplementedError
 
     def round(self, clients: Arrivals, server: Server) -> Server:  # type: ignore[override]  # see ``waits``
-        """Update the server's model once."""
+        """Update the global model once."""
         return self.arrive(clients, server)
 
 

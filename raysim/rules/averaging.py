@@ -36,7 +36,7 @@ class Weighted(Rule):
 
 @dataclass(frozen=True)
 class Averaging(Weighted):
-    """Local SGD, or FedAvg: clients train from the shared model, and the server averages their updates.
+    """Local SGD, or FedAvg: clients train from the global model, and the server averages their updates.
 
     y_i = local training from x;  Δ = Σ_i w_i (y_i - x);  x ← x + Δ, or a step of the server optimiser along it.
 

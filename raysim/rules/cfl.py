@@ -31,15 +31,15 @@ class CFL(Clustered):
     in two, by complete linkage on the cosines of the Δ_i. Each half then adds its own mean update. Until the first
     split this is FedAvg.
 
-    The thresholds depend on the network and the step size. To choose them, run with ``eps1=0``, and read the columns
-    ``mean_update_norm`` and ``max_update_norm``.
+    The thresholds depend on the network and the learning rate. To choose them, run with ``eps1=0``, and read the
+    columns ``mean_update_norm`` and ``max_update_norm``.
 
     Without ε₁, a test that is not the paper's takes its place. Cosines are then those of each client's updates of all
     rounds so far, joined into one vector: in a single round of a converged cluster, noise looks like groups. In both
     halves, a client's cosine with its nearest there must exceed that with its nearest outside by 0.3, on average.
     Updates that are mostly noise, as after one step on a small batch, do not pass this test.
 
-    The server's model is that of the largest cluster.
+    The global model is that of the largest cluster.
 
     Paper: Sattler, Müller, Samek, Clustered Federated Learning: Model-Agnostic Distributed Multi-Task Optimization
     under Privacy Constraints, 2019, https://arxiv.org/abs/1910.01991

@@ -11,12 +11,12 @@ from raysim.engine.cohort import Cohort
 
 
 def personal(cohort: Cohort, x_P: Tensor) -> Tensor:
-    """The clients' personal models, [C, P], which start as the first shared model that each client receives."""
+    """The clients' personal models, [C, P], which start as the first global model that each client receives."""
     return cohort.state.rows("personal", x_P)
 
 
 def begin(clients: Clients, server: Server, *names: str) -> None:
-    """In the first round, initialise the clients' models and the named rows from the shared model."""
+    """In the first round, initialise the clients' models and the named rows from the global model."""
     if server.round == 0:
         clients.run(start_from, server.x_P, *names)
 

@@ -30,7 +30,7 @@ class ExactDiffusion(Rule):
     ψ_i = x_i - η g_i(x_i);  φ_i = ψ_i + x_i - ψ_i', with ψ_i' from the round before;  x_i ← Σ_j w_ij φ_j. In the first
     round φ_i = ψ_i.
 
-    With full gradients and a constant step size all clients converge to the minimum of the mean loss, with half the
+    With full gradients and a constant learning rate all clients converge to the minimum of the mean loss, with half the
     messages of gradient tracking.
 
     W must be symmetric, constant, and have no eigenvalue of -1/3 or less, which ``lazy`` mixing ensures. (Along an

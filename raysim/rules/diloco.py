@@ -44,7 +44,7 @@ class DiLoCo(Rule):
     Low-Communication Training of Language Models, 2023, https://arxiv.org/abs/2311.08105.
 
     Args:
-        lr: outer step size, above 0, or a schedule over rounds.
+        lr: outer learning rate, above 0, or a schedule over rounds.
         momentum: decay of the outer velocity v, in [0, 1).
     """
 

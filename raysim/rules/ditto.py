@@ -21,13 +21,13 @@ from raysim.rules.local_checks import require_one_memory, require_short_steps
 
 @dataclass(frozen=True)
 class Ditto(Weighted):
-    """Ditto: FedAvg, with a personal model v_k for each client that is pulled towards the shared model w.
+    """Ditto: FedAvg, with a personal model v_k for each client that is pulled towards the global model w.
 
     v_k ← local training from v_k on F_k(v) + (λ/2) ||v - w||², with the w that the client receives in this round;
     w_k = local training from w;  w ← w + Σ_k p_k (w_k - w), or a server step along that sum.
 
     This is the order of the paper's Algorithm 1 and of the authors' code, litian96/ditto, where both models also take
-    the same steps on the same batches. Other libraries pull v_k towards w_k, or towards the shared model after the
+    the same steps on the same batches. Other libraries pull v_k towards w_k, or towards the global model after the
     round, and so get other personal models.
 
     With λ = 0 clients train alone; with a large λ, v_k stays at w. v_k starts as the first w that the client receives,
@@ -37,7 +37,7 @@ class Ditto(Weighted):
     https://arxiv.org/abs/2012.04221
 
     Args:
-        lam: λ, strength of the pull towards the shared model, at least 0 (0.1 to 2 in the authors' code).
+        lam: λ, strength of the pull towards the global model, at least 0 (0.1 to 2 in the authors' code).
         server: server optimiser on the pseudo-gradient of w; None averages.
         weighting: p_k proportional to the number of "examples", or "uniform".
     """

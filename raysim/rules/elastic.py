@@ -28,7 +28,7 @@ class EASGD(Rule):
     y_i = local training from worker i's own x_i;  x_i ← y_i - α (y_i - z);  z ← z + β (mean_i y_i - z), both with the
     old z. With β = p α for p workers, the moves are equal and opposite: z ← z + α Σ_i (y_i - z).
 
-    The centre z is the server's model, and the communication period τ is ``Local.steps``. p is the number of workers in
+    The centre z is the global model, and the communication period τ is ``Local.steps``. p is the number of workers in
     the round, so cohorts may be smaller than all clients. A worker starts from the first centre that it receives.
     β = 0.9 and τ = 10 are common choices; the LSGD authors' code uses β = 0.43.
 
@@ -97,8 +97,8 @@ class Downpour(Rule):
 
     y_i = local training from z;  z ← z + Σ_i (y_i - z).
 
-    This is a sum, not a mean: with p workers it equals Local SGD with a server step size of p, so the local step size
-    must be p times smaller. Workers push and pull in every round, after ``Local.steps`` steps.
+    This is a sum, not a mean: with p workers it equals Local SGD with a server learning rate of p, so the local
+    learning rate must be p times smaller. Workers push and pull in every round, after ``Local.steps`` steps.
 
     Paper: Dean, Corrado, Monga, Chen, Devin, Mao, Ranzato, Senior, Tucker, Yang, Le, Ng, Large Scale Distributed
     Deep Networks, 2012, https://papers.nips.cc/paper/2012/hash/6aca97005c68f1206823815f66102863-Abstract.html.

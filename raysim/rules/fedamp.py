@@ -42,7 +42,8 @@ class FedAMP(Rule):
 
     Args:
         mu: μ, strength of the pull; λ/α in the paper.
-        sigma: σ, the squared distance at which a model's weight has fallen to 1/e. It depends on network and step size.
+        sigma: σ, the squared distance at which a model's weight has fallen to 1/e. It depends on network and learning
+            rate.
         alpha: α; None for σ over the number of models, with which no weight is negative.
     """
 
@@ -88,7 +89,7 @@ class FedAMP(Rule):
     def conflicts_in(self, experiment: Experiment) -> Iterator[str]:
         """Refuse probes that would replay a round from one model."""
         if not all(probe.after for probe in experiment.probes):
-            yield "Simulation.probes replay a round from the server's model, which FedAMP never sends. Leave them out."
+            yield "Simulation.probes replay a round from the global model, which FedAMP never sends. Leave them out."
 
 
 def pulled_models(cohort: Cohort, centres: Table, mu: float) -> Tensor:

@@ -39,7 +39,7 @@ class FedAsync(Asynchronous):
         weighting: s(d), the discount for stale models.
         a: rate at which the weight decreases with staleness.
         b: staleness up to which "hinge" does not reduce the weight.
-        rho: ρ, strength of the pull towards x'; ρ times the clients' step size must be below 1.
+        rho: ρ, strength of the pull towards x'; ρ times the clients' learning rate must be below 1.
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"mixing": "log"}

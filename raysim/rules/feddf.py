@@ -33,7 +33,7 @@ class FedDF(Rule):
     y_i = local training from x;  x ← Σ_i w_i y_i;  then Adam minimises KL(softmax(mean_i y_i(d)) ‖ softmax(x(d))) on
     batches d of ``Simulation.public``, which needs no labels. With ``steps=0`` this is FedAvg.
 
-    As in the authors' code, the step size follows a cosine to 0 and gradients are clipped to the length 5. If the
+    As in the authors' code, the learning rate follows a cosine to 0 and gradients are clipped to the norm 5. If the
     targets are not one class for each example or token, the loss is the squared error of the outputs. The server's
     passes take simulated time, at ``Devices.server_speed``, and are computed on the run's GPU if it has one. All
     clients need the same network.
@@ -47,7 +47,7 @@ class FedDF(Rule):
 
     Args:
         steps: of the server in a round, at most.
-        lr: Adam's first step size.
+        lr: Adam's first learning rate.
         batch_size: public examples in a step.
         validation: number of public examples with labels that are held out for early stopping; 0 takes all steps. The
             student's accuracy is measured on them after each tenth of the steps. Distillation ends when it falls,
@@ -147,7 +147,7 @@ def mean_of_rows(clients: Clients, rows_CP: Tensor, weighting: Weighting) -> Ten
 
 
 def comparable_outputs(net: ServerModel, out_B: Tensor) -> Tensor:
-    """Return a network's outputs as they are averaged and compared: as logits, if it has a score for each class."""
+    """Return a network's outputs as they are averaged and compared: as logits, if it has a logit for each class."""
     return net.scores.logits(out_B) if net.classifies and not is_single(out_B) else out_B
 
 

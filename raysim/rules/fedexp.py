@@ -38,7 +38,7 @@ class FedExP(Weighted):
 
     Args:
         eps: ε, above 0, which limits η when Δ is short. The authors' code has 0.001 (EMNIST: 0.1) times the size of the
-            cohort, and lowers it with the square of the clients' step size.
+            cohort, and lowers it with the square of the clients' learning rate.
         average: evaluate the mean of the last two x, instead of the last.
         weighting: w_i proportional to the number of "examples", or "uniform".
     """

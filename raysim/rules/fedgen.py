@@ -48,11 +48,11 @@ class FedGen(Rule):
     https://arxiv.org/abs/2105.10056.
 
     Args:
-        alpha: α. The authors' code has 10 for MNIST, which needs a small local step size.
+        alpha: α. The authors' code has 10 for MNIST, which needs a small local learning rate.
         beta: β, which is 10 there too.
         decay: factor of α, β and ``lr`` in each round.
         steps: of the generator in a round.
-        lr: its step size.
+        lr: its learning rate.
         batch_size: generated examples in each of these steps.
         hidden: width of its hidden layer.
         noise: length of ε.
@@ -115,7 +115,7 @@ class FedGen(Rule):
         K = count_CK.shape[1]
         if max(heads[0].out_features, 2) != K:
             raise ConfigError(
-                "FedGen needs a model whose last nn.Linear has a score for each class. Use another."
+                "FedGen needs a model whose last nn.Linear has a logit for each class. Use another."
             )
         first = server.state.get("generator") or self.initial(
             clients.key("generator"), K, heads[0].in_features

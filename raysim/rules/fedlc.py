@@ -1,4 +1,4 @@
-"""FedLC: averaging with scores that are calibrated by each client's numbers of labels."""
+"""FedLC: averaging with logits that are calibrated by each client's numbers of labels."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ MISSING = 1e-8
 
 @dataclass(frozen=True)
 class FedLC(Weighted):
-    """FedLC: in training, a client lowers the scores of its rare classes, which gives them a larger margin.
+    """FedLC: in training, a client lowers the logits of its rare classes, which gives them a larger margin.
 
-    y_i = local training from x on the loss of the scores s_k - τ n_ik^(-1/4), for n_ik examples of class k;
+    y_i = local training from x on the loss of the logits s_k - τ n_ik^(-1/4), for n_ik examples of class k;
     Δ = Σ_i w_i (y_i - x);  x ← x + Δ, or a step of the server optimiser along it.
 
-    The softmax is over all classes. As in FL-bench, a class that a client lacks counts as 1e-8 examples, so its score
-    is lowered by 100 τ. Evaluation uses the plain scores.
+    The softmax is over all classes. As in FL-bench, a class that a client lacks counts as 1e-8 examples, so its logit
+    is lowered by 100 τ. Evaluation uses the plain logits.
 
-    The scores are the logits, also if the network ends with a softmax, or has one output for two classes. The paper
+    It shifts logits, also if the network ends with a softmax, or has one output for two classes. The paper
     has no label smoothing: with it, a client smooths over its own labels alone. A loss that pulls each score to a
     target, such as a squared error, is refused.
 

@@ -30,7 +30,7 @@ class FedMD(Rule):
     are sent, so the networks may differ. With ``epochs=0`` the models are those of ``LocalOnly``.
 
     The first round has no consensus: it is the paper's transfer learning. All phases use the optimiser and batch size
-    of ``Local``. The server's model is the mean of the clients', which is only measured.
+    of ``Local``. The global model is the mean of the clients', which is only measured.
 
     Paper: Li, Wang, FedMD: Heterogenous Federated Learning via Model Distillation, 2019,
     https://arxiv.org/abs/1910.03581.

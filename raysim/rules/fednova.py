@@ -36,8 +36,8 @@ class FedNova(Weighted):
     a_i is the sum of the weights that the local gradients have in (x - y_i) / η, which is the number of steps for plain
     SGD. With momentum ρ, zero at the start of the round, and the proximal term (mu/2) ||y - x||², each local step is
     c ← ρ c + 1 - η mu a;  a ← a + c, or with Nesterov's momentum a ← a + 1 - η mu a + ρ c. Weight decay counts as part
-    of the gradient. Under a schedule by step, η is the round's mean step size, and a step adds to a in proportion to
-    its own.
+    of the gradient. Under a schedule by step, η is the round's mean learning rate, and a step adds to a in proportion
+    to its own.
 
     With either momentum or a proximal term this equals the authors' code. With both, the code adds its two cases, and
     it counts Nesterov's momentum like the heavy-ball form.
@@ -46,7 +46,7 @@ class FedNova(Weighted):
     Optimization, 2020, https://arxiv.org/abs/2007.07481; the updates as in its authors' code, JYWa/FedNova.
 
     Args:
-        mu: strength of a proximal term (mu/2) ||y - x||² in the clients' loss, at least 0; mu times their step size
+        mu: strength of a proximal term (mu/2) ||y - x||² in the clients' loss, at least 0; mu times their learning rate
             must be below 1.
         server: server optimiser on the pseudo-gradient τ_eff Σ_i p_i d_i; None takes the plain step.
         weighting: p_i proportional to the number of "examples", or "uniform".
@@ -80,12 +80,12 @@ class FedNova(Weighted):
         self._require_short(at_round(local.optimizer.lr, 0))
 
     def _require_short(self, lr: float) -> None:
-        """Refuse steps that overshoot the server's model."""
+        """Refuse steps that overshoot the global model."""
         rate = lr * self.mu
         if rate >= 1:
             raise ConfigError(
-                f"FedNova.mu times the clients' step size must be below 1, got {rate:g}: a step would overshoot the "
-                f"server's model. Use mu below {self.mu / rate:g}, or a smaller step size."
+                f"FedNova.mu times the clients' learning rate must be below 1, got {rate:g}: a step would pass the "
+                f"global model. Use mu below {self.mu / rate:g}, or a smaller learning rate."
             )
 
     def round(self, clients: Clients, server: Server) -> Server:

@@ -39,7 +39,7 @@ class FedProto(Rule):
     epoch; here they come from a pass after training. A class that the cohort lacks keeps its prototype. A message has
     a row and a mark for every class, also for those that its sender lacks.
 
-    With λ = 0 the models are those of ``LocalOnly``. The server's model is the mean of the last cohort's. No messages
+    With λ = 0 the models are those of ``LocalOnly``. The global model is the mean of the last cohort's. No messages
     are sent for it, and it may be much worse than the x_i.
 
     Paper: Tan, Long, Liu, Zhou, Lu, Jiang, Zhang, FedProto: Federated Prototype Learning across Heterogeneous Clients,

@@ -18,7 +18,7 @@ from raysim.rules.averaging import Weighted, Weighting
 
 @dataclass(frozen=True)
 class FedProx(Weighted):
-    """FedProx: averaging with a proximal term in the clients' loss, which keeps them close to the shared model.
+    """FedProx: averaging with a proximal term in the clients' loss, which keeps them close to the global model.
 
     y_i = local training from x on f_i(y) + (μ/2) ||y - x||²;  Δ = Σ_i w_i (y_i - x);
     x ← x + Δ, or a step of the server optimiser along it.

@@ -1,4 +1,4 @@
-"""FedRoD: a shared model with a loss that balances the labels, and a personal head on top of it."""
+"""FedRoD: a global model with a loss that balances the labels, and a personal head on top of it."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ from raysim.rules.averaging import Weighted, Weighting
 from raysim.rules.label_shifts import shifted_loss
 from raysim.rules.local_checks import require_gradients, require_one_memory
 
-ABSENT = 1e-30  # the count of a label that a client lacks, since some losses need finite scores
+ABSENT = 1e-30  # the count of a label that a client lacks, since some losses need finite logits
 
 
 @dataclass(frozen=True)
 class FedRoD(Weighted):
-    """FedRoD: a shared model with a loss that balances the labels, and a personal linear head on top of it.
+    """FedRoD: a global model with a loss that balances the labels, and a personal linear head on top of it.
 
-    With features z, shared scores g, and the client's number n_k of examples with label k, each local step moves
-    the shared model along the gradient of loss(g + γ log n, y), and the personal head h_i alone along that of
-    loss(g + h_i(z), y). The server averages the shared model. A client predicts g + h_i(z) with the server's model.
+    With features z, shared logits g, and the client's number n_k of examples with label k, each local step moves
+    the global model along the gradient of loss(g + γ log n, y), and the personal head h_i alone along that of
+    loss(g + h_i(z), y). The server averages the global model. A client predicts g + h_i(z) with the global model.
 
-    These are the steps of PFLlib's implementation, but h_i starts at zero, so that a new client uses the shared model.
-    With γ = 0, or equally many examples of each label, the shared model is that of ``Averaging``.
+    These are the steps of PFLlib's implementation, but h_i starts at zero, so that a new client uses the global model.
+    With γ = 0, or equally many examples of each label, the global model is that of ``Averaging``.
 
-    The scores g are the logits, also if the network ends with a softmax, or has one output for two classes. The paper
-    has no label smoothing: in the shared model's loss, it gives each other label a share in proportion to n_k^γ. A loss
+    The g are logits, also if the network ends with a softmax, or has one output for two classes. The paper
+    has no label smoothing: in the global model's loss, it gives each other label a share in proportion to n_k^γ. A loss
     that pulls each score to a target, such as a squared error, is refused.
 
     Paper: Chen, Chao, On Bridging Generic and Personalized Federated Learning for Image Classification, 2022,
@@ -44,7 +44,7 @@ class FedRoD(Weighted):
 
     Args:
         gamma: γ, strength of the balancing, at least 0.
-        server: server optimiser on the pseudo-gradient of the shared model; None averages.
+        server: server optimiser on the pseudo-gradient of the global model; None averages.
         weighting: weights of the mean, by the number of "examples", or "uniform".
     """
 
@@ -64,16 +64,16 @@ class FedRoD(Weighted):
             raise ConfigError("FedRoD trains two heads on the same inputs. Leave Local.objective out.")
 
     def round(self, clients: Clients, server: Server) -> Server:
-        """One exchange: clients receive the shared model and send its change."""
+        """One exchange: clients receive the global model and send its change."""
         delta_P = self.cohort_mean(clients, two_heads_update, server.x_P, self.gamma)
         return server.step(self.server, -delta_P)
 
     def models(self, cohort: Cohort, server: Server) -> Tensor:
-        """The clients' trained copies of the shared model."""
+        """The clients' trained copies of the global model."""
         return server.x_P + two_heads_update(cohort, server.x_P, self.gamma)
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
-        """The shared model with the sum of both heads, which is a linear layer too."""
+        """The global model with the sum of both heads, which is a linear layer too."""
         return server.x_P + personal_heads(cohort, server.x_P)
 
 
@@ -83,7 +83,7 @@ def personal_heads(cohort: Cohort, x_P: Tensor) -> Tensor:
 
 
 def balanced_loss(net: Net, x_B: Tensor, y_B: Tensor, prior_K: Tensor, gamma: float) -> Tensor:
-    """Return the shared model's loss of each example, on logits shifted by the client's label prior."""
+    """Return the global model's loss of each example, on logits shifted by the client's label prior."""
     if not gamma:
         return net.loss(net(x_B), y_B)
     return shifted_loss(net, x_B, y_B, prior_K, prior_K.softmax(0), "FedRoD")
@@ -96,7 +96,7 @@ def of_head(net: Net, x_B: Tensor, y_B: Tensor, head: list[str]) -> Tensor:
 
 
 def two_heads_update(cohort: Cohort, x_P: Tensor, gamma: float) -> Tensor:
-    """Train the shared model and the personal heads; returns the change of the shared model, [C, P]."""
+    """Train the global model and the personal heads; returns the change of the global model, [C, P]."""
     shared = loss(
         balanced_loss, Each(gamma * cohort.label_counts().clamp(min=ABSENT).log()), gamma, per_example=True
     )

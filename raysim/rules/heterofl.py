@@ -34,14 +34,14 @@ class HeteroFL(Weighted):
     Three things differ from the authors' code. Their group normalisation has four groups at every width; here groups
     keep their size where they can, so a narrow layer has fewer. Their mask of absent labels is in the network, so it
     serves clients' tests too; here it is ``by_label``, off by default and for training alone. And they clip each
-    step's gradient to the length 1; for that, set ``Local.clip_norm`` to 1.
+    step's gradient to the norm 1; for that, set ``Local.clip_norm`` to 1.
 
     Paper: Diao, Ding, Tarokh, HeteroFL: Computation and Communication Efficient Federated Learning for Heterogeneous
     Clients, 2021, https://arxiv.org/abs/2010.01264
 
     Args:
         scaler: divide by r.
-        by_label: a client trains with scores of zero for the labels that it lacks, and each row of the head is averaged
+        by_label: a client trains with logits of zero for the labels that it lacks, and each row of the head is averaged
             over the holders of its label. With G widths and K labels, clients send G (K + 1) more numbers.
         weighting: weights of the clients: "uniform" as in the paper, or by their "examples".
     """

@@ -27,7 +27,7 @@ class IFCA(Clustered):
     again: if the column ``clusters`` stays below k, try more clusters or another seed.
 
     A client is measured with the model that has the lowest loss on its training examples, also if it has never taken
-    part. The server's model is the one that most clients chose in the last round.
+    part. The global model is the one that most clients chose in the last round.
 
     Paper: Ghosh, Chung, Yin, Ramchandran, An Efficient Framework for Clustered Federated Learning, 2020,
     https://arxiv.org/abs/2006.04088

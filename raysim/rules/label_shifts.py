@@ -73,12 +73,12 @@ def smooths_labels(loss_of: LossOfLogits, y_B: Tensor, K: int, rule: str) -> boo
     by_differences = not differ(even, loss_at(2.0, 2.0))
     if not by_differences and not differ(even, loss_at(0.0, 2.0)):
         raise ConfigError(
-            f"{rule} shifts the scores of the classes against each other, but the loss reads only that of the label, "
+            f"{rule} shifts the logits of the classes against each other, but the loss reads only that of the label, "
             "as NLLLoss does. Use cross-entropy, or end the model with log_softmax."
         )
     if smooths and not by_differences:
         raise ConfigError(
-            f"{rule} lowers the scores of labels that a client lacks, but the loss pulls every score to a target, as a "
+            f"{rule} lowers the logits of labels that a client lacks, but the loss pulls every logit to a target, as a "
             "squared error does, and would raise them by as much. Use cross-entropy, or another rule, such as FedProx."
         )
     return smooths

@@ -48,8 +48,8 @@ def require_short_steps(rule: str, lam: float, local: Local) -> None:
     rate = at_round(local.optimizer.lr, 0) * lam
     if is_plain(local.optimizer) and rate >= 2:
         raise ConfigError(
-            f"{rule}.lam times the clients' step size must be below 2, got {rate:g}: steps would lead away from the "
-            f"shared model. Use lam below {2 * lam / rate:g}, or a smaller step size."
+            f"{rule}.lam times the clients' learning rate must be below 2, got {rate:g}: steps would leave the "
+            f"global model. Use lam below {2 * lam / rate:g}, or a smaller learning rate."
         )
 
 

@@ -34,7 +34,7 @@ class MajorityVote(Rule):
     ``Sign(scale="none")`` is signSGD, which counts positive gradients but ignores their size: -1, -1 and 5 give a
     negative vote. With ``StochasticSign`` the expected sum of the votes is Σ_m g_m / b, so the vote tends towards the
     sign of the mean gradient: if b is at least every |g_m|, a coordinate is wrong with probability at most exp(-(Σ_m
-    g_m / b)² / (2M)), and reversing its expected sum takes |Σ_m g_m| / b hostile clients. ``DPSign`` makes each
+    g_m / b)² / (2M)), and reversing its expected sum takes |Σ_m g_m| / b Byzantine clients. ``DPSign`` makes each
     client's message private.
 
     With ``feedback`` the server, not the clients, keeps the error e of its replies:
@@ -67,7 +67,7 @@ class MajorityVote(Rule):
     Args:
         vote: compressor that turns a gradient into votes. Votes other than ±1 (with a scale, or top-k) are summed as
             they are.
-        lr: η, step size of every coordinate, above 0, or a schedule over rounds.
+        lr: η, learning rate of every coordinate, above 0, or a schedule over rounds.
         ties: sign of zero in the server's answer: "zero", or "random" for ±1, also in coordinates without votes.
         feedback: use error feedback at the server.
         zeros: "abstain" or "vote" if a gradient is exactly zero; None for the default of the vote, see above.
@@ -110,11 +110,11 @@ class MajorityVote(Rule):
             )
 
     def warnings_in(self, experiment: Experiment) -> Iterator[str]:
-        """Warn of a schedule for the clients' step size."""
+        """Warn of a schedule for the clients' learning rate."""
         lr = experiment.local.optimizer.lr
         if isinstance(lr, Schedule):
             yield (
-                f"Local.optimizer.lr is {shown(lr)}, which has no effect: the step size is MajorityVote.lr. Put the "
+                f"Local.optimizer.lr is {shown(lr)}, which has no effect: MajorityVote.lr sets the steps. Put the "
                 "schedule there."
             )
 

@@ -27,11 +27,11 @@ class MimeLite(Weighted):
     x ← x - η_s Σ_i w_i (x - y_i);  m ← (1-β) Σ_i w_i ∇f_i(x) + β m, zero at first, with full gradients at the old x.
 
     The round is that of fedjax's mime_lite. The momentum is a running mean, as in the paper. fedjax uses optax's form,
-    m ← g + β m with steps along g + β m, which is the same with a step size of (1-β) η.
+    m ← g + β m with steps along g + β m, which is the same with a learning rate of (1-β) η.
 
-    η is the step size of ``Local.optimizer``, which must be SGD without momentum. Its weight decay affects the clients'
-    steps, but not m. MIME's correction of every gradient, g_i(y) - g_i(x) + Σ_i w_i ∇f_i(x) on the same batch, is not
-    part of MIME-lite.
+    η is the learning rate of ``Local.optimizer``, which must be SGD without momentum. Its weight decay affects the
+    clients' steps, but not m. MIME's correction of every gradient, g_i(y) - g_i(x) + Σ_i w_i ∇f_i(x) on the same batch,
+    is not part of MIME-lite.
 
     Paper: Karimireddy, Jaggi, Kale, Mohri, Reddi, Stich, Suresh, Breaking the Centralized Barrier for Cross-Device
     Federated Learning, 2021 (first as: Mime: Mimicking Centralized Stochastic Algorithms in Federated Learning, 2020),
@@ -39,7 +39,7 @@ class MimeLite(Weighted):
 
     Args:
         momentum: β, decay of m, in [0, 1).
-        lr: η_s, the server's step size, above 0, or a schedule over rounds.
+        lr: η_s, the server's learning rate, above 0, or a schedule over rounds.
         weighting: w_i proportional to the number of "examples" (as in fedjax), or "uniform".
     """
 
@@ -85,7 +85,7 @@ def mimic(cohort: Cohort, x_P: Tensor, m_P: Tensor, beta: float) -> tuple[Tensor
     if cohort.layers and not is_zero(beta):
         raise ConfigError(
             "Simulation.keep leaves layers with the clients, which the server's momentum does not reach: they would "
-            "learn with a step size of (1 - momentum) lr. Use MimeLite.momentum=0 or Averaging, or leave keep out."
+            "learn with a learning rate of (1 - momentum) lr. Use MimeLite.momentum=0 or Averaging, or leave keep out."
         )
     gradient_CP = cohort.gradient(x_P)
     return cohort.update(x_P, term=_term(m_P, beta), lr=(1 - beta) * cohort.lr), gradient_CP

@@ -20,7 +20,7 @@ from raysim.rules.averaging import Weighted, Weighting
 
 @dataclass(frozen=True)
 class MOON(Weighted):
-    """MOON: a client's features move towards those of the shared model, and away from those of its previous model.
+    """MOON: a client's features move towards those of the global model, and away from those of its previous model.
 
     y_i = local training from x on f_i - μ log softmax([cos(z, z_shared), cos(z, z_previous)] / τ)_0;
     Δ = Σ_i w_i (y_i - x);  x ← x + Δ, or a step of the server optimiser along it.

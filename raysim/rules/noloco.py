@@ -43,7 +43,7 @@ class NoLoCo(Rule):
     Models, 2025, https://arxiv.org/abs/2506.10911.
 
     Args:
-        lr: outer step size, above 0, or a schedule over rounds.
+        lr: outer learning rate, above 0, or a schedule over rounds.
         momentum: decay of the outer velocity v_i, in [0, 1).
         pull: strength of the move towards the partners' models, in [0, 1].
         topology: graph and weights w_ij.

@@ -1,4 +1,4 @@
-"""Per-FedAvg: a shared model that each client adapts by one gradient step."""
+"""Per-FedAvg: a global model that each client adapts by one gradient step."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from raysim.rules.local_checks import require_gradients
 
 @dataclass(frozen=True)
 class PerFedAvg(Weighted):
-    """Per-FedAvg, first order: the shared model minimises the clients' loss after one step on their own data (MAML).
+    """Per-FedAvg, first order: the global model minimises the clients' loss after one step on their own data (MAML).
 
     Each local step takes two independent batches:  v = w - α ∇f_i(w; D);  w ← w - β ∇f_i(v; D').
     The server averages as in FedAvg, which is the case α = 0. A client's personal model is x - α ∇f_i(x; D), on one
     batch of its training examples.
 
-    ``Local.optimizer`` takes the second step, so β is its step size. Without shuffling, D is D'. Running statistics of
-    batch normalisation follow D'. The paper's term with the Hessian is left out, as in its variant "FO".
+    ``Local.optimizer`` takes the second step, so β is its learning rate. Without shuffling, D is D'. Running statistics
+    of batch normalisation follow D'. The paper's term with the Hessian is left out, as in its variant "FO".
 
     Paper: Fallah, Mokhtari, Ozdaglar, Personalized Federated Learning: A Meta-Learning Approach, 2020,
     https://arxiv.org/abs/2002.07948
 
     Args:
-        alpha: α, step size of the adaptation.
+        alpha: α, learning rate of the adaptation.
         weighting: of the clients: "uniform" as in the paper, or by their number of "examples".
     """
 
@@ -67,7 +67,7 @@ class PerFedAvg(Weighted):
         return meta_update(cohort, server.x_P, self.alpha).add_(server.x_P)
 
     def personal_models(self, cohort: Cohort, server: Server) -> Tensor:
-        """The shared model after each client's step."""
+        """The global model after each client's step."""
         return server.x_P - self.alpha * cohort.gradient(server.x_P, step=0)
 
 

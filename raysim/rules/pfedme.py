@@ -21,7 +21,7 @@ from raysim.rules.local_checks import require_gradients, require_one_memory, req
 
 @dataclass(frozen=True)
 class PFedMe(Weighted):
-    """pFedMe: the shared model x minimises the mean of the clients' Moreau envelopes, min_θ f_i(θ) + (λ/2) ||θ - x||².
+    """pFedMe: the global model x minimises the mean of the clients' Moreau envelopes, min_θ f_i(θ) + (λ/2) ||θ - x||².
 
     From w_i = θ_i = x, for every batch of the client's local training:
     θ_i ← K steps of the local optimiser on f_i(θ; batch) + (λ/2) ||θ - w_i||²;  w_i ← w_i - η λ (w_i - θ_i).
@@ -38,8 +38,8 @@ class PFedMe(Weighted):
     Args:
         lam: λ, strength of the pull of θ_i towards w_i, above 0.
         inner_steps: K, steps of θ_i on each batch.
-        lr: η, step size of w_i, above 0, or a schedule over rounds.
-        beta: β, step size towards the mean of the w_i, above 0; 1 replaces x by the mean.
+        lr: η, learning rate of w_i, above 0, or a schedule over rounds.
+        beta: β, learning rate towards the mean of the w_i, above 0; 1 replaces x by the mean.
         weighting: p_i "uniform" as in the paper, or proportional to the number of "examples" as in the authors' code.
     """
 

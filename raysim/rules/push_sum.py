@@ -63,7 +63,7 @@ class StochasticGradientPush(Rule):
 
 
 def train(cohort: Cohort) -> Tensor:
-    """Each client's x_i + y_i - z_i, [C, P], whose mean is the shared model."""
+    """Each client's x_i + y_i - z_i, [C, P], whose mean is the global model."""
     z_CP = own(cohort)
     x_CP = cohort.state.rows("pushed", z_CP)  # in the first round both are the initial model
     cohort.state.rows(WEIGHT, torch.ones(1, device=cohort.device))

@@ -39,7 +39,7 @@ class QFedAvg(Rule):
 
     Args:
         q: weight of fairness, at least 0 (0.1 to 5 in the paper's experiments).
-        lipschitz: L, Lipschitz constant of the gradients; None for 1/η with the round's step size.
+        lipschitz: L, Lipschitz constant of the gradients; None for 1/η with the round's learning rate.
     """
 
     stacks: ClassVar[bool] = True
@@ -71,6 +71,6 @@ def fair_update(cohort: Cohort, x_P: Tensor, q: float, lipschitz: float | None) 
     _, square_C1, unit_C1 = rescaled(change_CP, squared=True)  # ||Δw_k||² / L², in the unit squared
     bent_C1 = square_C1 * unit_C1
     bent_C1 = (bent_C1 / cohort.lr if lipschitz is None else bent_C1 * lipschitz) * unit_C1
-    bent_C1.masked_fill_(square_C1 == 0, 0)  # also with a step size of 0
+    bent_C1.masked_fill_(square_C1 == 0, 0)  # also with a learning rate of 0
     weight_C1 = loss_C1**q
     return change_CP.mul_(weight_C1), q * loss_C1 ** (q - 1) * bent_C1 + weight_C1

@@ -1,4 +1,4 @@
-"""Robust aggregation: federated averaging that tolerates hostile clients."""
+"""Robust aggregation: federated averaging that tolerates Byzantine clients."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from raysim.rules.averaging import local_update
 
 @dataclass(frozen=True)
 class Robust(Rule):
-    """Robust aggregation: averaging with an aggregator A that limits the influence of a few hostile clients.
+    """Robust aggregation: averaging with an aggregator A that limits the influence of a few Byzantine clients.
 
     y_i = local training from x;  Δ = A(y_1 - x, ..., y_n - x);  x ← x + Δ, or a step of the server optimiser along it.
 
-    All clients have the same weight, since a hostile client could also lie about its number of examples. With ``Mean``
-    this is ``Averaging`` with uniform weights. Aggregators with a memory, such as ``CenteredClipping``, start from the
-    last round's Δ.
+    All clients have the same weight, since a Byzantine client could also lie about its number of examples. With
+    ``Mean`` this is ``Averaging`` with uniform weights. Aggregators with a memory, such as ``CenteredClipping``, start
+    from the last round's Δ.
 
-    The server needs the rows of the whole cohort in memory. A client whose training diverges counts as a hostile one:
+    The server needs the rows of the whole cohort in memory. A client whose training diverges counts as a Byzantine one:
     the run continues as long as A returns finite numbers. Running statistics of batch normalisation are aggregated
     separately, so that they do not affect distances between rows.
 

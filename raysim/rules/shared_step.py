@@ -1,4 +1,4 @@
-"""Parallel SGD with one step size for all clients, combined from their line searches."""
+"""Parallel SGD with one learning rate for all clients, combined from their line searches."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raysim.rule import Rule
 
 @dataclass(frozen=True)
 class SharedStep(Rule):
-    """Parallel SGD with line search, in which all clients take the same step size.
+    """Parallel SGD with line search, in which all clients take the same learning rate.
 
     α_i = result of client i's line search from x along its gradient g_i;  α = mean or min of all α_i;
     x ← x - mean over the clients of a α g_i, or a server step along it, where a is the line search's ``scale``.
@@ -52,7 +52,7 @@ class SharedStep(Rule):
         """Require a single step of an optimiser with line search."""
         if not local.optimizer.searches:
             raise ConfigError(
-                "SharedStep shares the step size that every client's line search finds, but Local.optimizer is "
+                "SharedStep shares the learning rate that every client's line search finds, but Local.optimizer is "
                 f"{local.optimizer}. Use Armijo as Local.optimizer, or Averaging for steps of a fixed size."
             )
         if local.steps != 1:

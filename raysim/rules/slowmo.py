@@ -1,4 +1,4 @@
-"""SlowMo: momentum between rounds, independent of the clients' step size."""
+"""SlowMo: momentum between rounds, independent of the clients' learning rate."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class SlowMo(Weighted):
     """SlowMo, slow momentum: momentum on the mean update of each round.
 
     y = Σ_i w_i y_i, with y_i the local training from x;  u ← β u + (x - y) / γ, zero at first;  x ← x - α γ u.
-    γ is the clients' step size in this round.
+    γ is the clients' learning rate in this round.
 
     With a constant γ this is heavy-ball momentum on the pseudo-gradient. Dividing by γ keeps u valid when γ changes. In
     a round with γ = 0, which a schedule may reach, x and u do not change.
@@ -32,7 +32,7 @@ class SlowMo(Weighted):
     2020, https://arxiv.org/abs/1910.00643.
 
     Args:
-        alpha: α, slow step size, above 0.
+        alpha: α, slow learning rate, above 0.
         beta: β, slow momentum, in [0, 1).
         weighting: w_i "uniform", or proportional to the number of "examples".
     """

@@ -41,8 +41,8 @@ class SparseLoCo(Rule):
           clip_norm: 1.0
 
     The defaults and the mean over senders follow the authors' code. With ``mean="all"``, steps are up to M times
-    shorter for M workers. That code multiplies by its step size η twice, before and after C: use lr = η² to follow it.
-    It also counts a zero that is among a tile's largest numbers as sent.
+    shorter for M workers. That code multiplies by its learning rate η twice, before and after C: use lr = η² to follow
+    it. It also counts a zero that is among a tile's largest numbers as sent.
 
     Updates pass the experiment's uplink before they are added to e_i. A server sends x in full.
 
@@ -50,7 +50,7 @@ class SparseLoCo(Rule):
     https://arxiv.org/abs/2508.15706.
 
     Args:
-        lr: outer step size, above 0, or a schedule over rounds.
+        lr: outer learning rate, above 0, or a schedule over rounds.
         decay: the share of e_i that is left in the next round, in [0, 1].
         compressor: C, without ``Feedback``.
         mean: divide each number by its "senders", or by "all" workers of the round.
@@ -88,7 +88,7 @@ class DeMo(Rule):
     x ← (1 - η weight_decay) x + η sign(q), where each coefficient of q is the mean over the workers that sent it.
 
     C sends the 32 largest coefficients of each tile of 64 by 64, with 12 bits for the position and 32 for the number:
-    a 93rd of a dense message. g_i is the gradient on the batch of a single local step, and η the step size of
+    a 93rd of a dense message. g_i is the gradient on the batch of a single local step, and η the learning rate of
     ``Local.optimizer``, which must be plain SGD. Every parameter moves by η, so choose it as for Adam::
 
         rule: {name: DeMo, weight_decay: 0.1}
@@ -125,7 +125,7 @@ class DeMo(Rule):
         require_one_gradient("DeMo", local)
         if not is_plain(local.optimizer):
             raise ConfigError(
-                f"DeMo takes only the step size from Local.optimizer, and would ignore the rest of "
+                f"DeMo takes only the learning rate from Local.optimizer, and would ignore the rest of "
                 f"{local.optimizer!r}. Use SGD(lr=...), and DeMo.weight_decay for weight decay."
             )
 

@@ -40,7 +40,7 @@ class StreamingDiLoCo(Rule):
     ``delay`` steps before the end, Δ = mean over the workers of x - y_i;
     at the end, v ← momentum v + Δ;  x ← x - lr (Δ + momentum v);  y_i ← (1 - mix) x + mix y_i.
 
-    The shared model x is evaluated. With one fragment, no delay and mix 0 this is ``DiLoCo``.
+    The global model x is evaluated. With one fragment, no delay and mix 0 this is ``DiLoCo``.
 
     Layers are dealt to the fragments in turn: with two, one has the first, third and fifth. A layer is a numbered block
     such as ``blocks.3``, or a module outside of them. With fewer layers than fragments, the row is cut evenly.
@@ -57,7 +57,7 @@ class StreamingDiLoCo(Rule):
         fragments: F, at most H.
         delay: local steps during which a fragment travels, fewer than a turn has.
         mix: share of its own fragment that a worker keeps, in [0, 1].
-        lr: outer step size, above 0, or a schedule over rounds.
+        lr: outer learning rate, above 0, or a schedule over rounds.
         momentum: decay of the outer velocity v, in [0, 1).
         compressor: of each worker's x - y_i; None sends 32 bits a number.
     """

@@ -26,8 +26,8 @@ class GradientTracking(Rule):
 
     x_i ← Σ_j w_ij (x_j - η y_j);  y_i ← Σ_j w_ij y_j + g_i(new x_i) - g_i(old x_i), with y_i = g_i(x_i) at first.
 
-    The mean of the y_i is always the mean of the g_i. With full gradients and a constant step size η, all clients
-    converge to the minimum of the mean loss. Local training must be ``steps=1`` of plain SGD, whose step size is η.
+    The mean of the y_i is always the mean of the g_i. With full gradients and a constant learning rate η, all clients
+    converge to the minimum of the mean loss. Local training must be ``steps=1`` of plain SGD, whose learning rate is η.
 
     Paper: Pu, Nedić, Distributed Stochastic Gradient Tracking Methods (DSGT), 2021, https://arxiv.org/abs/1805.11454;
     Nedić, Olshevsky, Shi, Achieving Geometric Convergence for Distributed Optimization over Time-Varying Graphs
@@ -51,7 +51,7 @@ class GradientTracking(Rule):
         require_one_gradient(type(self).__name__, local)
         if not is_plain(local.optimizer):
             raise ConfigError(
-                "GradientTracking moves along its own estimate of the mean gradient and uses the step size of the "
+                "GradientTracking moves along its own estimate of the mean gradient and uses the learning rate of the "
                 f"local optimiser only, got {local.optimizer!r}. Use SGD(lr=...) without momentum or weight decay."
             )
 

@@ -379,7 +379,7 @@ class Coordinator:
         self.record_metrics(numbers, clients)
 
     def complete_layers(self) -> None:
-        """Give the server's model values for the layers that clients keep."""
+        """Give the global model values for the layers that clients keep."""
         if self._guarantee.hides_clients:
             self.server = self._guarantee.with_initial_layers(self.server)
         else:

@@ -133,7 +133,7 @@ def resume(
     on_event: Watch | None = None,
     group: Loggers | None = None,
 ) -> Result:
-    """Continue a run from its last checkpoint. The result has the same bits as without the interruption.
+    """Continue a run from its last checkpoint. The result is bit-identical to that without the interruption.
 
     Args:
         folder: the run's folder, a path or a URL.
@@ -211,7 +211,7 @@ def _require_unfinished(place: Path | str, status: dict[str, Any], simulation: S
     if status["status"] == "diverged":
         raise ConfigError(
             f"The run in {place} diverged after round {status['round']}, and would again. Start a new one with a "
-            "smaller step size."
+            "smaller learning rate."
         )
     if status["status"] != "finished" or (simulation is not None and simulation.rounds > status["round"]):
         return

@@ -27,7 +27,7 @@ class Timeline:
 
     Args:
         spans: (activity, client, begin, end) in the order in which rounds end, including activities in progress.
-        changes: times at which the server's model changed.
+        changes: times at which the global model changed.
     """
 
     spans: list[tuple[str, int, float, float]]

@@ -196,7 +196,7 @@ class Pool:
         return self._reach.by_size(self.key(), _count(number), repeats)
 
     def ask_loss(self, clients: Any) -> np.ndarray:
-        """Return the loss of the server's model on all training examples of each of these clients, once a round.
+        """Return the loss of the global model on all training examples of each of these clients, once a round.
 
         Each downloads the model, passes forward over its examples and sends 32 bits. Training begins when all have
         answered or left, and does not download this model again. The loss is NaN for those that have left by then.

@@ -274,7 +274,9 @@ def _require_resumable(cluster: Cluster, job: Job, overrides: list[str]) -> None
             f"{job.id} has finished all its rounds. To run more: --resume {states.base_of(job.id)} rounds=N"
         )
     if state == states.DIVERGED:
-        raise ConfigError(f"{job.id} diverged and would diverge again. Submit it with a smaller step size.")
+        raise ConfigError(
+            f"{job.id} diverged and would diverge again. Submit it with a smaller learning rate."
+        )
 
 
 def _without_password(folder: str) -> str:

@@ -117,7 +117,7 @@ def read_client_model(
     if shared_S is None:
         raise ConfigError(
             f"Client {client} has no model of its own after round {round}: it does not exist, or has not taken part. "
-            "Clients are numbered from 0; client='server' gives the server's model."
+            "Clients are numbered from 0; client='server' gives the global model."
         )
     x_P, layers = whole_model(server.at(shared_S)), server.state.personal
     if layers is not None and ROWS in kept:

@@ -1,13 +1,13 @@
-# Robust rules against hostile clients: 30 clients with mildly skewed labels, 60 rounds of one pass over
-# their data; none, a tenth or three tenths of them are hostile, with seven attacks.
+# Robust rules against Byzantine clients: 30 clients with mildly skewed labels, 60 rounds of one pass over
+# their data; none, a tenth or three tenths of them are Byzantine, with seven attacks.
 #
 #   raysim compare --attacks                   run them all (less than a second each), print a table, draw attacks.png
 #   raysim compare --attacks --seeds 3         three seeds: mean and spread
 #
-# Every rule is set to expect 30 % hostile clients, whatever the true share. Clipping's radius is the best of 0.03, 0.1,
+# Every rule is set to expect 30 % Byzantine clients, whatever the true share. Clipping's radius is the best of 0.03, 0.1,
 # 0.3 and 1 by the mean accuracy over all conditions on one other seed (7); nothing else was tuned. Bucketing halves the
 # number of rows and so doubles the share that may be corrupted, to more than half of them at 30 % hostile. In
-# Scale, hostile clients learn reversed labels and send their update times ten.
+# Scale, Byzantine clients learn reversed labels and send their update times ten.
 
 data: Digits
 partition: {name: Dirichlet, clients: 30, alpha: 1.0, min_examples: 10}

@@ -122,7 +122,10 @@ def read_ended_run(
     try:
         resuming.require_same_files(place, simulation, known)
     except ConfigError:
-        warnings.warn("The study's runs began with other data than its files have now.", stacklevel=3)
+        warnings.warn(
+            "The data files have changed since the study ran. For new results, run it with fresh=True.",
+            stacklevel=3,
+        )
     return metrics_table(reading.read_metrics(place), is_personal(simulation))
 
 

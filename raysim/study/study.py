@@ -370,7 +370,7 @@ class Study:
         return self
 
     def _warn_of_server(self) -> None:
-        """Warn if the target or a default panel judges the server's model, although clients use their own."""
+        """Warn if the target or a default panel judges the global model, although clients use their own."""
         experiments = self.variants.values()
         cautions = [caution("study.target", column, experiments) for column in self.target or ()]
         if any(panel.metric is None for panel in self.panels):

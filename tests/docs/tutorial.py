@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 
+from tests.data.test_vision import write_idx
 from tests.docs import DOCS, blocks
 
 MARKS = [pytest.mark.slow]
@@ -16,9 +17,27 @@ def check(namespace, folder):
         measured = namespace[name].metrics.loc[numbers[:, 0], printed[0].split()]
         np.testing.assert_allclose(measured, numbers[:, 1:], rtol=0, atol=0.004)
     check_conclusions(namespace["study"])
+    run_whole_script(folder)
     written = sorted(file.name for file in folder.glob("*.png"))
     assert written == sorted(file.name for file in DOCS.glob("figures/tutorial_*"))
     assert (folder / "runs" / "fedavg-1").is_dir()
+
+
+def run_whole_script(folder):
+    """As printed, but on a few images, with fewer clients, rounds and trials."""
+    write_idx(folder / "data" / "MNIST" / "raw", train=600, test=20)
+    code, script = blocks(PAGE, "python")[-1].code, {}
+    smaller = {
+        "clients=100, alpha=0.1": "clients=10, alpha=1.0",
+        "rounds=40": "rounds=2",
+        "12}": "2}",
+        "seeds=5": "seeds=2",
+    }
+    for printed, small in smaller.items():
+        assert printed in code
+        code = code.replace(printed, small)
+    exec(code, script)
+    assert script["study"].table()["accuracy"].notna().tolist() == [True] * 3
 
 
 def check_conclusions(study):

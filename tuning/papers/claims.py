@@ -167,7 +167,7 @@ def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") 
 
 
 def best(runs: Runs, beginning: str, metric: str = "train_loss") -> str:
-    """Return the label with the lowest final value among those of a method, which gives its best step size.
+    """Return the label with the lowest final value among those of a method, which gives its best learning rate.
 
     Args:
         runs: metrics by label.

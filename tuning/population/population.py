@@ -1,8 +1,8 @@
 """Populations: experiments that differ only in numbers, trained as one stack of rows in this process.
 
-T trials of C clients each are T C rows; their step sizes and momenta become columns. A small experiment is dominated by
-call overhead, which is the same for T C rows as for C. Each trial keeps its own rule and server; only the work of its
-clients is stacked. Results are those of separate runs, up to rounding.
+T trials of C clients each are T C rows; their learning rates and momenta become columns. A small experiment is
+dominated by call overhead, which is the same for T C rows as for C. Each trial keeps its own rule and server; only the
+work of its clients is stacked. Results are those of separate runs, up to rounding.
 """
 
 from __future__ import annotations

@@ -105,7 +105,7 @@ class StackedCohort(Cohort):
         begin: first of the rows.
         end: one past the last.
         request: the exchange, with merged values.
-        numbers: the merged local optimiser, its step size in this round, and each trial's number or schedule.
+        numbers: the merged local optimiser, its learning rate in this round, and each trial's number or schedule.
     """
 
     def __init__(
@@ -427,7 +427,7 @@ class StackedHost:
         return last
 
     def _optimizer(self, trials: tuple[int, ...]) -> Any:
-        """The merged local optimisers of some trials, without their step size, which belongs to the round."""
+        """The merged local optimisers of some trials, without their learning rate, which belongs to the round."""
         if self._numbers is None or self._numbers[0] != trials:
             chosen = [self.optimizers[t] for t in trials]
             fields = {

@@ -24,17 +24,17 @@ from .result import Finding, RegimesResult
 from .value_search import fields_at_edge
 
 NAMES = {"batch_size": "batch"}  # headings that are shorter than the axis in words
-_BOUND = {"high": "≥ ", "low": "≤ "}  # marks a best step size at the edge of the search
+_BOUND = {"high": "≥ ", "low": "≤ "}  # marks a best learning rate at the edge of the search
 _KNEE = -0.4  # slope of log cost between linear scaling and saturation
 _FIRST_KNEE = -0.7  # slope between linear scaling and diminishing returns
 
 
 def table(regimes: RegimesResult) -> pd.DataFrame:
-    """Return a row per variant and value: best step size, and cost of the target as mean and ``_sd`` over seeds.
+    """Return a row per variant and value: best learning rate, and cost of the target as mean and ``_sd`` over seeds.
 
     Columns: variant, the axis, lr, iterations, rounds, examples (of all clients together), bits_up; for a language
     model, tokens and batch_tokens; if clients have devices, sim_seconds. All are interpolated within the round that
-    reaches the target. Values are NaN if no step size reached the target with every seed. At a budget, the metric
+    reaches the target. Values are NaN if no learning rate reached the target with every seed. At a budget, the metric
     follows; and unless only the learning rate was searched for on a grid, the tuned fields by their paths.
     """
     rows = []
@@ -162,7 +162,7 @@ def _setting_cells(regimes: RegimesResult, found: Finding, value: float, fields:
 
 
 def _missed_cell(found: Finding, value: float, seeds: int) -> str:
-    """The cell of a value without a best step size: "2 of 3 seeds, at 0.1"."""
+    """The cell of a value without a best learning rate: "2 of 3 seeds, at 0.1"."""
     if value not in found.partly:  # the probe was stopped
         return "not tried"
     rate, reached = found.partly[value]
@@ -342,12 +342,12 @@ def _trade(regimes: RegimesResult, found: Finding, values: Sequence[float]) -> s
 
 
 def _rate(found: Finding, value: float, digits: int = 2) -> str:
-    """The best step size of a value, with ≥ or ≤ if the search ended at it."""
+    """The best learning rate of a value, with ≥ or ≤ if the search ended at it."""
     return f"{_BOUND.get(found.edges.get(value, ''), '')}{found.best[value][0]:.{digits}g}"
 
 
 def _ends(found: Finding) -> str:
-    """Values at which a better step size may lie beyond those tried."""
+    """Values at which a better learning rate may lie beyond those tried."""
     where = ", ".join(str(v) for v in sorted(found.edges))
     return (
         f"At {where} a best setting is the last one tried on its side: start closer to it." if where else ""

@@ -71,7 +71,7 @@ class Experiments:
     def at(
         self, simulation: Simulation, known: Theory | None, value: float, lr: float, seed: int, rounds: int
     ) -> Simulation:
-        """Return the experiment at one value of the axis, with one step size."""
+        """Return the experiment at one value of the axis, with one learning rate."""
         block, local = self.block, simulation.local
         optimizer = local.optimizer
         if isinstance(optimizer, MaSS) and known is not None and self._by_theory(known):

@@ -1,4 +1,4 @@
-"""The figure of a scaling probe: cost of the target and best step size by value, with shaded regimes."""
+"""The figure of a scaling probe: cost of the target and best learning rate by value, with shaded regimes."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ class GridSearch:
         run_all: Callable[..., list[pd.DataFrame]],
         tell: Callable[[str], object] | None,
     ) -> tuple[StepSizeSearch, float | None]:
-        """Find the best step size at one value; again with shorter rounds, while too few lead to the target."""
+        """Find the best learning rate at one value; again with shorter rounds, while too few lead to the target."""
         block, simulation = self.block, found.simulation
         seeds = range(simulation.seed, simulation.seed + block.seeds)
         assert block.target is not None, "a grid needs one"
@@ -88,7 +88,7 @@ class GridSearch:
             guess, horizon = lr, 2 * AIM
 
     def _first_guess(self, simulation: Simulation, known: Theory | None) -> float:
-        """1 / L_m if it is known, else the experiment's own step size."""
+        """1 / L_m if it is known, else the experiment's own learning rate."""
         if known is not None and known.exact:
             return known.lr(self.block.values[0])
         lr = (server_optimizer(self.block, simulation) or simulation.local.optimizer).lr
@@ -96,7 +96,7 @@ class GridSearch:
         return float(lr)
 
     def _growth(self, known: Theory | None, before: float, value: float) -> float:
-        """The expected ratio of best step sizes from one value to the next.
+        """The expected ratio of best learning rates from one value to the next.
 
         Without theory it is the square root of the ratio of batch sizes or clients, or its inverse for local steps.
         """

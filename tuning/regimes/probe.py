@@ -436,7 +436,7 @@ class Regimes:
     def at(
         self, simulation: Simulation, known: Theory | None, value: float, lr: float, seed: int, rounds: int
     ) -> Simulation:
-        """Return the experiment at one value of the axis, with one step size."""
+        """Return the experiment at one value of the axis, with one learning rate."""
         return self._experiments.at(simulation, known, value, lr, seed, rounds)
 
 

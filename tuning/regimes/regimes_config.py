@@ -201,7 +201,8 @@ def read(tree: dict[str, Any]) -> RegimesConfig:
         tree["variants"] = {str(name): {} if c is None else c for name, c in changes.items()}
     if "steps" in tree and not isinstance(steps, (dict, Grid)):
         raise ConfigError(
-            f"regimes.steps are step sizes around a guess, such as {{log_grid: [0.25, 4, 7]}}, got {shown(steps)}."
+            f"regimes.steps sets the learning rates to try: {{log_grid: [0.25, 4, 7]}} means 7 from 0.25 to 4 times "
+            f"the experiment's. Got {shown(steps)}."
         )
     tree |= with_own_terms({"over": read_over(tree.get("over") or {})})
     if isinstance(tree.get("predict"), (int, float)):
@@ -220,7 +221,7 @@ def _ignores_local_lr(block: RegimesConfig, simulation: Simulation) -> bool:
 
 
 def server_optimizer(block: RegimesConfig, simulation: Simulation) -> Optimizer | None:
-    """Return the server's optimiser if its step size is the one to search for, which a schedule cannot be."""
+    """Return the server's optimiser if its learning rate is the one to search for, which a schedule cannot be."""
     server: Any = getattr(simulation.rule, "server", None)
     return server if _ignores_local_lr(block, simulation) and isinstance(server.lr, (int, float)) else None
 

@@ -28,15 +28,15 @@ class Finding:
     Args:
         simulation: the experiment.
         shares_N: training examples of each client, for the largest number of clients.
-        best: by value, the best step size, its rounds to the target for each seed, and the metrics of those runs.
-        edges: by value, "high" or "low" if the best step size is the last one tried on that side.
+        best: by value, the best learning rate, its rounds to the target for each seed, and the metrics of those runs.
+        edges: by value, "high" or "low" if the best learning rate is the last one tried on that side.
         trials: number of runs.
         fit: fitted regimes; None if too few values reached the target.
         theory: constants of the training data; None if there is no theory.
         noise: gradient noise scales along one run.
         no_noise: the reason why the noise scales could not be measured.
-        partly: for each value at which no step size reached the target with every seed: the step size with the most
-            successful seeds, and their number.
+        partly: for each value at which no learning rate reached the target with every seed: the learning rate with the
+            most successful seeds, and their number.
         length: tokens in an example; None if the targets are not sequences of tokens.
         shortened: by value, the local steps of a round where the search took fewer than it was given.
         spaces: the tuned fields, with the ranges in which the search began.

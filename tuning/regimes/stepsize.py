@@ -1,4 +1,4 @@
-"""Search for the step size that reaches a target first, on average over seeds."""
+"""Search for the learning rate that reaches a target first, on average over seeds."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ EXTENSIONS = 6
 # Fraction of the distance to the target that a run must cover in its second half to get more rounds first.
 SOME = 0.01
 Make = Callable[[float, int, int], Simulation]
-"""(step size, seed, rounds) -> the experiment."""
+"""(learning rate, seed, rounds) -> the experiment."""
 
 
 @dataclass(frozen=True)
 class Grid(Plugin):
-    """Step sizes to try around a guess.
+    """Learning rates to try around a guess.
 
     Args:
-        log_grid: (low, high, n): n step sizes, evenly spaced in logarithms, from low times the guess to high times.
+        log_grid: (low, high, n): n learning rates, evenly spaced in logarithms, from low times the guess to high times.
     """
 
     log_grid: tuple[Positive, Positive, Count] = (0.25, 4.0, 7)
 
     def check(self) -> None:
-        """Require at least two step sizes."""
+        """Require at least two learning rates."""
         low, high, n = self.log_grid
         if not (low < high and n >= 2):
             raise ConfigError(
@@ -49,16 +49,16 @@ class Grid(Plugin):
 
     @property
     def ratio(self) -> float:
-        """Ratio of neighbouring step sizes."""
+        """Ratio of neighbouring learning rates."""
         low, high, n = self.log_grid
         return (high / low) ** (1 / (n - 1))
 
     def around(self, guess: float) -> list[float]:
-        """Return the step sizes around a guess."""
+        """Return the learning rates around a guess."""
         return [float(guess * self.log_grid[0] * self.ratio**i) for i in range(self.log_grid[2])]
 
     def beyond(self, rates: Sequence[float], up: bool) -> list[float]:
-        """Return half as many extra step sizes, above the largest or below the smallest."""
+        """Return half as many extra learning rates, above the largest or below the smallest."""
         more = range(1, -(-self.log_grid[2] // 2) + 1)
         return [max(rates) * self.ratio**i if up else min(rates) / self.ratio**i for i in more]
 
@@ -124,13 +124,13 @@ class Goal:
 
 @dataclass
 class StepSizeSearch:
-    """Tries step sizes and finds the best.
+    """Tries learning rates and finds the best.
 
     Args:
-        make: returns the experiment for a step size, a seed and a number of rounds.
+        make: returns the experiment for a learning rate, a seed and a number of rounds.
         goal: the target to reach.
-        seeds: seeds for each step size.
-        grid: the grid of step sizes.
+        seeds: seeds for each learning rate.
+        grid: the grid of learning rates.
         limit: maximum number of rounds.
         run_all: returns the metrics of experiments, in order.
         tell: called with a line about each step.
@@ -152,17 +152,17 @@ class StepSizeSearch:
     )  # the rounds that each has been given
 
     def run(self, guess: float, horizon: int) -> float | None:
-        """Return the best step size; None if none reaches the target with every seed within ``limit`` rounds.
+        """Return the best learning rate; None if none reaches the target with every seed within ``limit`` rounds.
 
-        If the best one is at an end of the grid, the grid is extended, a few times at most. Step sizes that may still
-        become the best get twice as many rounds, repeatedly up to the limit. Until one reaches the target, those that
-        approach it go first; the others may rest on a plateau, so they are not given up before the limit.
+        If the best one is at an end of the grid, the grid is extended, a few times at most. Learning rates that may
+        still become the best get twice as many rounds, repeatedly up to the limit. Until one reaches the target, those
+        that approach it go first; the others may rest on a plateau, so they are not given up before the limit.
 
         Args:
             guess: centre of the initial grid.
             horizon: initial number of rounds.
         """
-        extended: Counter[bool] = Counter()  # before a step size has reached the target, and after
+        extended: Counter[bool] = Counter()  # before a learning rate has reached the target, and after
         horizon = min(horizon, self.limit)
         self._try(self.grid.around(guess), horizon)
         while True:
@@ -182,19 +182,19 @@ class StepSizeSearch:
                 return best
 
     def best(self) -> float | None:
-        """Return the step size with the fewest mean rounds, of those that reach the target with every seed."""
+        """Return the learning rate with the fewest mean rounds, of those that reach the target with every seed."""
         means = {rate: float(rounds.mean()) for rate, rounds in self.rounds.items()}
         best = min(means, key=lambda rate: means[rate])
         return best if math.isfinite(means[best]) else None
 
     def most(self) -> tuple[float, int]:
-        """Return the step size with which most seeds reached the target, and their number."""
+        """Return the learning rate with which most seeds reached the target, and their number."""
         number = {rate: int(np.isfinite(rounds).sum()) for rate, rounds in self.rounds.items()}
         rate = max(number, key=lambda rate: number[rate])
         return rate, number[rate]
 
     def _edge(self, best: float | None, promising: bool) -> str | None:
-        """The end beyond which a better step size may lie, judged by the last metric until the target is reached."""
+        """The end beyond which a better rate may lie, judged by the last metric until the target is reached."""
         rates = sorted(self.rounds)
         at = rates.index(min(rates, key=self._last) if best is None else best)
         if best is None and not promising:  # no information about either end
@@ -211,7 +211,7 @@ class StepSizeSearch:
         return [t for r, t in zip(self.rounds[rate], self.tables[rate], strict=True) if not math.isfinite(r)]
 
     def _is_open(self, rate: float, best: float | None) -> bool:
-        """Return whether more rounds may make a step size the best."""
+        """Return whether more rounds may make a learning rate the best."""
         late, horizon = self._late_runs(rate), self._horizons[rate]
         at_least = float(np.minimum(self.rounds[rate], horizon).mean())
         ahead = best is None or at_least < self.rounds[best].mean()
@@ -237,5 +237,5 @@ class StepSizeSearch:
                 "none yet" if best is None else f"best {best:.3g}, {self.rounds[best].mean():.1f} rounds"
             )
             self.tell(
-                f"{len(rates)} step sizes from {min(rates):.3g} to {max(rates):.3g}, {horizon} rounds: {outcome}"
+                f"{len(rates)} learning rates from {min(rates):.3g} to {max(rates):.3g}, {horizon} rounds: {outcome}"
             )

@@ -52,7 +52,7 @@ class Theory:
         return MaSS(lr=best.lr, alpha=best.alpha, kappa=best.kappa, weight_decay=like.weight_decay)
 
     def lr(self, value: float) -> float:
-        """Return 1 / L_m, the step size in the bounds for SGD and MaSS."""
+        """Return 1 / L_m, the learning rate in the bounds for SGD and MaSS."""
         return 1 / self.constants.at(value * self.batch)[0]
 
 
@@ -125,7 +125,7 @@ def _constants(module: nn.Module, data: Dataset) -> tuple[Constants, bool] | Non
 
 
 def _fits(rows: np.ndarray, y: np.ndarray) -> bool:
-    """Return whether a linear model fits all targets, which SGD with a fixed step size needs to converge."""
+    """Return whether a linear model fits all targets, which SGD with a fixed learning rate needs to converge."""
     rows, y = rows.astype(np.float64), y.astype(np.float64)
     residual = y - rows @ np.linalg.lstsq(rows, y)[0]
     return bool(np.square(residual).sum() <= EXACT * np.square(y).sum())

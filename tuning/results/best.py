@@ -117,5 +117,5 @@ def why_no_best(runs: list[Run], definition: SweepDefinition) -> str:
         return f"No run has a value of {column_label(block.metric)} in the rounds that count. Try at: best."
     return (
         "No configuration of this sweep finished with all its seeds: each one diverged or failed. Try smaller "
-        "step sizes."
+        "learning rates."
     )

@@ -1,6 +1,6 @@
 """Means that stay on the hosts until they are read.
 
-Under gossip the server's model is only there to be measured. Hosts still add their clients' rows in every round, since
+Under gossip the global model is only there to be measured. Hosts still add their clients' rows in every round, since
 mixing overwrites them, but keep the sums. So a mean that a checkpoint or the end of a run turns out to need has the
 bits that it would have had at once.
 """

@@ -59,7 +59,7 @@ class ServerModel(nn.Module):
 
     @property
     def classifies(self) -> bool:
-        """True if the last axis of the outputs has the scores of classes, of which one is right."""
+        """True if the last axis of the outputs has the logits of classes, of which one is right."""
         return self._copies.network.loss.outputs_per_class is True
 
     def train(self, mode: bool = True) -> ServerModel:
@@ -70,7 +70,7 @@ class ServerModel(nn.Module):
         return self
 
     def forward(self, x_B: Tensor) -> Tensor:
-        """Return the scores or predictions for inputs such as those of ``Clients.public``, [B, ...]."""
+        """Return the logits or predictions for inputs such as those of ``Clients.public``, [B, ...]."""
         self._calls += 1
         network = self._copies.network
         x_B = x_B.to(network.device)

@@ -1,9 +1,9 @@
-"""Average the clients' running statistics (of batch normalisation) into the server's model, whatever the rule.
+"""Average the clients' running statistics (of batch normalisation) into the global model, whatever the rule.
 
 Statistics have no gradient, so they must not affect lengths, angles, signs or steps: changes and gradients have zeros
 in their columns. ``run_block`` puts the clients' changes of the statistics into these columns after all transforms, so
 that one sum serves for both, and ``Clients.exchange`` takes them out before the rule receives the result. After the
-round, their mean is added to the server's model. ``engine/statistics.py`` follows them on the clients.
+round, their mean is added to the global model. ``engine/statistics.py`` follows them on the clients.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class ServerStatistics:
     """The running statistics of one round.
 
     Args:
-        begun_S: those of the server's model before the round.
+        begun_S: those of the global model before the round.
     """
 
     def __init__(self, begun_S: Tensor) -> None:

@@ -114,6 +114,6 @@ def _value(tree: Any, tensors: Mapping[str, Tensor]) -> Any:
         return mapping
     leaf = tensors[f"{_TREE}.{content}"]
     if kind == "tensor":
-        return leaf.clone()  # aligned like any new tensor, so that products have the same bits
+        return leaf.clone()  # aligned like any new tensor, so that products are bit-identical
     array = np.frombuffer(leaf.numpy().tobytes(), details[0]).reshape(details[1]).copy()
     return array if kind == "array" else array[()]

@@ -153,7 +153,6 @@ METHODS = {
     "LGFedAvg": _KEEP.format("the first layers"),
     "FedSGD": "Averaging() with Local(steps=1)",
     "DPFedAvg": _PRIVATE.format("Clip(norm=...)"),
-    "FedPAQ": "uplink=[QSGD(levels=...)] beside Averaging()",
     "HierFAVG": "Hierarchical(groups=...)",
 }
 """Published methods that are no rule of their own."""

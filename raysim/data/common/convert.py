@@ -236,7 +236,7 @@ def as_float32(name: str, value: A) -> A:
 
 
 def warn_of_large_targets(name: str, y: np.ndarray, cure: str) -> None:
-    """Warn of targets so large that training on their squared error diverges at common step sizes.
+    """Warn of targets so large that training on their squared error diverges at common learning rates.
 
     Args:
         name: the targets' name, for messages.
@@ -247,7 +247,7 @@ def warn_of_large_targets(name: str, y: np.ndarray, cure: str) -> None:
     if size > LARGE_TARGETS:
         warnings.warn(
             f"{name} has targets with a root mean square of {size:,.0f}, but networks start with outputs near 0: the "
-            f"squared error will diverge unless the step size is tiny. {cure}",
+            f"squared error will diverge unless the learning rate is tiny. {cure}",
             stacklevel=2,
         )
 

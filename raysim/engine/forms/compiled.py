@@ -158,7 +158,7 @@ def _column(a: Coefficient, x_CP: Tensor) -> Tensor:
 
 
 def _step_sizes(step: LocalStep, k: int, x_CP: Tensor) -> Tensor | tuple[Tensor, ...]:
-    """The step size of step k, or one for each group of layers, as columns of a shape that never changes."""
+    """The learning rate of step k, or one for each group of layers, as columns of a shape that never changes."""
     lr = step.at(k).lr
     column = lambda a: _column(a, x_CP).expand(len(x_CP), 1).contiguous()
     return tuple(map(column, lr)) if isinstance(lr, tuple) else column(lr)
@@ -192,7 +192,7 @@ def _steps(
     lrs: list,
     term: tuple[Any, ...] | None,
 ) -> tuple[Tensor, Rows, Tensor]:
-    """A chunk of local steps as a pure function, for the compiler. ``lrs`` has one step size, or one for each."""
+    """A chunk of local steps as a pure function, for the compiler. ``lrs`` has one learning rate, or one for each."""
     total_C = torch.zeros_like(x_CP[:, 0])
     for k, parts in enumerate(padded):
         x = x_CP.clone()

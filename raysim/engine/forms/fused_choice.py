@@ -21,7 +21,8 @@ from raysim.network.tracing.stages import FROZEN, Convolution, LinearStage, Stag
 COMPILED_FROM = 1.5e9
 """Operations in a round, about 30 ms, above which loading compiled loops pays off.
 
-The threshold is per round, not per run: a run that is extended must give the same bits as one planned that long.
+The threshold is per round, not per run: a run that is extended must be bit-identical to one planned that
+long.
 """
 FROM_THE_LOOP, TINY = 4e8, 1 << 14
 """The same where short rounds would be slower than a loop by hand: in a loop, or in a stack of more parameters."""

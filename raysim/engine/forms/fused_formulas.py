@@ -77,7 +77,7 @@ def numbers(formula: Formula, lr: Coefficient, state: Rows, C: int) -> tuple[int
 
 
 def factors(step: LocalStep | None) -> np.ndarray:
-    """Factors of the step size, [C, K, G]; a single 1 if there are none."""
+    """Factors of the learning rate, [C, K, G]; a single 1 if there are none."""
     factor_CKG = None if step is None else step.factor_CKG
     return (
         np.ones((1, 1, 1), np.float32) if factor_CKG is None else np.ascontiguousarray(factor_CKG, np.float32)

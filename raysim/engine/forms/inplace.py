@@ -164,7 +164,7 @@ class InPlace(Form):
         return Trained({"train_loss": loss_C}, total_P.mul_(alpha))
 
     def single_step(self, training: LocalTraining) -> float | None:
-        """Return -lr if only the sum of single plain SGD steps from shared models is needed; None otherwise."""
+        """Return -lr if only the sum of single plain SGD steps from global models is needed; None otherwise."""
         start = training.start
         if training.weight_C is None or not training.change:
             return None
@@ -212,7 +212,7 @@ class InPlace(Form):
 
 
 def _accumulates(step: LocalStep, x_CP: Tensor, state: Rows) -> bool:
-    """Return whether all steps begin with an accumulation, which may depend on the type of their step size."""
+    """Return whether all steps begin with an accumulation, which may depend on the type of their learning rate."""
     if step.factor_CKG is not None and (step.factor_CKG != step.factor_CKG[:1]).any():
         step = replace(step, lr=x_CP.new_ones(len(x_CP), 1))
     return _accumulation(step, x_CP, state) is not None

@@ -41,7 +41,7 @@ _NOT_MOVED_BY_FUNCTION = (
     "the function, or give Local.optimizer, which fills a parameter called optimizer."
 )
 _NOT_MOVED_BY_OPTIMIZER = (
-    "Local.optimizer left the model as it was: no parameter has moved. Check that its step size is above 0, and that "
+    "Local.optimizer left the model as it was: no parameter has moved. Check that its lr is above 0, and that "
     "the loss depends on the parameters that it holds."
 )
 _DOES_NOT_REPEAT = (
@@ -286,7 +286,7 @@ class Own(Loop):
             warnings.warn(_DOES_NOT_REPEAT, stacklevel=2)
 
     def _must_move(self, round: int, numbers: dict[str, float]) -> bool:
-        """Return whether it is a mistake if a client's parameters stay. A warm-up may begin with a step size of 0."""
+        """Return whether it is a mistake if a client's parameters stay. A warm-up may begin with an lr of 0."""
         local = self._local
         warms_up = isinstance(local.optimizer.lr, Schedule) or (
             local.scheduler is not None and local.keep_state

@@ -118,7 +118,7 @@ class BatchObjective:
     Args:
         form: computes them.
         batch: the step's examples.
-        step: the local step, with its own step size.
+        step: the local step, with its own learning rate.
     """
 
     form: Gradients

@@ -1,4 +1,4 @@
-"""e^x and ln x for loops compiled by Numba, by multiplications and additions, so that all CPUs give the same bits.
+"""e^x and ln x for loops compiled by Numba, by multiplications and additions, so that all CPUs agree bit for bit.
 
 System libraries differ in the last digit. The relative error is 1e-11 in float64, and 2e-7 in float32.
 """

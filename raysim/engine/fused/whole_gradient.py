@@ -64,7 +64,7 @@ def move_layers(parameters, state, runs, lr, pull, grad, factor, t):
         state: see ``steps.step``.
         runs: for each run its end, its rule, its group, and 1 for bias correction, [R, 4]; and the rule's four numbers
             and the weight decay, [R, 5].
-        lr: the step size, and its factor for each group.
+        lr: the learning rate, and its factor for each group.
         pull: see ``steps.step``.
         grad: the gradient, which is overwritten.
         factor: of the gradient.

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def kernels(device: str = "cpu") -> dict[str, str]:
-    """Versions, processor and GPU. Two runs of an experiment have the same bits if these are equal.
+    """Versions, processor and GPU. Two runs of an experiment are bit-identical if these are equal.
 
     Args:
         device: "cpu" or "cuda".
@@ -124,7 +124,7 @@ def _pairs(before: dict[str, str], now: dict[str, str]) -> str:
 
 def _advice(before: dict[str, str], now: dict[str, str]) -> str:
     if any(name in ON_GPUS for name in _changed_keys(before, now)):
-        return "GPUs give the same bits only if their model, driver, libraries and precision are the same."
+        return "GPUs give bit-identical results only if their model, driver, libraries and precision are the same."
     return f"For the same bits on every x86-64 CPU, set {portable.ASKED}=1 before the run begins."
 
 

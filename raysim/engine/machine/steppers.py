@@ -111,7 +111,7 @@ class DeviceStepper(CoreStepper):
     Args:
         threads: for steps on the CPU, once the GPU's memory has run out.
         host: the clients' host.
-        keeps_model: False if the user's code may write to the server's model, unseen by its copy on the GPU.
+        keeps_model: False if the user's code may write to the global model, unseen by its copy on the GPU.
     """
 
     def __init__(self, threads: int, host: Host, keeps_model: bool) -> None:

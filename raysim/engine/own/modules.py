@@ -153,7 +153,7 @@ class Modules:
         for name, tensor in averaged.items():
             if not tensor.is_floating_point() and not fits_a_row(tensor):
                 warnings.warn(
-                    f"The model's '{name}' has integers above {EXACT:,}, which are sent with seven digits. Keep it in "
+                    f"The model's '{name}' has integers above {EXACT:,}, which float32 messages round. Keep it in "
                     "client.state if it must be exact.",
                     stacklevel=2,
                 )

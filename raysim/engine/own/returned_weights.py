@@ -128,7 +128,7 @@ def _are_no_weights(returned_P: Tensor, begin_P: Tensor, end_P: Tensor, who: str
         return True
     if not _lacks_start(returned_P, begin_P, change_P):
         return False
-    if abs(_cosine(returned_P, change_P)) < PARALLEL:  # otherwise it is the change per step or step size
+    if abs(_cosine(returned_P, change_P)) < PARALLEL:  # otherwise it is the change per step or learning rate
         warnings.warn(
             f"{who} returns arrays that have the shapes of the weights, but nothing in common with them, as gradients "
             "and control variates do. They are not used: the client sends the network that it has trained. To send "

@@ -51,7 +51,7 @@ class TorchStepper:
             model: the module.
             client: whose it is.
             batches: inputs and targets of each step.
-            step: has the client's step sizes; NaN if only the user's code knows them.
+            step: has the client's learning rates; NaN if only the user's code knows them.
             additions: the rule's term and pull.
             kept: the states of optimiser and scheduler under ``keep_state``, which are replaced by the new ones.
         """

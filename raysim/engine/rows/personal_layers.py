@@ -225,7 +225,7 @@ class HeadFirst(Optimizer):
     Learning, 2021, https://arxiv.org/abs/2102.07078
 
     Args:
-        lr: the optimiser's step size.
+        lr: the optimiser's learning rate.
         optimizer: the optimiser that moves both parts.
         steps: steps for the clients' own layers.
         head: the columns of the clients' own layers.

@@ -56,9 +56,9 @@ class Part(NamedTuple):
 
 
 class ByLayer(Optimizer):
-    """Trains each group of layers with its own optimiser, state and step size.
+    """Trains each group of layers with its own optimiser, state and learning rate.
 
-    The step size that ``update`` receives is one for all groups, or a tuple with one for each.
+    The learning rate that ``update`` receives is one for all groups, or a tuple with one for each.
 
     Args:
         local: local training, with settings by layer.
@@ -73,7 +73,7 @@ class ByLayer(Optimizer):
         each = groups_of(self.main, local.layers, {name: len(shape) for name, shape in shapes.items()})
         self.groups: list[Group] = [group for i, group in enumerate(each) if group not in each[:i]]
         self.one_step_size = all(g.lr_factor == 1 and g.optimizer.lr == self.lr for g in self.groups)
-        """True if all layers have the step size of ``Local.optimizer``."""
+        """True if all layers have the learning rate of ``Local.optimizer``."""
         self.weight_decay = max(getattr(group.optimizer, "weight_decay", 0.0) for group in self.groups)
         names, sizes = list(shapes), [shape.numel() for shape in shapes.values()]
         ends = itertools.pairwise(itertools.accumulate(sizes, initial=0))

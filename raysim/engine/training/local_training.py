@@ -38,7 +38,7 @@ class LocalStep:
 
     Args:
         optimizer: the optimiser; its numbers may be columns [C, 1].
-        lr: step size in this round, a number or a column [C, 1]. ``at`` gives that of a step.
+        lr: learning rate in this round, a number or a column [C, 1]. ``at`` gives that of a step.
         term: added to every client's loss; None for nothing.
         pull: a move after the optimiser's; None for none.
         clip_norm: largest norm of the gradient, with the term's; None for no limit.
@@ -61,7 +61,7 @@ class LocalStep:
 
     @classmethod
     def of(cls, local: Local, lr: Any, device: torch.device | str) -> LocalStep:
-        """The step that ``Local`` describes, with this step size."""
+        """The step that ``Local`` describes, with this learning rate."""
         return cls(local.optimizer, lr, clip_norm=local.clip_norm, device=device)
 
     @property
@@ -108,7 +108,7 @@ class LocalStep:
         return replace(self, factor_CKG=np.ascontiguousarray(self.factor_CKG[:, steps.start : steps.stop]))
 
     def at(self, k: int) -> LocalStep:
-        """Step ``k`` of these clients, with its own step size as ``lr``."""
+        """Step ``k`` of these clients, with its own learning rate as ``lr``."""
         if self.factor_CKG is None:
             return self
         sizes = tuple(self.lr * coefficient(factor_C, self.device) for factor_C in self.factor_CKG[:, k].T)

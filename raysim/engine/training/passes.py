@@ -25,7 +25,7 @@ AT_ONCE = {"cpu": 1 << 8, "cuda": 1 << 12}
 IN_STACK = 128
 """Examples of each client in one forward pass of a stack, at least. Memory then decides on the number of clients."""
 NO_LABELS = (
-    "This rule counts labels. It needs one class for each example, and a score for each class or one for the labels 0 "
+    "This rule counts labels. It needs one class for each example, and a logit for each class or one for the labels 0 "
     "and 1. For other targets, use another rule, such as FedProx."
 )
 

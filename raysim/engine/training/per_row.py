@@ -1,7 +1,7 @@
 """Plug-ins whose numbers differ between the rows of a stack: columns [C, 1] in place of plain numbers.
 
-The rows of a stack may belong to several experiments that differ only in numbers, such as step size or momentum. Code
-that works on part of a stack cuts these columns to that part.
+The rows of a stack may belong to several experiments that differ only in numbers, such as learning rate or momentum.
+Code that works on part of a stack cuts these columns to that part.
 """
 
 from __future__ import annotations

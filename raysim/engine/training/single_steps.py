@@ -33,7 +33,7 @@ class SingleStep:
         number: index of the step in its round.
         form: computes gradients.
         batch: the clients' examples.
-        step: their optimiser and step size.
+        step: their optimiser and learning rate.
     """
 
     def __init__(self, number: int, form: Form, batch: Batch, step: LocalStep) -> None:
@@ -47,7 +47,7 @@ class SingleStep:
 
     @property
     def lr(self) -> Coefficient:
-        """Step size: a number, or a column [C, 1]."""
+        """Learning rate: a number, or a column [C, 1]."""
         return self._step.lr
 
     def of(self, value: Coefficient) -> Coefficient:

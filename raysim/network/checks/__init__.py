@@ -1,7 +1,7 @@
 """Checks of a user's network before a run.
 
 proof.py                 runs all checks on a few examples
-outputs.py               finds the scores, and checks that they fit the targets
+outputs.py               finds the logits, and checks that they fit the targets
 model_loss.py            checks networks that compute their own loss
 purity.py                checks that outputs depend only on parameters, inputs and key
 plain_steps.py           calls the user's own module as it is, for comparison

@@ -1,4 +1,4 @@
-"""Find the scores or predictions in what a network returns, and check that they fit the targets.
+"""Find the logits or predictions in what a network returns, and check that they fit the targets.
 
 Shapes that do not fit would usually broadcast, so training would run with wrong numbers.
 """
@@ -39,7 +39,7 @@ def find_output(out: Any, y_n: Tensor, dataset: Dataset) -> str | int:
         dataset: the data.
 
     Raises:
-        ConfigError: no tensor, or several, could be the scores.
+        ConfigError: no tensor, or several, could be the logits.
     """
     named = parts(out)
     if isinstance(named.get(LOGITS), Tensor):
@@ -103,7 +103,7 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
     """Require one tensor of real numbers, with an output for each example, in the shape that the targets need.
 
     Args:
-        out: scores or predictions.
+        out: logits or predictions.
         y_n: labels or targets of the same examples.
         dataset: the data, and the loss.
 
@@ -111,10 +111,10 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
         ConfigError: it does not fit; the message gives the actual and required shapes, and advice.
     """
     if not isinstance(out, Tensor):
-        raise ConfigError(f"The model's scores or predictions must be a tensor, got {describe_output(out)}.")
+        raise ConfigError(f"The model's logits or predictions must be a tensor, got {describe_output(out)}.")
     if not out.is_floating_point():
         raise ConfigError(
-            f"The model must return differentiable real numbers, got {type_and_shape(out)}. Return the scores "
+            f"The model must return differentiable real numbers, got {type_and_shape(out)}. Return the logits "
             "themselves, before argmax, comparisons or rounding (for complex ones, the real part or the modulus)."
         )
     if out.dim() == 0 or len(out) != len(y_n):
@@ -144,7 +144,7 @@ def _require_shape(loss: Loss, out: Tensor, y_n: Tensor, dataset: Dataset) -> No
 
 
 def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
-    """Require a score for each class, for each example or position."""
+    """Require a logit for each class, for each example or position."""
     largest = max(int(y.max()) for y in (dataset.y_train, dataset.y_test) if y.size)
     fits = out.dim() == y_n.dim() + 1 and out.shape[:-1] == y_n.shape
     if fits and out.shape[-1] > largest:
@@ -154,21 +154,21 @@ def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
     )
     if fits:
         raise ConfigError(
-            f"The model returns {out.shape[-1]} scores, {type_and_shape(out)}, but the {what} go up to {largest}, "
+            f"The model returns {out.shape[-1]} logits, {type_and_shape(out)}, but the {what} go up to {largest}, "
             f"which needs at least {largest + 1}. Give its last layer {dataset.outputs} outputs."
         )
     advice = "Flatten the remaining axes with x.flatten(1), or average over them, before the last layer."
     if y_n.dim() == 2 and out.dim() == 3 and out.shape[2] == y_n.shape[1]:
         advice = "Return out.transpose(1, 2): classes are the last axis here, not the second as in F.cross_entropy."
     elif y_n.dim() == 2 and out.dim() == 2:
-        advice = "Return scores at every position, and do not merge positions and examples."
+        advice = "Return logits at every position, and do not merge positions and examples."
     elif out.dim() == 1:
         advice = (
-            "Two classes need two scores, so give the last layer two outputs; or give the labels as floats to predict "
+            "Two classes need two logits, so give the last layer two outputs; or give the labels as floats to predict "
             "them as numbers."
         )
     raise ConfigError(
-        f"The loss of {what} {list(y_n.shape)} needs scores {axes}, here {[*y_n.shape, dataset.outputs]}, but the "
+        f"The loss of {what} {list(y_n.shape)} needs logits {axes}, here {[*y_n.shape, dataset.outputs]}, but the "
         f"model returns {type_and_shape(out)}. {advice}"
     )
 
@@ -210,7 +210,7 @@ def require_classes_last(call: Call, named: dict[str, Tensor], x_n: Tensor, leng
     """
     if _classes_first(call, named, x_n, length):
         raise ConfigError(
-            "The model returns scores [examples, classes, length], as F.cross_entropy takes them, but raysim needs "
+            "The model returns logits [examples, classes, length], as F.cross_entropy takes them, but raysim needs "
             f"[examples, length, classes]; both are {length} here, so it would train on the wrong axis. Return "
             "out.transpose(1, 2)."
         )

@@ -75,7 +75,7 @@ def prove_network(
         module: the network, as initialised; it stays unchanged.
         dataset: the data and their loss.
         known: the facts determined when the run began.
-        output: selects the scores among several outputs; None finds them.
+        output: selects the logits among several outputs; None finds them.
         trains: whether raysim's optimisers train it. Otherwise only its evaluation is tried.
         state: see ``NetworkFacts``; None if it must be a function of parameters, inputs and key.
         create: makes the function, from the arguments of ``NetworkFunction``.
@@ -136,7 +136,7 @@ def _find_labels(network: NetworkFunction, dataset: Dataset) -> None:
 
 
 def _short_sample(dataset: Dataset) -> Dataset:
-    """Return a few examples with a few of their tokens: the scores of whole windows may take gigabytes."""
+    """Return a few examples with a few of their tokens: the logits of whole windows may take gigabytes."""
     if (
         dataset.x_train.shape != dataset.y_train.shape
         or dataset.x_train.shape[1:] != dataset.x_test.shape[1:]
@@ -213,7 +213,7 @@ def _examples(
 
 @torch.no_grad()
 def _check_fit(network: NetworkFunction, dataset: Dataset, x_n: Tensor, y_n: Tensor, trains: bool) -> None:
-    """Refuse a network or a loss that does not fit the data, and find the scores among several outputs."""
+    """Refuse a network or a loss that does not fit the data, and find the logits among several outputs."""
     named, loss = network.split_row(network.initial()), network.loss
     call = lambda key, named, x_n: network.outputs(named, x_n.clone(), key)
     if loss.of_network and not loss.of_batch:

@@ -140,7 +140,7 @@ _ROWS = 30  # clients in a timeline
 def draw_timeline(
     spans: Sequence[tuple[str, int, float, float]], changes: Sequence[float], title: str
 ) -> Figure:
-    """Draw what clients do over time, one row each, with a thin line where the server's model changes.
+    """Draw what clients do over time, one row each, with a thin line where the global model changes.
 
     Args:
         spans: activity, client, start and end, in seconds.
@@ -177,7 +177,7 @@ def draw_timeline(
     figure.suptitle(f"{literal(title)}{more}", fontsize="large")
     seen = {what for what, *_ in spans}
     handles: list[Any] = [Patch(color=colour, label=a) for a, colour in _ACTIVITIES.items() if a in seen]
-    handles.append(panel.plot([], [], color="0.25", linewidth=0.7, label="the server's model changes")[0])
+    handles.append(panel.plot([], [], color="0.25", linewidth=0.7, label="the global model changes")[0])
     figure.legend(handles=handles, loc="outside lower center", ncols=5, frameon=False)
     return figure
 
@@ -217,7 +217,7 @@ def draw_devices(
 # ---- metrics ---------------------------------------------------------------------------------------------------------
 
 _LOW = 0.1  # fraction of the clients below the dashed line
-_MODELS = {"server": "the server's model", "own": "own models", "tuned": "after local training"}
+_MODELS = {"server": "the global model", "own": "own models", "tuned": "after local training"}
 
 
 def draw_client_metrics(clients: DataFrame, metric: str, title: str) -> Figure:
@@ -247,7 +247,7 @@ def draw_client_metrics(clients: DataFrame, metric: str, title: str) -> Figure:
     for i, (model, column) in enumerate(lines.items()):
         _draw_rounds(first, trained, column, divisor, (COLOURS[i], _MODELS[model]))
         if model == "server" and len(new):
-            _draw_rounds(first, new, column, divisor, ("0.4", "the server's model, on new clients"))
+            _draw_rounds(first, new, column, divisor, ("0.4", "the global model, on new clients"))
     first.set(xlabel="communication rounds", ylabel=literal(axis_label(f"clients' {metric}", unit)))
     first.xaxis.set_major_locator(MaxNLocator(nbins=7, integer=True))
     first.set_title("median client; dashed: worst tenth of the clients", fontsize="medium")
@@ -301,7 +301,7 @@ _ROUND = (
 def draw_round(clients: DataFrame, title: str) -> Figure:
     """Draw a dot for each client of a round: its losses, its update's norm and direction, and its time.
 
-    Hostile clients are crosses, and late ones have no fill.
+    Byzantine clients are crosses, and late ones have no fill.
 
     Args:
         clients: ``Result.cohort`` of a round.

@@ -126,7 +126,7 @@ def as_ray_argument(x: Tensor, stored: Any = None) -> Any:
 
     Args:
         x: the tensor.
-        stored: an earlier result, which is used again if it has the same bits: the nodes have it already.
+        stored: an earlier result, which is used again if it is bit-identical: the nodes have it already.
     """
     array = _array(x)
     if array.nbytes <= placement_groups.inline_bytes():

@@ -48,7 +48,7 @@ class Audit(NamedTuple):
 
 
 def find_fault(host: Host, audit: Audit, x: Tensor | np.ndarray) -> str:
-    """Return a sentence on how a host differs from PyTorch at the server's model ``x``; "" if it does not."""
+    """Return a sentence on how a host differs from PyTorch at the global model ``x``; "" if it does not."""
     try:
         x_P = host.model_here(x)
         if host.kinds:

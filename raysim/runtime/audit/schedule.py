@@ -54,7 +54,7 @@ class Auditor:
         self._active = not facts.plain and not facts.uncalled
 
     def check(self, server: Server, find_fault: FindFault, anyway: bool = False) -> None:
-        """Audit the server's model if that is due.
+        """Audit the global model if that is due.
 
         Args:
             server: the server after a round, or before the first.

@@ -1,8 +1,8 @@
 """Train one client for a few steps in the run's form and in plain PyTorch, and compare the results.
 
-The steps have the client's real batches. The optimiser is of the run's kind, with a step size at which a wrong gradient
-stands out from rounding. Rounding is measured where it matters: in deep networks with batch normalisation it changes
-gradients by half.
+The steps have the client's real batches. The optimiser is of the run's kind, with a learning rate at which a wrong
+gradient stands out from rounding. Rounding is measured where it matters: in deep networks with batch normalisation it
+changes gradients by half.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ def read(line: str) -> dict[str, Any]:
         raise ValueError(f"A line of a run's log is a JSON object with run and event, got {line[:80]!r}.")
     wrong = [name for name, value in texts.items() if value is not None and not isinstance(value, str)]
     if wrong:
-        raise ValueError(f"A line of a run's log has text as {wrong[0]}, got {line[:80]!r}.")
+        raise ValueError(f"In a line of a run's log, {wrong[0]} must be text, got {line[:80]!r}.")
     return parsed
 
 

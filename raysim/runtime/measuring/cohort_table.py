@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def losses(
     ready: Prepared, fleet: Fleet, ids_C: np.ndarray, server: Server, ended: bool = False
 ) -> np.ndarray:
-    """Return the loss of the server's model on each client's training examples, [C]; clients may repeat."""
+    """Return the loss of the global model on each client's training examples, [C]; clients may repeat."""
     if not len(ids_C) or ready.network.facts.uncalled:
         return np.full(len(ids_C), np.nan)
     ids, place_C = np.unique(ids_C, return_inverse=True)

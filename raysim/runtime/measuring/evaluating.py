@@ -1,4 +1,4 @@
-"""Evaluates the server's model and the clients' own: the metrics of a round, and a table of clients."""
+"""Evaluates the global model and the clients' own: the metrics of a round, and a table of clients."""
 
 from __future__ import annotations
 
@@ -231,15 +231,15 @@ class Evaluator:
             if model not in self._warned:
                 warnings.warn(
                     f"The {model} models of {count} clients are no longer finite, which counts as an accuracy of 0. "
-                    "Try a smaller step size.",
+                    "Try a smaller learning rate.",
                     stacklevel=2,
                 )
         self._warned |= {"undefined", *count_diverged(numbers)}
 
-    # ---- the server's model ----------------------------------------------------------------------------------
+    # ---- the global model ----------------------------------------------------------------------------------
 
     def of_server(self, server: Server) -> dict[str, float]:
-        """The columns of the server's model on the test sets and on all validation examples."""
+        """The columns of the global model on the test sets and on all validation examples."""
         x_P = whole_model(server)
         row = self._pooled_metrics(x_P, TEST)
         if VALIDATION in self.held:
@@ -247,7 +247,7 @@ class Evaluator:
         return row | self._on_named_sets(x_P)
 
     def of_kinds(self, server: Server) -> dict[str, float]:
-        """The columns of each kind's part of the server's model on the test set."""
+        """The columns of each kind's part of the global model on the test set."""
         row = {}
         for g, kind in enumerate(self.ready.kinds or ()):
             x_K = model_of_kind(server.x_P[kind.columns_K], server, g)
@@ -259,7 +259,7 @@ class Evaluator:
         return self._on_set(server.x_P, TEST, kind)
 
     def _unseen_clients(self, server: Server) -> list[ClientNumbers]:
-        """Metrics of the server's model for the clients that never train."""
+        """Metrics of the global model for the clients that never train."""
         return self.on_clients(whole_model(server), UNSEEN)
 
     def _on_named_sets(self, x_P: Tensor) -> dict[str, float]:
@@ -314,7 +314,7 @@ class Evaluator:
         return data.y_train[start_N[0] : start_N[-1]]
 
     def on_clients(self, x_P: Tensor, part: str) -> list[ClientNumbers]:
-        """Metrics of the server's model on each client's examples in a set."""
+        """Metrics of the global model on each client's examples in a set."""
         scores = self.fleet.scores(x_P, part, bool(self.settings.metrics))
         y_n = self._targets(part) if self.settings.metrics else np.empty(0)
         scores_by_client = by_client(scores, self.held[part], y_n, self.settings.metrics)

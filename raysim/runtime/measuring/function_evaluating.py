@@ -105,7 +105,7 @@ class FunctionEvaluator(Evaluator):
         return {name: float(value_C[0]) for name, value_C in _metrics(reports, "server", part).items()}
 
     def _over_clients(self, server: Server, part: str) -> dict[str, float]:
-        """The means of the server's model over all clients, weighted by their examples in a set."""
+        """The means of the global model over all clients, weighted by their examples in a set."""
         numbers = self._of_clients(server, "server", (part,), np.arange(self.ready.shards.number))
         self._of_server[part] = [
             replace(each, value_C=each.value_C[self.ids], examples_C=each.examples_C[self.ids])

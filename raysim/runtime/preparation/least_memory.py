@@ -44,12 +44,12 @@ def require_for_checks(outputs: int, size: Size) -> None:
 
 
 def require_window(dataset: Dataset) -> None:
-    """Refuse windows so long that the scores of one pass the memory."""
+    """Refuse windows so long that the logits of one pass the memory."""
     if not isinstance(dataset.loss, CrossEntropy) or dataset.y_train.ndim < 2:
         return
     advice = "Use a smaller length."
     scores = memory.bytes_of_outputs(dataset)
-    what = f"The scores of {_examples(dataset, 1)}, with {dataset.outputs:,} classes,"
+    what = f"The logits of {_examples(dataset, 1)}, with {dataset.outputs:,} classes,"
     memory.require(what, 2.0 * scores, advice)  # with their logarithms
 
 
@@ -78,7 +78,7 @@ def largest_batch(local: Local, sizes_N: np.ndarray) -> int:
 
 
 def step_bytes(activations: float, dataset: Dataset, batch: int) -> float:
-    """Return the bytes of a step's scores, their logarithms and gradients, and so many activations for each example."""
+    """Return the bytes of a step's logits, their logarithms and gradients, and so many activations for each example."""
     return batch * (4 * activations + 3 * memory.bytes_of_outputs(dataset))
 
 
@@ -116,7 +116,7 @@ def warn_of_step(network: NetworkFunction, dataset: Dataset, local: Local, batch
 
 
 def _is_large(dataset: Dataset, local: Local, batch: int) -> bool:
-    """Return whether a step has many scores at once. DP-SGD computes in pieces, and so may a user's function."""
+    """Return whether a step has many logits at once. DP-SGD computes in pieces, and so may a user's function."""
     whole = isinstance(dataset.loss, CrossEntropy) and not local.privacy and not local.train
     return whole and batch * memory.bytes_of_outputs(dataset) >= vectors.LARGE
 

@@ -36,7 +36,7 @@ class ByteSizes:
         training_client: what a client takes only while it trains: its row, gradients and optimiser state.
         kept_client: what a client is known to keep from round to round, such as the state under ``keep_state``.
         maybe_kept: what its rule and transforms may keep besides. This is an upper bound, so it refuses no run.
-        server: the server's model and state.
+        server: the global model and state.
         server_step: what the server's step takes besides.
         data: examples in memory, without those that stay on disk.
         frozen: parameters that are not trained, which all clients of a process share.

@@ -28,7 +28,7 @@ from raysim.runtime.privacy.unprotected_settings import epsilon_columns, privacy
 from raysim.runtime.privacy.watched_rule import watch_rule
 
 KEPT = (
-    "The layers in Simulation.keep get no noise, so for epsilon to hold, the server's model has their initial values "
+    "The layers in Simulation.keep get no noise, so for epsilon to hold, the global model has their initial values "
     "and not the clients' mean. Its loss and accuracy say little. Measure the clients' own models, with "
     "evaluation: {test: 0.2}."
 )
@@ -42,7 +42,7 @@ class Guarantee:
     """Keeps in ``ServerState.privacy`` whether each column of ε still holds.
 
     Attributes:
-        hides_clients: whether whole clients are protected, so that no measurement may complete the server's model.
+        hides_clients: whether whole clients are protected, so that no measurement may complete the global model.
     """
 
     def __init__(self, ready: Prepared) -> None:
@@ -55,7 +55,7 @@ class Guarantee:
         return {column: next(privacy_leaks(self._ready.simulation, column), "") for column in self._columns}
 
     def warn_of_measurements(self) -> None:
-        """Warn of measurements that are kept out of the server's model."""
+        """Warn of measurements that are kept out of the global model."""
         simulation = self._ready.simulation
         if self.hides_clients and self._ready.layout.personal:
             warnings.warn(KEPT, stacklevel=2)

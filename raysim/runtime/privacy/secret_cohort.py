@@ -1,4 +1,4 @@
-"""A cohort whose size the server's model must not reveal, as the privacy accounting of Poisson sampling assumes."""
+"""A cohort whose size the global model must not reveal, as the privacy accounting of Poisson sampling assumes."""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ def _in_uplink(simulation: Simulation) -> Iterator[str]:
     for transform in simulation.uplink:
         if transform.watches:
             yield (
-                f"under {type(transform).__name__}, hostile clients pass on what honest ones are about to send. Use "
+                f"under {type(transform).__name__}, Byzantine clients pass on what honest ones are about to send. Use "
                 "an attack that observes no other client"
             )
     if type(mechanism.clip).settle not in (Transform.settle, AdaptiveClip.settle):

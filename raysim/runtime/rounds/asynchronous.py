@@ -1,4 +1,4 @@
-"""Rounds of asynchronous rules: each updates the server's model once, with the clients that finish first."""
+"""Rounds of asynchronous rules: each updates the global model once, with the clients that finish first."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class AsynchronousRounds(Rounds):
         self._received, self._work = 0, Work()  # in each task
 
     def next(self, server: Server) -> Arrivals:
-        """Return the clients that update the server's model next."""
+        """Return the clients that update the global model next."""
         self._server, state = server, server.state
         if state.flight is None:
             state = replace(state, flight=FlightState(self._first_message(server)))

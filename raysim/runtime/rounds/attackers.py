@@ -1,4 +1,4 @@
-"""Whether hostile clients take part in the rounds of their attack."""
+"""Whether Byzantine clients take part in the rounds of their attack."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raysim.experiment import Experiment
 from raysim.selection.fitting import is_uniform
 from raysim.selection.reach import Reach
 
-LIKELY = 0.05  # the chance that no hostile client takes part, from which a run warns
+LIKELY = 0.05  # the chance that no Byzantine client takes part, from which a run warns
 
 
 class Attackers:
@@ -23,7 +23,7 @@ class Attackers:
 
     Args:
         experiment: the experiment.
-        uplink: its transforms, with the numbers of their hostile clients.
+        uplink: its transforms, with the numbers of their Byzantine clients.
         clients: the number of clients that train.
     """
 
@@ -44,7 +44,7 @@ class Attackers:
                 self._drawn[place] = rounds, ids_H
 
     def cohort(self, reach: Reach) -> tuple[np.ndarray, bool]:
-        """Return a uniform cohort after hostile clients have joined it, and whether all were equally likely."""
+        """Return a uniform cohort after Byzantine clients have joined it, and whether all were equally likely."""
         ids_C = reach.uniform()
         joining = self._joining_in(reach.round)
         if not joining or len(ids_C) == reach.total:
@@ -55,7 +55,7 @@ class Attackers:
         number = min(len(absent), len(honest))
         if not number:
             return ids_C, False
-        key = streams.key(reach.seed, reach.round, "hostile clients join")
+        key = streams.key(reach.seed, reach.round, "Byzantine clients join")
         coming = absent[streams.choice(streams.key(key, "come"), len(absent), number).numpy()]
         going = honest[streams.choice(streams.key(key, "go"), len(honest), number).numpy()]
         return np.union1d(np.setdiff1d(ids_C, going), coming), False
@@ -72,7 +72,7 @@ class Attackers:
             if rounds.stop <= sim.rounds and self._may_miss(rounds, ids_H, can_join):
                 warnings.warn(
                     f"Simulation.uplink[{place}] attacks from round {rounds.start + 1} to {rounds.stop}, but its "
-                    f"hostile clients may all miss these rounds. {advice} for more rounds.",
+                    f"Byzantine clients may all miss these rounds. {advice} for more rounds.",
                     stacklevel=2,
                 )
 

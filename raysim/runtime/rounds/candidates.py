@@ -56,7 +56,7 @@ class Candidates:
             )
         if ready.channel.group_N is not None:
             raise ConfigError(
-                "Simulation.selection asks candidates for the loss of the server's model, but under "
+                "Simulation.selection asks candidates for the loss of the global model, but under "
                 f"{type(ready.simulation.rule).__name__} each group has another. Use a selection that reads past "
                 "losses, such as Oort."
             )
