@@ -47,6 +47,7 @@ Trait = Literal[
     # models, compressors and topologies
     "adapts_model",
     "drawn_as",
+    "for_clients",
     "for_sums",
     "from_tokenizer_folder",
     "sends_every_number",

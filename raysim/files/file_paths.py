@@ -65,6 +65,11 @@ def paths_ruled(rule: Callable[[str], str]) -> Iterator[None]:
         _RULE.reset(token)
 
 
+def are_paths_ruled() -> bool:
+    """Return whether the experiment that is being read is inside ``paths_ruled``."""
+    return _RULE.get() is not None
+
+
 def _apply_path_rule(value: Any) -> Any:
     rule = _RULE.get()
     return rule(value) if rule and isinstance(value, str) else value

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import sys
 import threading
 import time
@@ -175,8 +176,9 @@ def _is_watched() -> bool:
 
 def _levels_in_raysim() -> int:
     """Return the ``stacklevel`` of the user's call, since Python shows a warning only once for each line."""
-    modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_stack(sys._getframe(1)))
-    return 1 + sum(1 for _ in takewhile(lambda name: name.startswith(("raysim.", "contextlib")), modules))
+    frames = traceback.walk_stack(inspect.currentframe())
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in frames)
+    return sum(1 for _ in takewhile(lambda name: name.startswith(("raysim.", "contextlib")), modules))
 
 
 def _ready(event: Ready) -> str:

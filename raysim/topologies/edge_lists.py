@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from raysim.core.plugin import ConfigError, DataError, shown
-from raysim.files.file_paths import existing, matching_paths, whole
+from raysim.files.file_paths import are_paths_ruled, existing, matching_paths, whole
 from raysim.files.tables.numerals import is_number
 from raysim.files.text_files import decode_text
 from raysim.user_code.import_paths import experiment_folders
@@ -129,6 +129,12 @@ def edges_in_file(path: str) -> Edges:
 
 
 def _text(path: str) -> str:
+    if (
+        are_paths_ruled()
+    ):  # messages quote lines, and nothing may be opened while such an experiment is checked
+        raise ConfigError(
+            "Graph.edges is a file, which a browser may not read. List the edges, or use a terminal."
+        )
     folder = next((folder for folder in experiment_folders() if matching_paths(folder / path)), None)
     try:
         file = existing(whole(path, "Graph.edges", folder), "Give a text file with two nodes on each line.")

@@ -10,12 +10,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-from pydantic import TypeAdapter
 from scipy.sparse import csr_array
 
 from raysim.core.interfaces import Topology
-from raysim.core.plugin import ConfigError, checked, shown
-from raysim.files.file_paths import PathText
+from raysim.core.plugin import ConfigError, shown
 from raysim.topologies.edge_lists import Node, edges_in_file, edges_of
 from raysim.topologies.weights import metropolis, read_only
 
@@ -50,7 +48,7 @@ class Graph(Topology):
     def __post_init__(self) -> None:
         """Convert what was given to pairs, then check as usual."""
         if isinstance(self.edges, (str, os.PathLike)):
-            edges = edges_in_file(checked("Graph.edges", TypeAdapter(PathText), os.fspath(self.edges)))
+            edges = edges_in_file(os.fspath(self.edges))
         else:
             edges = edges_of(self.edges)
         object.__setattr__(self, "edges", edges)

@@ -220,7 +220,7 @@ def test_rows_of_nan_only_give_nan(aggregator):
         (lambda: Krum(byzantine=2, best=9).fit(10), "at most 8"),
         (lambda: Krum(byzantine=2, best=0), "Krum.best"),
         (lambda: Bulyan(byzantine=2).fit(10), "4 f + 3 = 11"),
-        (lambda: Bulyan(byzantine=0.3).fit(20), "at most 4 hostile rows"),
+        (lambda: Bulyan(byzantine=0.3).fit(20), "at most 4 Byzantine rows"),
         (lambda: GeometricMedian(iterations=0), "GeometricMedian.iterations must be"),
         (lambda: GeometricMedian(smoothing=0.0), "GeometricMedian.smoothing"),
         (lambda: CenteredClipping(radius=-1.0), "CenteredClipping.radius"),

@@ -50,7 +50,7 @@ def test_overrides_reach_a_quiet_run_that_prints_only_its_folder(tiny, capsys):
 def test_diverged_run_has_its_own_exit_code_and_advice(tiny, capsys):
     assert call("run", "tiny.yaml", "local.optimizer.lr=1e38", "--folder", "out") == 3
     out = capsys.readouterr().out
-    assert "smaller step size" in out
+    assert "smaller learning rate" in out
     assert "kept in out" in out
 
 

@@ -3,8 +3,8 @@
 import re
 
 from raysim import spec
-from raysim.core.common.usual_names import METHODS
 from raysim.core.common.name_hints import name_key
+from raysim.core.common.usual_names import METHODS
 from raysim.rule import Rule
 from raysim.rules.aliases import ALIASES
 from tests.docs import ROOT, whole_text

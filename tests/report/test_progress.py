@@ -96,7 +96,7 @@ FINISHED = [
     "downlink 4 MB, 200 kB per client update",
     "time in rounds 2 s",
 ]
-DIVERGED = ["test loss not finite, best 0.5000 after round 1", "smaller step size", "/long"]
+DIVERGED = ["test loss not finite, best 0.5000 after round 1", "smaller learning rate", "/long"]
 FOLDER = Path("/tmp", "long" * 30)
 
 
@@ -105,7 +105,7 @@ FOLDER = Path("/tmp", "long" * 30)
     [
         ("finished", [2.3, 0.5, 0.75], None, FINISHED),
         ("diverged", [2.3, 0.5, math.nan], FOLDER, DIVERGED),
-        ("finished", [2.3, 9.0, 8.0], None, ["smaller step size"]),
+        ("finished", [2.3, 9.0, 8.0], None, ["smaller learning rate"]),
         ("stopped", [2.3, 0.5], FOLDER, [f"raysim resume {FOLDER}"]),  # on one line, to be copied
         ("stopped", [], None, ["status stopped"]),
     ],

@@ -10,7 +10,6 @@ import torch
 
 import raysim as rs
 from raysim.experiment_file import read_file
-from raysim.files.file_paths import paths_ruled
 from raysim.topologies import ExplicitMixing, Graph
 from tests.experiments import digits
 
@@ -113,15 +112,6 @@ def test_a_broken_line_is_named(tmp_path):
     (tmp_path / "edges").write_text("0 1\n\n2\n")
     with pytest.raises(rs.ConfigError, match="line 3, is '2'"):
         Graph(tmp_path / "edges")
-
-
-def test_a_path_that_may_not_be_read_is_not_read(tmp_path):
-    def refuse(path):
-        raise ValueError("a file of the project")
-
-    nx.write_edgelist(KITE, tmp_path / "edges")
-    with paths_ruled(refuse), pytest.raises(rs.ConfigError, match="a file of the project"):
-        Graph(str(tmp_path / "edges"))
 
 
 def test_a_run_reads_the_file_beside_its_experiment_and_then_needs_it_no_more(tmp_path):

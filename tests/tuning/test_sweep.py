@@ -105,7 +105,7 @@ def test_divergence_is_a_result_and_ranks_last(here):
     lost = tuning.sweep(network, {LR: [1e30, 1e31]}, folder="t")
     assert not Path("t/best.yaml").exists()
     assert Path("t/sweep.png").exists()
-    with refused("Try smaller step sizes"):
+    with refused("Try smaller learning rates"):
         lost.best()
 
 

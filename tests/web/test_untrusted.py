@@ -47,6 +47,7 @@ NO_PLACES = {
 }  # fmt: skip
 """Texts that name columns, layers and the like. A new field belongs here, or untrusted.py has to know it."""
 REFUSED_BY_NAME = {
+    "Graph.edges",
     "HuggingFace.hub",
     "Pretrained.hub",
     "Placement.address",
@@ -221,6 +222,14 @@ def test_experiments_for_the_cluster_have_relative_paths():
     assert check(text.replace("PATH", "data/a.npz"))["ok"]
     for path in ("/etc/passwd", "../a.npz", "~/a.npz"):
         assert "Npz.path must be" in check(text.replace("PATH", path))["message"]
+
+
+def test_a_graph_is_a_list_and_no_file(root):
+    (root / "edges").write_text("a secret line\n")
+    found = EXPERIMENT + "rule: {name: Gossip, topology: {name: Graph, edges: EDGES}}"
+    for place in (str(root), None):
+        assert check(found.replace("EDGES", str([[i, i + 1] for i in range(9)])), place)["ok"]
+        assert "may not read" in check(found.replace("EDGES", "edges"), place)["message"]
 
 
 def test_every_text_field_has_been_reviewed():

@@ -42,7 +42,7 @@ def instead(word: Any, known: Collection[str] = (), python: bool = False, elsewh
     if "Robust" in known and (method := for_method(word)):
         return method
     example = next((example_of(name, python) for name in meanings if name in FIELDS and elsewhere), "")
-    near = _nearest(word, known, 0.9 if example else 0.6 if python else 0.5)
+    near = _nearest(word, known, 0.85 if example else 0.6 if python else 0.5)
     return f"Did you mean {near!r}? {example.replace('Set', 'Otherwise set', 1)}" if near else example
 
 

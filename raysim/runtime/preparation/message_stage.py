@@ -11,6 +11,7 @@ from raysim.clock.client_times import ClientTimes
 from raysim.clock.devices import Devices
 from raysim.core.interfaces import Dataset
 from raysim.core.plugin import schedules_in, shown
+from raysim.core.traits import trait
 from raysim.engine.layout import Layout
 from raysim.engine.roster import Roster
 from raysim.engine.round_plan import (
@@ -21,15 +22,14 @@ from raysim.rules.asynchronous import pace_of
 from raysim.runtime.preparation.client_groups import client_groups
 from raysim.selection import fitting
 from raysim.simulation import Simulation
-from raysim.topologies import Graph
 
 
 def with_named_nodes(sim: Simulation, roster: Roster) -> Simulation:
     """Return an equal experiment whose graph, if it has one, is matched with the names of the clients."""
-    for name, graph in vars(sim.rule).items():
-        if isinstance(graph, Graph):
+    for name, part in vars(sim.rule).items():
+        if match := trait(part, "for_clients"):
             rule, sim = copy.copy(sim.rule), copy.copy(sim)
-            object.__setattr__(rule, name, graph.for_clients(roster))
+            object.__setattr__(rule, name, match(roster))
             object.__setattr__(sim, "rule", rule)
     return sim
 
