@@ -1,9 +1,16 @@
 """Sphinx's settings for the manual as a site with search. development.md has the command."""
 
 import re
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from html import escape
 from importlib.metadata import version as installed_version
 from pathlib import Path
 from typing import Any
+
+from bs4 import BeautifulSoup
 
 project = "raysim"
 release = installed_version("raysim")
@@ -12,7 +19,7 @@ html_theme = "furo"
 html_show_copyright = False
 html_copy_source = False
 html_use_index = False
-html_search_scorer = str(Path(__file__).with_name("search_ranking.js"))
+templates_path = ["templates"]
 
 root_doc = "README"
 extensions = ["myst_parser"]
@@ -32,13 +39,41 @@ def add_navigation(app: Any, name: str, source: list[str]) -> None:
             source[0] += f"\n```{{toctree}}\n:hidden:\n{caption}\n{pages}\n```\n"
 
 
-def add_index(app: Any, error: Exception | None) -> None:
-    """Let the site open with its first page."""
+def sections_of(site: Path, name: str) -> Iterator[str]:
+    """Yield each section of a page as an HTML file that knows its address, without the sections inside it."""
+    page = BeautifulSoup((site / f"{name}.html").read_text(encoding="utf-8"), "html.parser")
+    for mark in page.select("a.headerlink"):
+        mark.decompose()
+    title = page.select("article h1")[0].get_text()
+    weight = 0.5 if name.startswith("reference/") else 1  # the common case first
+    for section in reversed(page.select("article section")):
+        heading = section.extract().select("h1, h2, h3, h4, h5")[0].extract().get_text()
+        shown = escape(title if heading == title else f"{title}: {heading}")
+        head = f'<h1 data-pagefind-weight="{7 * weight}">{shown}</h1>'
+        address = f"url:{name}.html#{section['id']}"
+        body = f'<div data-pagefind-weight="{weight}" data-pagefind-meta="{address}">{section}</div>'
+        yield f'<html lang="en"><body>{head}{body}</body></html>'
+
+
+def write_search_index(site: Path, names: list[str]) -> None:
+    """Index each section as a page, so that a hit leads to the answer and not to a long page."""
+    sections = [section for name in names for section in sections_of(site, name)]
+    with tempfile.TemporaryDirectory() as folder:
+        for number, section in enumerate(sections):
+            Path(folder, f"{number}.html").write_text(section, encoding="utf-8")
+        options = ["--site", folder, "--output-path", str(site / "pagefind"), "--silent"]
+        subprocess.run([sys.executable, "-m", "pagefind", *options], check=True)
+
+
+def finish_site(app: Any, error: Exception | None) -> None:
+    """Let the site open with its first page, and give it its search."""
     if error is None:
-        Path(app.outdir, "index.html").write_bytes(Path(app.outdir, "README.html").read_bytes())
+        site = Path(app.outdir)
+        (site / "index.html").write_bytes((site / "README.html").read_bytes())
+        write_search_index(site, sorted(app.env.found_docs))
 
 
 def setup(app: Any) -> None:
     """Register the functions above; Sphinx calls this."""
     app.connect("source-read", add_navigation)
-    app.connect("build-finished", add_index)
+    app.connect("build-finished", finish_site)

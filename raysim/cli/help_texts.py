@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, cast
 
 from typer.core import TyperCommand, TyperGroup
 
@@ -91,6 +91,8 @@ class Command(TyperCommand):
         try:
             return super().parse_args(ctx, args)
         except Exception as error:  # the class is click's or typer's own, depending on the version
+            if type(error).__name__ == "MissingParameter":
+                return ctx.fail(f"{cast('Any', error).format_message()} Example: {EXAMPLES[self.name or '']}")
             is_unknown = type(error).__name__ == "NoSuchOption"
             hint = self._hint(vars(error)["option_name"]) if is_unknown else ""
             if not hint:

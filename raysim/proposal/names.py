@@ -80,8 +80,14 @@ def owner_rank(name: str) -> int | None:
     return OWNERS.index(about[-1]) if about and about[-1] in OWNERS else None
 
 
-def is_piece(name: str) -> bool:
-    """Return whether a file is named like a piece of one table, as "part-0001" and "sales_2024-05" are."""
+def are_pieces(files: list[str]) -> bool:
+    """Return whether files are named like pieces of one table, as "part-0001" and "sales_2024-05" are."""
+    each = [set(words(name)) for name in files]
+    differing = set.union(*each) - set.intersection(*each)
+    return all(map(_is_piece, files)) and all(word.isdecimal() or word in _PIECES for word in differing)
+
+
+def _is_piece(name: str) -> bool:
     if any(word in OWNERS for word in words(name)):
         return False
     return has(name, _PIECES) or bool(re.search(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|\d-of-\d", name))

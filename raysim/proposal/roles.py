@@ -145,7 +145,7 @@ def owner_or_files(column: SurveyedColumn | None, files: SurveyedColumn | None) 
     """
     if files is None or not isinstance(files.values, WordColumn) or len(files.rows_K) < 2:
         return column
-    if all(map(names.is_piece, files.values.words)):
+    if names.are_pieces(files.values.words):
         return column
     if column is None:
         return files

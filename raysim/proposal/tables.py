@@ -92,7 +92,9 @@ def table(files: TableFiles, request: Request) -> Draft:
     """
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the finished experiment warns of what concerns its columns
-        unused = dict.fromkeys(files.others, "not named like the training or test files")
+        unused = dict.fromkeys(
+            files.others, "not named like the training or test files, or of another format"
+        )
         sources = _open_table(files.train, request)
         header = _header(sources)
         unlabelled, found = set[str](), None

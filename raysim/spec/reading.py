@@ -188,10 +188,10 @@ def _function_or_class(path: str, where: str) -> Any:
 
 
 def _how_to_set(field: str, where: str) -> str:
-    """Return a sentence with the override for a missing field, after a space; "" if there is no usual value."""
-    usual = FIELDS[field].override.rpartition("=")[2] if field in FIELDS else ""
+    """Return a sentence with the override for a missing field, after a space; "" for an entry of a list."""
+    usual = FIELDS[field].override.rpartition("=")[2] if field in FIELDS else "VALUE"
     path = field if where == "experiment" else f"{where}.{field}"
-    return f" Add it, as in {path}={usual}." if usual and "[" not in path else ""
+    return f" Add it, as in {path}={usual}." if "[" not in path else ""
 
 
 def _is_required(field: dataclasses.Field[Any]) -> bool:

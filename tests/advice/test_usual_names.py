@@ -77,6 +77,8 @@ ON_THE_COMMAND_LINE = {
     "run e.yaml --gpu": "placement.device=cuda",
     "run e.yaml --output x": "Did you mean --folder?",
     "run e.yaml --quite": "--quiet",
+    "run e.yaml rule=fedprox": "rule.mu=VALUE",
+    "run": "Example: raysim run quickstart.yaml",
     "train e.yaml": "Did you mean 'run'?",
     "e.yaml": "raysim run",
     "describe FedPer": "keep=",

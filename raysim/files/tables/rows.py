@@ -228,6 +228,8 @@ def _concat_tables(tables: Sequence[pa.Table]) -> pa.Table:
 
     A column with numbers in one table and text in another becomes text, so that later checks can name the odd row.
     """
+    untyped = lambda table: pa.table({name: pa.nulls(0) for name in table.column_names})
+    tables = [table if len(table) else untyped(table) for table in tables]  # a mere header reads as text
     has = [set(table.column_names) for table in tables]
     for name in tables[0].column_names if len(tables) > 1 else ():
         columns = [table.select([name]) for table, names in zip(tables, has, strict=True) if name in names]

@@ -43,6 +43,7 @@ def proposed(folder, **options):
         ("{}/export/data.csv", WARDS),
         ("{}.csv", ["St. Ives", "Zürich [old]", "Åre"]),
         ("{}.csv", ["2", "9", "10"]),
+        ("{}.csv", ["north_2024", "south_2024", "west_2024"]),
         ("{}.csv", ["hospital_1", "hospital_2", "hospital_3"]),
     ],
 )
@@ -67,6 +68,12 @@ def test_test_files_belong_to_the_clients_of_their_names(tmp_path):
     data = proposed(tmp_path / "wards").replaced({"data.standardize": "per client"}).data.load()
     assert list(data.owners) == WARDS
     np.testing.assert_array_equal(data.x_test, data.x_train)
+
+
+def test_a_file_with_a_header_alone_is_no_client(tmp_path):
+    write(tmp_path / "wards", [f"{ward}.csv" for ward in WARDS])
+    rows(0).to_csv(tmp_path / "wards" / "east.csv", index=False)
+    assert list(proposed(tmp_path / "wards").data.load().owners) == WARDS
 
 
 def test_one_test_file_serves_all(tmp_path):
