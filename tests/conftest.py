@@ -67,7 +67,7 @@ def pytest_configure(config):
     """Many tests give all rules the same settings, of which a few rules warn, as ``tests/effects`` requires."""
     for reason in (
         "GradAlign takes",
-        "the step size is MajorityVote",
+        "MajorityVote.lr sets the steps",
         "clients of .* send",
         "after a client's",
     ):

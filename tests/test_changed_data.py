@@ -39,7 +39,7 @@ def test_a_study(here):
     data(1)
     with pytest.raises(rs.ConfigError, match=r"began with other data \(x_train\).*Study.read"):
         study().run("s")
-    with pytest.warns(UserWarning, match="other data"):
+    with pytest.warns(UserWarning, match="data files have changed"):
         assert study().read("s").table().equals(table)
 
 

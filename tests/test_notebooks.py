@@ -30,9 +30,9 @@ assert abs(final["FedAvg"] - final["capped"]) < 0.02
 """,
     "a_papers_claim": """
 left = {name: runs[0]["loss"].iloc[-1] - least for name, runs in study.runs.items()}
-drift = [left[f"FedAvg, step size {lr}"] for lr in (0.2, 0.1, 0.05)]
+drift = [left[f"FedAvg, learning rate {lr}"] for lr in (0.2, 0.1, 0.05)]
 assert drift[0] > 2 * drift[1] > 4 * drift[2] > 1e-4
-assert abs(left["SCAFFOLD, step size 0.2"]) < 1e-7
+assert abs(left["SCAFFOLD, learning rate 0.2"]) < 1e-7
 """,
 }
 """What each notebook says of its numbers, as code that runs after its last cell."""

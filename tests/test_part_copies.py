@@ -91,8 +91,8 @@ REFUSED = [
         {"rule": rules.Leader(), "local": local(privacy=rs.privacy.DPSGD(clip=1.0, noise_multiplier=1.0))},
         "by their losses",
     ),
-    ({"rule": rules.SlowMo(), "local": BY_LAYER}, "step size"),
-    ({"rule": rules.GradAlign(0.1), "local": BY_LAYER}, "step size"),
+    ({"rule": rules.SlowMo(), "local": BY_LAYER}, "learning rate"),
+    ({"rule": rules.GradAlign(0.1), "local": BY_LAYER}, "learning rate"),
     ({"rule": rules.Averaging(optimizers.SGD(0.5)), "local": KEPT_MEAN}, "with a server optimiser"),
 ]
 GOSSIPING = [

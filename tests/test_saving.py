@@ -138,7 +138,7 @@ def test_the_servers_model_is_not_used_silently(tmp_path):
         lambda: stored.predict(rows),
         lambda: result.save(tmp_path / "a.pt2"),
     ):
-        with pytest.warns(UserWarning, match="server's model.*client="):
+        with pytest.warns(UserWarning, match="global model.*client="):
             use()
     own, by_name, server = (stored.predict(rows, client) for client in (2, "s02", "server"))
     assert own.equals(by_name)
@@ -156,7 +156,7 @@ def test_the_servers_model_is_not_used_silently(tmp_path):
 def test_the_warning_needs_no_experiment(fields, tmp_path):
     net = nn.Sequential(nn.Flatten(), nn.Linear(64, 10))
     digits(model=net, rounds=1, **fields).run(tmp_path / "run")
-    with pytest.warns(UserWarning, match="server's model"):
+    with pytest.warns(UserWarning, match="global model"):
         rs.Result.read(tmp_path / "run", network=net).model()
 
 

@@ -372,6 +372,10 @@ class Topology(Plugin):
     def fit(self, clients: int) -> None:
         """Raise ConfigError if there is no such graph for this number of clients."""
 
+    def in_client_order(self, roster: Any) -> Topology:
+        """Return an equal topology whose named nodes are matched with the clients' names; itself if it has none."""
+        return self
+
     def mixing(self, clients: int, round: int) -> csr_array:
         """Return W [clients, clients], float64. Row i has the weights of i's neighbours; rows and columns sum to 1."""
         raise NotImplementedError

@@ -47,9 +47,9 @@ Trait = Literal[
     # models, compressors and topologies
     "adapts_model",
     "drawn_as",
-    "for_clients",
     "for_sums",
     "from_tokenizer_folder",
+    "in_client_order",
     "sends_every_number",
     "stores_attention",
 ]

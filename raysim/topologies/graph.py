@@ -82,7 +82,7 @@ class Graph(Topology):
         self.fit(clients)
         return self._weights
 
-    def for_clients(self, roster: Roster) -> Graph:
+    def in_client_order(self, roster: Roster) -> Graph:
         """Return an equal graph whose matrix has the nodes in the order of the clients that they name.
 
         Raises:

@@ -51,7 +51,7 @@ def test_diverged_run_has_its_own_exit_code_and_advice(tiny, capsys):
     assert call("run", "tiny.yaml", "local.optimizer.lr=1e38", "--folder", "out") == 3
     out = capsys.readouterr().out
     assert "smaller learning rate" in out
-    assert "kept in out" in out
+    assert "kept in out" in " ".join(out.split())
 
 
 @pytest.mark.parametrize(

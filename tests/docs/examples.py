@@ -9,4 +9,4 @@ def check(namespace, folder):
     assert f"from study {pages.of_study()}" in whole_text("examples.md"), "python -m tests.pages"
     studies = [f for f in (ROOT / "examples").glob("*.yaml") if "\nstudy:" in f.read_text(encoding="utf-8")]
     assert studies
-    assert [f.name for f in studies if f"raysim compare examples/{f.name}\n" not in text] == []
+    assert [f.name for f in studies if f"raysim compare examples/{f.name}" not in text] == []

@@ -320,7 +320,7 @@ def test_invalid_class_weights_are_refused():
 
 def test_wrong_outputs_are_explained_through_weights():
     model = rs.models.Custom(lambda: nn.Sequential(nn.Flatten(), nn.Linear(5, 2)))
-    with pytest.raises(rs.ConfigError, match=r"2 scores.*at least 3"):
+    with pytest.raises(rs.ConfigError, match=r"2 logits.*at least 3"):
         sim_of(losses.ClassWeights(loss=losses.Focal()), "labels", model=model).run(None)
 
 

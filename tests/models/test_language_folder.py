@@ -133,7 +133,7 @@ class Wrapped(torch.nn.Module):
 def test_what_transformers_would_compute_differently_is_refused():
     data = corpus()
     loaded(trained(data, Wrapped(1)))
-    for model, cause in ((Wrapped(2), "different scores"), (rs.models.CharGRU(), "Simulation.model")):
+    for model, cause in ((Wrapped(2), "different logits"), (rs.models.CharGRU(), "Simulation.model")):
         with pytest.raises(rs.ConfigError, match=cause):
             trained(data, model).save("refused")
     assert not Path("refused").exists()

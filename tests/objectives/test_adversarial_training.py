@@ -230,5 +230,5 @@ def test_tokens_are_refused():
 
 
 def test_the_sphere_needs_inputs_of_length_one():
-    with pytest.raises(rs.ConfigError, match=r"length 1.*UnitSphere"):
+    with pytest.raises(rs.ConfigError, match=r"norm 1.*UnitSphere"):
         digits(local=adversarial(radius=0.1, norm="sphere")).run(None)

@@ -119,7 +119,7 @@ def test_two_releases_on_one_hidden_cohort_count_as_one_with_less_noise(changes,
 def test_without_the_package_one_warning_and_no_number(monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, "dp_accounting", None)
     sim = digits(rule=UNIFORM, uplink=(gaussian(),), rounds=4)
-    with pytest.warns(UserWarning, match=r"epsilon .*raysim\[privacy\]") as told:
+    with pytest.warns(UserWarning, match=r"epsilon .*pip install dp-accounting") as told:
         result = sim.run(tmp_path / "run")
     assert len(told) == 1
     assert "epsilon" not in result.metrics

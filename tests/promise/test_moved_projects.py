@@ -23,7 +23,7 @@ from tests.promise import projects
 from tests.promise.projects import CASES, LABELS, PIXELS, ROWS, WITH_SEVERAL, scores
 
 HERE = Path(__file__).parent
-pytestmark = pytest.mark.filterwarnings("ignore:.*(began on other hardware|this is the server's model)")
+pytestmark = pytest.mark.filterwarnings("ignore:.*(began on other hardware|this is the global model)")
 LARGE = {
     "CIFAR10": "{name: ResNet, depth: 20, groups: 2}",
     "CIFAR100": "{name: DenseNet, growth: 2, blocks: [1, 1], groups: 1}",

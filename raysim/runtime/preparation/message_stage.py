@@ -27,9 +27,10 @@ from raysim.simulation import Simulation
 def with_named_nodes(sim: Simulation, roster: Roster) -> Simulation:
     """Return an equal experiment whose graph, if it has one, is matched with the names of the clients."""
     for name, part in vars(sim.rule).items():
-        if match := trait(part, "for_clients"):
+        match = trait(part, "in_client_order")
+        if match and (matched := match(roster)) is not part:
             rule, sim = copy.copy(sim.rule), copy.copy(sim)
-            object.__setattr__(rule, name, match(roster))
+            object.__setattr__(rule, name, matched)
             object.__setattr__(sim, "rule", rule)
     return sim
 

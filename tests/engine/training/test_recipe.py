@@ -375,8 +375,8 @@ REFUSALS = {
         optimizer=O.Adagrad(0.1), layers={"weight_decay": 0.1}
     ),
     "SAM takes steps of the whole network": attempt(optimizer=O.SAM(0.1), layers=HEAD),
-    "This rule needs one step size": attempt(R.Scaffold(), layers=HEAD),
-    "SlowMo needs one step size": attempt(R.SlowMo(), layers=HEAD),
+    "This rule needs one learning rate": attempt(R.Scaffold(), layers=HEAD),
+    "SlowMo needs one learning rate": attempt(R.SlowMo(), layers=HEAD),
     "would ignore Local.layers": attempt(OwnSteps(), layers=HEAD),
     "With Local.layers\\[0\\]: In Ditto": attempt(
         R.Ditto(0.1), keep_state=True, layers={"optimizer": O.Adam(0.1)}

@@ -110,7 +110,7 @@ class Output:
         (through(torch.fft.fft), "complex64"),
         (through(lambda o: o.mean()), r"\[8, \.\.\.\].*\[\]"),
         (through(lambda o: o.T), r"x\.flatten\(1\)"),
-        (linear(2), "2 scores.*up to 2.*3 outputs"),
+        (linear(2), "2 logits.*up to 2.*3 outputs"),
         (through(lambda o: o.squeeze(-1), 1), "two outputs"),
         (through(lambda o: o[:, :, None, None]), r"x\.flatten\(1\)"),
         (through(torch.Tensor.detach), r"no trainable parameter.*detach\(\)"),
