@@ -131,7 +131,7 @@ def hinted(target: F) -> F:
     if "__init__" in vars(target):
         noun = "field" if "__dataclass_fields__" in vars(target) else "argument"
         target.__init__ = _with_hints(vars(target)["__init__"], target.__name__, noun)
-    return target
+    return target  # type: ignore[return-value]  # it is the same class
 
 
 def add_hints(package: str) -> None:
@@ -162,6 +162,8 @@ def _with_hints(function: F, owner: str, noun: str) -> F:
 def _explain(function: Callable[..., Any], given: int, named: Collection[str], owner: str, noun: str) -> str:
     """Return the message for a call with a wrong or missing argument; "" if something else is wrong."""
     parameters = inspect.signature(function).parameters
+    if any(p.kind in (p.VAR_POSITIONAL, p.VAR_KEYWORD) for p in parameters.values()):
+        return ""
     known = [name for name in parameters if name != "self"]
     for name in named:
         if name not in parameters:
