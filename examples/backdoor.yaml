@@ -4,7 +4,7 @@
 #   raysim compare examples/backdoor.yaml                                        backdoor.png
 #   raysim compare examples/backdoor.yaml "data={name: MNIST, download: true}"   the same on MNIST
 #
-# Clipping's norm is a little below the median length of honest updates, on seed 7. Bulyan expects four Byzantine clients
+# Clipping's norm is a little below the median norm of honest updates, on seed 7. Bulyan expects four Byzantine clients
 # in a round, the most that 20 allow. Nothing was tuned.
 
 data: {name: Digits, copies: 4}
