@@ -35,6 +35,7 @@ from raysim.core.interfaces import (
 )
 from raysim.core.kinds import Kind, ModelWithKinds, Width
 from raysim.core.local import Local
+from raysim.core.named import ClientNames
 from raysim.core.optimizer import (
     Accumulation,
     Coefficient,
@@ -117,6 +118,7 @@ __all__ = [  # noqa: RUF022 (grouped by purpose)
     "Batch",
     "ClientState",
     "Client",
+    "ClientNames",
     "Clients",
     "Cohort",
     "Encoded",

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 
 from raysim import old_names
 from raysim.core.local import Local
+from raysim.core.named import ClientNames
 from raysim.core.optimizer import Accumulation, Coefficient, Objective, Optimizer, Rows
 from raysim.core.plugin import ConfigError, DataError, Plugin
 
@@ -372,7 +373,7 @@ class Topology(Plugin):
     def fit(self, clients: int) -> None:
         """Raise ConfigError if there is no such graph for this number of clients."""
 
-    def in_client_order(self, roster: Any) -> Topology:
+    def in_client_order(self, roster: ClientNames) -> Topology:
         """Return an equal topology whose named nodes are matched with the clients' names; itself if it has none."""
         return self
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
-from typing import Annotated, Any
+from collections.abc import Iterable, Sequence
+from typing import Annotated, Any, Protocol
 
 import numpy as np
 from pydantic import Field
@@ -16,6 +16,23 @@ class ListsClients:
 
 ClientList = Annotated[tuple[Annotated[int, Field(ge=0)] | str, ...], ListsClients]
 """Some clients, by number or by name."""
+
+
+class ClientNames(Protocol):
+    """The names of a run's clients, for a topology whose nodes have names."""
+
+    @property
+    def lists(self) -> Sequence[Sequence[str]]:
+        """The lists of names; empty if clients have none."""
+        ...
+
+    def label(self, client: int) -> str:
+        """Return a client's name or number, for messages."""
+        ...
+
+    def rows_in(self, listed: Sequence[str]) -> np.ndarray | None:
+        """Return each client's position among some names, or ``len(listed)``, [N]; None if they name no client."""
+        ...
 
 
 class Named:

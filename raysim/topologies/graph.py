@@ -7,18 +7,16 @@ import functools
 import os
 import warnings
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 from scipy.sparse import csr_array
 
 from raysim.core.interfaces import Topology
+from raysim.core.named import ClientNames
 from raysim.core.plugin import ConfigError, shown
 from raysim.topologies.edge_lists import Node, edges_in_file, edges_of
 from raysim.topologies.weights import metropolis, read_only
-
-if TYPE_CHECKING:
-    from raysim.engine.roster import Roster
 
 
 @dataclass(frozen=True)
@@ -82,7 +80,7 @@ class Graph(Topology):
         self.fit(clients)
         return self._weights
 
-    def in_client_order(self, roster: Roster) -> Graph:
+    def in_client_order(self, roster: ClientNames) -> Graph:
         """Return an equal graph whose matrix has the nodes in the order of the clients that they name.
 
         Raises:
