@@ -101,7 +101,7 @@ def compared(setting: str, data_folder: Path, seeds: int, every_method: bool) ->
 
 
 def draw(study: rs.Study, metric: str) -> None:
-    """Save the curves of the methods in ``DRAWN``; more lines could not be told apart."""
+    """Save the curves of the methods in ``DRAWN``; more lines would be unreadable."""
     few = rs.Study(study.name, {label: study.variants[label] for label in DRAWN}, study.seeds)
     few.runs = {label: study.runs[label] for label in DRAWN}
     lowest = min(run[metric].iloc[1] for runs in few.runs.values() for run in runs)

@@ -22,6 +22,7 @@ MOST = 100_000
 """The largest number of edges. A run writes them into its experiment.yaml."""
 _MOST_LETTERS = 20 * MOST  # so that this file stays within what raysim reads
 _MOST_BYTES = 200 * MOST
+_FLOAT = re.compile(r"-?[0-9]{1,15}\.[0-9]+(e\+0[0-9])?")  # as numpy and pandas write whole numbers
 _NO_EDGE = re.compile(r"^\s*[#%].*|\s[#%].*")
 _ATTRIBUTES = re.compile(r"\W\{.*\}\s*$")  # as networkx writes them after the nodes
 
@@ -101,6 +102,8 @@ def _node(node: Any) -> Node:
             raise ConfigError(f"Graph.edges has the node {node}. Nodes are integers or names.")
         return int(node)  # type: ignore[arg-type]  # Real lacks __int__ in its stubs
     name = str(node).strip()
+    if _FLOAT.fullmatch(name) and float(name).is_integer():
+        return int(float(name))
     return int(name) if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", name) else name
 
 

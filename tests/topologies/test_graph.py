@@ -158,3 +158,11 @@ def test_names_that_do_not_fit():
         hospitals(list("abcde"), "Gossip", named("vwxyz")).run(None)
     with pytest.raises(rs.ConfigError, match=r"has 2 nodes.*but 5 clients"):
         hospitals(list("abcde"), "Gossip", Graph([("a", "b")])).run(None)
+
+
+@pytest.mark.parametrize("form", ["%.18e", "%.1f"])
+def test_numbers_written_as_floats_keep_their_order(form, tmp_path):
+    """As text, 1.0e+01 would come before 2.0e+00, and clients would get each other's neighbours."""
+    graph = nx.barabasi_albert_graph(15, 2, seed=0)
+    np.savetxt(tmp_path / "edges", list(graph.edges), form)
+    require_weights(Graph(tmp_path / "edges"), graph)
