@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import operator
 import sys
 import warnings
@@ -234,6 +235,10 @@ for _old, *_words in map(str.split, _MOVED.strip().splitlines()):
 
 NAMES = {
     "raysim.core.interfaces.as_tensor": "raysim.network.tensors.as_tensor",
+    "raysim.describe.described": "raysim.describe.description_of",
+    "raysim.describe.kind_of": "raysim.describe.category_of",
+    "raysim.doctor.Finding": "raysim.doctor.Diagnosis",
+    "raysim.doctor.finding.Finding": "raysim.doctor.Diagnosis",
     "raysim.doctor.asked": "raysim.doctor.run_check",
     "raysim.doctor.finding.asked": "raysim.doctor.finding.run_check",
     "raysim.engine.execution.BLOCKS": "raysim.engine.forms.blocks.BLOCKS",
@@ -255,11 +260,15 @@ NAMES = {
     "raysim.runtime.folder.run_folder.read_metrics": "raysim.stored.reading.read_metrics",
     "raysim.runtime.folder.run_folder.read_status": "raysim.stored.reading.read_status",
     "raysim.runtime.folder.run_folder.save_figure": "raysim.stored.storage.save_figure",
+    "raysim.spec.changed": "raysim.spec.apply_changes",
+    "raysim.spec.kinds": "raysim.spec.part_types",
+    "raysim.spec.known": "raysim.spec.all_paths",
     "raysim.spec.load": "raysim.simulation.Simulation.from_yaml",
     "raysim.spec.reading.load": "raysim.simulation.Simulation.from_yaml",
     "raysim.spec.reading.read_file": "raysim.experiment_file.read_file",
     "raysim.study.Panel": "raysim.study.variants.Panel",
     "raysim.study.is_study": "raysim.old_names.is_study",
+    "raysim.tuning.population.grouped": "raysim.tuning.population.stackable_groups",
 }
 """New places of single names whose old module still exists."""
 
@@ -304,10 +313,10 @@ class Attribute:
         self.owner = owner.__name__
 
     def __get__(self, thing: object, cls: type) -> Any:
-        if thing is None:
+        if thing is None and not inspect.ismethod(getattr(cls, self.new, None)):  # no class method
             return self
         warn(f"{self.owner}.{self.old}", f"{self.owner}.{self.new}")
-        return operator.attrgetter(self.new)(thing)
+        return operator.attrgetter(self.new)(cls if thing is None else thing)
 
 
 def arguments(**renamed: str) -> Callable[[Callable[P, T]], Callable[P, T]]:

@@ -10,7 +10,7 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
-from raysim import spec
+from raysim import old_names, spec
 from raysim.core.common.equality import same
 from raysim.core.interfaces import DataError
 from raysim.core.placement import Placement
@@ -132,6 +132,8 @@ class SweepDefinition:
     _stored_in: Path | str | None = (
         None  # the folder that it was read from, if its files may have moved with that
     )
+    resolved = old_names.Attribute("resolve_metrics")
+    stored = old_names.Attribute("read_stored")
 
     def __init__(
         self,

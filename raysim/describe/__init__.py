@@ -6,6 +6,7 @@ docstrings, from ``members.py`` for functions and classes, and from ``commands.p
 ``report/columns.py``.
 """
 
+from raysim import old_names
 from raysim.describe.known_parts import (
     PARTS,
     FieldCard,
@@ -35,3 +36,4 @@ __all__ = [
     "mixing_speed",
     "snippet",
 ]
+__getattr__ = old_names.names(__name__)

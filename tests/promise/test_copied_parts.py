@@ -36,7 +36,7 @@ def copied(release):
 
 @pytest.mark.sample(1)
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e"])
+@pytest.mark.parametrize("release", ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47"])
 def test_copied_rules_train_as_those_of_raysim(release):
     rules = {}
     for module in copied(release).values():

@@ -44,6 +44,7 @@ MISREAD = {
     "2910da0": ("marked", "spaced", "book", "rotated"),
     "210cbca3": ("book",),
     "81c7064e": (),
+    "7c846e47": (),
 }
 NO_SHAPES = [
     ("d55aaed", "npz"),

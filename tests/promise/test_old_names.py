@@ -1,7 +1,9 @@
 """What programs of earlier releases import and pass goes on working; new names are told once."""
 
 import importlib
+import json
 import pickle
+import pkgutil
 import re
 import runpy
 import subprocess
@@ -84,6 +86,27 @@ def test_attributes_and_arguments_have_their_old_names():
         assert interfaces.as_tensor(np.ones(2)).sum() == 2
     with pytest.raises(AttributeError):
         _ = interfaces.as_tensors
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+def test_what_any_package_of_a_release_exported_is_there():
+    for name in json.loads(Path(__file__).with_name("exports.json").read_text()):
+        assert pkgutil.resolve_name(name) is not ...
+
+
+@pytest.mark.filterwarnings("ignore::raysim.old_names.OldName")
+def test_old_members_do_what_they_did():
+    from raysim.tuning.definition import SweepDefinition
+    from raysim.tuning.papers import Claim, Finding, Results
+
+    found = Finding(Claim("wins", "lead", len, above=0), 2.0, 1.0, 3.0)
+    assert (found.measured, found.refuted) == ("2 (1 to 3)", "at most 0")
+    assert Results(None, [], [found], 0, 0.0).published is False
+    text = "{data: Digits, model: Linear, local: {optimizer: {name: SGD, lr: 0.1}, steps: 1}, sweep: {over: [local.optimizer.lr]}}"
+    definition = SweepDefinition.stored(text, ".", ["evaluation.validation=0.1"])
+    assert definition.resolved(definition.block).metric == "val_loss"
+    assert rs.spec.changed(SGD, {"lr": 0.2}).lr == 0.2
+    assert "lr" in rs.spec.known(SGD)
 
 
 def test_arguments_keep_their_places():

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 import pandas as pd
 
+from raysim import old_names
 from raysim.report.paired import half_width
 from raysim.report.tables import has_diverged
 from raysim.report.targets import cost_to_target
@@ -103,6 +104,9 @@ class Finding:
     value: float
     low: float
     high: float
+
+    measured = old_names.Attribute("measured_text")
+    refuted = old_names.Attribute("refuting_range")
 
     @property
     def answer(self) -> str:

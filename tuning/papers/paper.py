@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, TypeVar
 
+from raysim import old_names
 from raysim.core.plugin import ConfigError
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
@@ -121,6 +122,8 @@ class Results:
     findings: list[Finding]
     stacks: int
     seconds: float
+
+    published = old_names.Attribute("has_published")
 
     def figure(self) -> Figure:
         """Draw curves with their spread over seeds, or call the paper's own function."""
