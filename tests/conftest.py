@@ -59,7 +59,7 @@ settings.register_profile("seeded", derandomize=True, deadline=None)
 settings.load_profile("seeded")
 
 
-pytest_plugins = ["tests.sampling", "tests.first_tier"]
+pytest_plugins = ["tests.sampling", "tests.first_tier", "tests.slow_share"]
 collect_ignore = ["gpu"]  # unless it is named: see its conftest.py
 
 
