@@ -1,6 +1,6 @@
 # How many local steps are worthwhile? Twenty clients with skewed labels need fewer rounds with more local steps, but
 # doubling the steps never halves the rounds, because the clients drift apart. Result: each doubling of the local steps
-# takes 0.76 times the rounds and the uplink, and 1.5 times the gradients, with no bend in between.
+# takes 0.67 times the rounds and the uplink, and 1.35 times the gradients, with no bend in between.
 #
 #   raysim regimes examples/local_steps.yaml                local_steps.png: rounds, and uplink on the right
 #   raysim regimes examples/local_steps.yaml partition.alpha=100            the same with nearly IID data
@@ -25,10 +25,13 @@ local:
   steps: 1
   batch_size: 16
 
+evaluation:
+  validation: 0.02    # the target is on these examples, which are distorted copies and harder than the test set
+
 regimes:
   along: local_steps
   values: [1, 2, 4, 8, 16, 32, 64, 128]
-  target: 0.2
+  target: 0.5
   metric: loss
   steps: {log_grid: [0.3, 3.0, 6]}
   seeds: 3

@@ -1,12 +1,12 @@
 # How large a batch is worthwhile? For each batch size, find the best learning rate and count the iterations that a small
-# network needs to reach a test loss of 0.15 on handwritten digits, over three seeds.
+# network needs to reach a validation loss of 0.5 on handwritten digits, over three seeds.
 #
 #   raysim regimes examples/regimes.yaml                                    regimes.png, a table, and a recommendation
-#   raysim regimes examples/regimes.yaml regimes.metric=accuracy regimes.target=0.9
+#   raysim regimes examples/regimes.yaml regimes.metric=accuracy regimes.target=0.8
 #   raysim regimes examples/regimes.yaml regimes.along=clients 'regimes.values=[1,2,4,8,16,32,64,128]' \
 #     regimes.examples_per_round=null local.batch_size=4 regimes.max_rounds=8000         clients in place of the batch
 #
-# Result: m* = 106 (91 to 124), where the gradient noise scale along the run is 149 (85 to 254). Takes a minute on two
+# Result: m* = 88 (76 to 102), where the gradient noise scale along the run is 103 (66 to 222). Takes a minute on two
 # cores.
 #
 # One client iterates over shuffled epochs of 28,740 images. That is many times the largest batch: with batches near the
@@ -31,10 +31,13 @@ local:
   steps: 1
   batch_size: 1
 
+evaluation:
+  validation: 0.02    # the target is on these examples, which are distorted copies and harder than the test set
+
 regimes:
   along: batch_size
   values: [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048]
-  target: 0.15
+  target: 0.5
   metric: loss
   steps: {log_grid: [0.3, 3.0, 6]}
   seeds: 3

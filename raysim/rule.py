@@ -30,6 +30,8 @@ class Rule(RuleTraits):
     A rule defines ``round``. The attributes of ``RuleTraits`` tell raysim what it needs and what to refuse.
     """
 
+    ignores_local_lr: ClassVar[bool] = False
+    """True if the learning rate of ``Local.optimizer`` has no effect, so that tuning leaves it out."""
     keeps_head: ClassVar[bool] = False
     """The last linear layer stays with each client, unless ``Simulation.keep`` names other layers."""
 

@@ -16,6 +16,7 @@ from raysim.experiment import Experiment
 from raysim.privacy import GaussianMechanism
 from raysim.privacy.accounting import accounting
 from raysim.report.headline import caution, intended_column, validates
+from raysim.report.judging import with_rounding
 from raysim.report.targets import require_target
 from raysim.report.units import Mode, better, is_total, label, with_unit
 
@@ -381,11 +382,6 @@ class Ending:
                 f"Simulation.stop watches {' and '.join(sorted(map(repr, self._missing)))}, which this run does not "
                 f"measure. Known: {known}."
             )
-
-
-def with_rounding(cost: str, limit: float) -> float:
-    """Return the largest total that is within a budget: simulated seconds are a sum of rounded numbers."""
-    return limit * (1 + 1e-8) if cost == "sim_seconds" else limit
 
 
 def unheard(simulation: Experiment) -> str:

@@ -146,10 +146,13 @@ TESTED_BY_CLASS = {
     "raysim/runtime/privacy/unprotected_settings.py": "AdaptiveClip GaussianMechanism",
     "raysim/runtime/privacy/watched_rule.py": "FedExP",
     "raysim/stopping.py": "GaussianMechanism",
+    "raysim/study/validation.py": "GaussianMechanism",
     # A shortcut or a theorem assumes this exact part, and would be wrong for an edited copy.
     "raysim/bench/*": "Adam SGD",
     "raysim/runtime/rounds/rounds.py": "Uniform",
     "raysim/selection/fitting.py": "Uniform",
+    "raysim/study/pilot_runs.py": "GaussianMechanism Uniform",
+    "raysim/study/run_length.py": "Constant Cosine GaussianMechanism InverseSqrt StableDecay WarmUp",
     "tuning/population/*": "Uniform",
     "tuning/regimes/*": "Averaging MaSS SGD Uniform",
     # The engine's own losses, and the wrappers of users' code.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import json
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import fields, replace
@@ -18,6 +19,7 @@ from raysim.core.plugin import ConfigError, Plugin
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.metric import Metric
 from raysim.files.file_paths import absolute, anchor_paths
+from raysim.report import judging
 from raysim.report.headline import caution, intended_column, is_personal, tests_clients
 from raysim.report.units import Mode, better, direction, is_cost
 from raysim.runtime.measuring.guessed_loss import is_guessed
@@ -31,15 +33,18 @@ from raysim.stored import origin
 from raysim.stored.digests import Digests
 from raysim.stored.effects import field_of
 from raysim.stored.moved_files import with_moved_code, with_moved_paths
+from raysim.study import budgets, run_length
+from raysim.study.comparable import is_of_loss, shared_metric
+from raysim.study.pilot_runs import rounds_within_budget
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
 from . import spaces
 from .field_spaces import read_spaces, with_changes
 from .records import Run, by_validation
-from .results import comparable, ranking
+from .results import comparable
 from .search.adaptive import AdaptiveSearch
-from .search.declared import AUTO, fields_to_tune, with_starting_values
+from .search.declared import AUTO, fields_to_tune, with_starting_values, without_rates
 from .spaces import Listed, label
 from .sweep_block import (
     FINALISTS,
@@ -60,6 +65,10 @@ Key = tuple[int, int]
 """Number of a configuration, and a seed."""
 
 _RECENT = 32  # kinds of runs that another is compared with; a repeated kind only costs time
+
+
+class NotMeasured(ConfigError):
+    """No run has a column that the sweep ranks by, so further runs would be wasted."""
 
 
 def base_experiment(tree: dict[str, Any], over: dict[str, Any], is_adaptive: bool) -> Simulation:
@@ -124,6 +133,7 @@ class SweepDefinition:
     Attributes:
         points: the configurations that are known. An adaptive search adds to them (``search/stages.py``).
         finalists: the numbers of those that it runs with further seeds.
+        fits_lengths: False if an earlier release began it, whose runs are as they are written under any budget.
 
     Raises:
         ConfigError: the message names the field, the value given and the values allowed.
@@ -132,6 +142,7 @@ class SweepDefinition:
     _stored_in: Path | str | None = (
         None  # the folder that it was read from, if its files may have moved with that
     )
+    fits_lengths = True
     resolved = old_names.Attribute("resolve_metrics")
     stored = old_names.Attribute("read_stored")
 
@@ -150,6 +161,7 @@ class SweepDefinition:
         if block.search == "adaptive" and not block.over:
             block = replace(block, over=fields_to_tune(base))
         self.block = block
+        self._lengths: dict[tuple[str, int], int] = {}
         self.spaces = read_spaces(base, block.over, folder)
         self.scheduler: Scheduler | None = schedulers.read(block.scheduler)
         checks = SweepChecks(self.base, block, self.spaces, self.scheduler)
@@ -224,13 +236,9 @@ class SweepDefinition:
     def _find_shared_metric(self) -> str | None:
         """Return a column to rank by in place of a loss that the sweep varies, and have the runs measure it."""
         by_function = self.base.evaluation.function is not None
-        if (
-            by_function
-            or not comparable.is_of_loss(self.block.metric)
-            or not comparable.fields_of_loss(self.spaces)
-        ):
+        if by_function or not is_of_loss(self.block.metric) or not comparable.fields_of_loss(self.spaces):
             return None
-        shared = comparable.shared_metric(self._kinds)
+        shared = shared_metric(self._kinds)
         if not isinstance(shared, Metric):
             return shared
         if shared not in self.base.evaluation.metrics:
@@ -240,14 +248,14 @@ class SweepDefinition:
 
     def resolve_metrics(self, block: SweepConfig) -> SweepConfig:
         """Return the block with its metrics as columns: of the models in use, on validation examples if held out."""
-        if self._shared_metric and comparable.is_of_loss(block.metric):
+        if self._shared_metric and is_of_loss(block.metric):
             [own] = [m.better for m in self.base.evaluation.metrics if m.column == self._shared_metric] or [
                 None
             ]
             metric = block.metric.removeprefix("train_").replace("loss", self._shared_metric)
             block = replace(block, metric=metric, mode=own)
         at = block.at
-        if target := ranking.target_of(at):
+        if target := judging.target_of(at):
             at = {self._column(metric): value for metric, value in target.items()}
         metric = self._column(block.metric)
         return replace(
@@ -276,7 +284,7 @@ class SweepDefinition:
     def period(self) -> int:
         """Rounds whose multiples are those in which a scheduler can compare all configurations."""
         periods = {(each.evaluate_every, each.evaluation.every or 1) for each in self._kinds}
-        counted = 2 if len(periods) > 1 and ranking.is_of_clients(self.block.metric) else 1
+        counted = 2 if len(periods) > 1 and judging.is_of_clients(self.block.metric) else 1
         return math.lcm(*(rounds for pair in periods for rounds in pair[:counted]))
 
     @classmethod
@@ -321,16 +329,59 @@ class SweepDefinition:
         return definition
 
     def simulation(self, point: dict[str, Any], seed: int | None = None) -> Simulation:
-        """Return the experiment of a configuration.
+        """Return the experiment of a configuration, before its length is known; see ``experiment_of_run``.
 
         Args:
             point: coded values by field.
             seed: seed to use instead of the experiment's.
         """
+        return self.within_budget(point, seed) if self.fits_lengths else self._as_written(point, seed)
+
+    def _as_written(self, point: dict[str, Any], seed: int | None) -> Simulation:
         values = {path: self.spaces[path].decode_value(value) for path, value in point.items()}
         if seed is not None:
             values["seed"] = seed
         return self.with_values(values)
+
+    @property
+    def budget(self) -> judging.Budget | None:
+        """The budget in ``at``, if it is one."""
+        return judging.budget_of(self.block.at)
+
+    def within_budget(self, point: dict[str, Any], seed: int | None = None) -> Simulation:
+        """Return a configuration's experiment. It ends at the budget in ``at`` if it must know its length."""
+        experiment = self._as_written(point, seed)
+        return budgets.within_if_needed(experiment, self.budget, self.spaces) if self.budget else experiment
+
+    def length_of(self, point: dict[str, Any], seed: int, placement: Placement | None = None) -> int | None:
+        """Return the rounds that a run's budget allows; None if it need not know. ``placement`` is a pilot run's."""
+        if (
+            not self.fits_lengths
+            or not self._may_have_budget
+            or not run_length.needs_length(self.simulation(point))
+        ):
+            return None
+        others = without_rates(point, self.base)  # so most configurations share a pilot run
+        key = json.dumps(others, sort_keys=True), seed
+        if key not in self._lengths:
+            pilot = self.simulation(others if self._admits(others) else point, seed)
+            self._lengths[key] = rounds_within_budget(pilot, placement)
+        return self._lengths[key]
+
+    @property
+    def _may_have_budget(self) -> bool:
+        """False for most sweeps, which then need not build an experiment to find out."""
+        is_varied = any(field_of(path) in ("stop", "uplink") or "privacy" in path for path in self.spaces)
+        return bool(self.budget or is_varied or run_length.binding_budgets(self.base))
+
+    def experiment_of_run(self, point: dict[str, Any], seed: int, length: int | None) -> Simulation:
+        """Return the experiment of a configuration and a seed, written for its ``length_of``."""
+        experiment = self.simulation(point, seed)
+        return experiment if length is None else run_length.ending_after(experiment, length, self.spaces)
+
+    def planned_run(self, point: dict[str, Any], seed: int, placement: Placement | None = None) -> Simulation:
+        """Return the experiment that is to run, after a pilot run if it needs one."""
+        return self.experiment_of_run(point, seed, self.length_of(point, seed, placement))
 
     def with_point(self, experiment: Simulation, point: dict[str, Any]) -> Simulation:
         """Return another experiment with the values of a configuration."""
@@ -355,17 +406,17 @@ class SweepDefinition:
             and is_guessed(self.base)
             and not set(self.block.deciding_columns) <= set(columns)
         ):
-            raise ConfigError(
+            raise NotMeasured(
                 f"The sweep ranks by {' at '.join(self.block.deciding_columns)}, but raysim cannot tell which loss "
                 f"fits the function in Local.train. Set Simulation.loss, or rank by one of {', '.join(columns)}."
             )
-        if self.block.metric not in columns:
-            raise ConfigError(
+        if self.block.metric not in (*columns, "round"):
+            raise NotMeasured(
                 f"sweep.metric is {self.block.metric!r}, which no run measures. Known: {', '.join(columns)}."
             )
-        if (budget := ranking.budget_of(self.block.at)) and budget[0] not in (*columns, "round"):
+        if (budget := judging.budget_of(self.block.at)) and budget[0] not in (*columns, "round"):
             costs = ", ".join(["rounds", *filter(is_cost, columns)])
-            raise ConfigError(f"sweep.at is a budget of {budget[0]}, which no run counts. Known: {costs}.")
+            raise NotMeasured(f"sweep.at is a budget of {budget[0]}, which no run counts. Known: {costs}.")
         self.require_direction()
 
     def require_direction(self) -> None:
@@ -383,6 +434,10 @@ class SweepDefinition:
             return ""
         varied = any(path.partition(".")[0] == "stop" for path in self.spaces)
         return why_over(self.simulation(run.values, run.seed) if varied else self.base, run.rows)
+
+    def written_rounds(self, point: dict[str, Any]) -> int | None:
+        """Return the limit of rounds that the user wrote for a configuration."""
+        return point.get("rounds", self.base.rounds)
 
     @property
     def stops(self) -> bool:

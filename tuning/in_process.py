@@ -11,6 +11,7 @@ from typing import Any
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
+from raysim.report.judging import budget_of, rows_of
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.processes import AS_PLACED, HERE, Hardware, Processes, on_workers, processes
@@ -19,9 +20,8 @@ from .definition import Key, SweepDefinition
 from .earlier.runs import warn_of_earlier
 from .population import population
 from .population.limits import divide_stacks
-from .records import Run, rows_of, status_of
+from .records import Run, status_of
 from .results.progress import Watch
-from .results.ranking import budget_of
 from .sweep_work import OpenSweep, stacks_of
 
 _USUAL = (
@@ -121,7 +121,7 @@ def _ran_elsewhere(
 def _ran(definition: SweepDefinition, jobs: Sequence[Key], hardware: Hardware, watch: Watch) -> Iterator[Run]:
     """Yield the runs of a stack as they end."""
     name, waiting = ",".join(f"{i}/{seed}" for i, seed in jobs), iter(jobs)
-    simulations = [hardware.place_run(definition.simulation(definition.points[i], seed)) for i, seed in jobs]
+    simulations = [hardware.place_run(definition.planned_run(definition.points[i], seed)) for i, seed in jobs]
     left, begin = len(jobs), time.monotonic()
     # Those that have ended are counted by the display itself.
     progress = lambda share: watch.report_progress(name, 1 - (1 - share) * len(jobs) / left, left)

@@ -9,16 +9,23 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 import numpy as np
-import pandas as pd
 from pydantic import TypeAdapter, ValidationError
 
 from raysim.core.plugin import ConfigError
 from raysim.evaluation.evaluation import Evaluation
+from raysim.report.judging import (
+    At,
+    Row,
+    best_rows,
+    deciding_rows,
+    has_diverged,
+    mean_of,
+    rows_of as rows_of,
+    target_of,
+    value_of_run as value_of_run,
+)
 from raysim.report.units import Mode, direction, label, with_unit
-from raysim.stopping import with_rounding
 from raysim.stored.manifest import FORMAT, Damaged, parse_json, trial_digest
-
-from .results.ranking import At, Row, budget_of, deciding_rows, mean_of, number, target_of, value_of_run
 
 
 @dataclass
@@ -38,6 +45,7 @@ class Run:
         format: identifies the release that made the run: see ``manifest.FORMAT``.
         record: its whole experiment but for the seed, as ``ExperimentRecord.to_json``; None up to 0.5.0.
         device: "cpu" or "cuda"; "" in sweeps that an earlier release began, whose runs each chose their own.
+        length: the rounds within its budget, for which its noise and schedules were planned; None if they were not.
     """
 
     trial: int
@@ -52,6 +60,7 @@ class Run:
     format: int = FORMAT
     record: dict[str, Any] | None = None
     device: str = ""
+    length: int | None = None
 
     @property
     def key(self) -> tuple[int, int]:
@@ -69,7 +78,7 @@ class Run:
         Args:
             metric: a column of the metrics.
             mode: "min" or "max".
-            at: see ``ranking.At``.
+            at: see ``judging.At``.
         """
         return mean_of(self.deciding_rows(metric, mode, at), metric)
 
@@ -82,14 +91,9 @@ class Run:
         )
 
     def status_at(self, at: At) -> str:
-        """Return the status that counts for the rank: what happens after a budget is spent does not."""
-        budget = budget_of(at)
-        is_beyond = (
-            budget is not None
-            and bool(self.rows)
-            and number(self.rows[-1], budget[0]) > with_rounding(*budget)
-        )
-        return "finished" if is_beyond and self.status == "diverged" else self.status
+        """Return the status that counts for the rank: what happens beyond a budget or a target does not."""
+        is_late = has_diverged(self.rows) and not has_diverged(self.rows, at)
+        return "finished" if is_late and self.status == "diverged" else self.status
 
 
 _RUN = TypeAdapter(Run)
@@ -156,23 +160,12 @@ def ended_together(runs: list[Run]) -> bool:
 def nearest(rows: list[dict[str, Any]], target: dict[str, float]) -> float:
     """Return the value of a target's metric that came nearest to the target; NaN if there is none."""
     [metric] = target
-    return value_of_run(rows, metric, direction(metric) or "min", "best")
+    return mean_of(best_rows(rows, metric, direction(metric) or "min"), metric)
 
 
 def status_of(rows: list[dict[str, Any]]) -> str:
     """Return the status of a run that ended by itself."""
-    return "finished" if rows and math.isfinite(rows[-1].get("loss", 0)) else "diverged"
-
-
-def rows_of(table: pd.DataFrame) -> list[dict[str, Any]]:
-    """Return metrics as plain rows without missing values; the loss stays even if it is not finite."""
-    rows: list[dict[str, Any]] = []
-    for row in table.to_dict("records"):
-        plain = {str(k): v.item() if isinstance(v, np.generic) else v for k, v in row.items()}
-        rows.append(
-            {k: v for k, v in plain.items() if k == "loss" or not (isinstance(v, float) and math.isnan(v))}
-        )
-    return rows
+    return "finished" if rows and not has_diverged(rows) else "diverged"
 
 
 # ---- validation and test examples ------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ from raysim.user_code.fingerprint import but_for_module_names
 
 from . import spaces
 from .definition import SweepDefinition
-from .earlier import sweeps as earlier_sweeps
+from .earlier import studies as earlier_studies, sweeps as earlier_sweeps
 from .records import Run, ended_together, group_by_trial
 from .search import stages
 from .stored_sweep import StoredSweep
@@ -85,10 +85,12 @@ def match_stored_runs(
     Raises:
         ConfigError: a difference affects every run; the message has its path and both values.
     """
+    earlier_studies.keep_lengths(definition, runs, folder)
     records = records or Records(definition)
     stored = StoredSweep(there, text, definition, folder)
     changes = earlier_sweeps.without_misread(stored.changes(records.digests), stored, runs)
     changes = [change for change in changes if not _is_overwritten(change, stored)]
+    changes = earlier_studies.without_evaluations(changes, runs)
     longer = _require_same(changes, stored)
     ended = [run for run in runs if run.status != "failed"]
     if stored.old is not None:

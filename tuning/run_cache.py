@@ -18,7 +18,7 @@ from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
-from raysim.runtime.earlier.reused_runs import may_be_wrong, warn_of_reused
+from raysim.runtime.earlier.reused_runs import may_be_wrong, ran_as_written, warn_of_reused
 from raysim.runtime.folder.run_folder import storable
 from raysim.runtime.processes import AS_PLACED, HERE, Hardware, Processes
 from raysim.simulation import Simulation
@@ -72,8 +72,8 @@ class RunCache:
         self._digests = Digests()
         self._others: dict[str, list[Path]] | None = None
         self._unread = True  # whether some files lack their experiment's text, as those of early releases do
-        self._shown = shown or folder
-        self._earlier = EarlierRuns(f"The folder {self._shown}")
+        self.shown = shown or folder
+        self._earlier = EarlierRuns(f"The folder {self.shown}")
         self._has_warned = False
         if self.folder is None:
             return
@@ -116,13 +116,22 @@ class RunCache:
             if (table := self._read(text, simulations[i], kept)) is not None
         }
         if tables and not self.found and self.tell:
-            self.tell(f"Some runs are taken from {self._shown}; --fresh repeats them.")
+            self.tell(f"Some runs are taken from {self.shown}; --fresh repeats them.")
         self.found += len(tables)
         left = [i for i in range(len(simulations)) if i not in tables]
         for j, table in _in_stacks([simulations[i] for i in left], there, hardware):
             self._write(texts[left[j]], table)
             tables[left[j]] = table
         return [tables[i] for i in range(len(simulations))]
+
+    def was_begun_as_written(self, also_before_format_6: bool) -> bool:
+        """Return whether the folder has runs of a release that chose on test examples, and planned no lengths."""
+        for file in self.folder.glob("*.parquet") if self.folder else ():
+            with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
+                format = _format_of(file)
+                if ran_as_written(format) and (also_before_format_6 or not ran_as_written(format + 1)):
+                    return True
+        return False
 
     def _text(self, simulation: Simulation) -> str:
         """The experiment's record as YAML: all fields that change numbers, with digests of code and data."""
@@ -171,7 +180,7 @@ class RunCache:
         table = _metrics(file)
         if table is None:
             return None
-        format = int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
+        format = _format_of(file)
         if not format:
             self._earlier.warn_if_wrong(simulation)
         if may_be_wrong(format) and not self._has_warned:  # a probe's runs differ only in sizes
@@ -217,6 +226,10 @@ def _in_stacks(
     stacks = [[hardware.place_run(simulations[i]) for i in group] for group in groups]
     for k, tables in there.each([functools.partial(metrics_of_group, stack) for stack in stacks]):
         yield from zip(groups[k], tables, strict=True)
+
+
+def _format_of(file: Path) -> int:
+    return int((pq.read_schema(file).metadata or {}).get(_FORMAT, 0))
 
 
 def _is_cache_file(name: str) -> bool:

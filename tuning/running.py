@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Sequence
 
 from raysim.runtime.processes import Hardware
@@ -62,6 +63,11 @@ def _run(sweeps: list[OpenSweep], hardware: Hardware) -> None:
 def _run_in_tune(sweep: OpenSweep, hardware: Hardware) -> None:
     from .tune import runner  # imports Ray
 
+    definition = sweep.definition
+    for point, seed in itertools.product(
+        definition.known_points(), definition.seeds[: definition.block.seeds]
+    ):
+        definition.length_of(point, seed)  # once, and not in every process
     while True:
         runner.run(
             sweep.definition, sweep.folder.path, sweep.runs, sweep.keep, sweep.watch, sweep.digest(), hardware

@@ -27,6 +27,7 @@ from raysim.stored.storage import as_place, entries, write
 
 from . import resuming
 from .definition import SweepDefinition
+from .earlier.studies import keep_lengths
 from .earlier.sweeps import warn_of_wrong_table
 from .field_spaces import require_effect
 from .records import Run, selection_bias_note
@@ -104,6 +105,7 @@ class Sweep:
         loaded = cls(definition, folder)
         if not overrides:
             loaded.runs = runs
+            keep_lengths(definition, runs, stored.place)
             while stages.extend(definition, runs):  # to know how many runs an adaptive search has
                 pass
             warn_of_wrong_table(definition, runs, stored.place)
@@ -156,6 +158,7 @@ class Sweep:
         there.require_sense(resume, fresh)
         with there.hold_lock():
             definition.restart()
+            definition.fits_lengths = True  # unless the runs in the folder say otherwise
             records = resuming.Records(definition)
             place, text = self.folder, definition.text(records.digests)
             fitting = lambda there, runs: resuming.match_stored_runs(
@@ -242,7 +245,10 @@ class Sweep:
 
     def notes(self) -> tuple[str, ...]:
         """Return sentences that qualify the best configuration: a tie, a value at an edge, or others as good."""
-        return (*self.definition.cautions(), *Verdict(self._require_runs(), self.definition).sentences())
+        notes = [*self.definition.cautions(), *Verdict(self._require_runs(), self.definition).sentences()]
+        with contextlib.suppress(ConfigError):  # there is no best, or its experiment exists in Python only
+            notes.append(Best(self.runs, self.definition).describe_lengths())
+        return tuple(filter(None, notes))
 
     def missing(self) -> str:
         """Return a sentence that says how many runs have no result, and why; "" if all have one."""

@@ -19,13 +19,23 @@ The block ``sweep`` of an experiment's YAML:
 
 from __future__ import annotations
 
-import difflib
 import math
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from raysim import spec
-from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin, shown
+from raysim.core.plugin import (
+    ConfigError,
+    Count,
+    CountOrZero,
+    NonNegative,
+    Plugin,
+    check_field,
+    field_types,
+    shown,
+)
+from raysim.report import judging
+from raysim.spec.registry import suggestion
 
 from . import spaces
 from .results import ranking
@@ -36,6 +46,7 @@ from .tune.given_objects import OfRayTune, with_own_terms
 SAMPLES = 16  # default number of draws
 FINALISTS = 3  # configurations of an adaptive search that run with further seeds
 RECHECK = 2  # default number of these seeds
+SEARCHES = ("random", "quasi", "adaptive", "optuna")
 
 
 @dataclass(frozen=True)
@@ -51,8 +62,8 @@ class SweepConfig(Plugin):
             that all configurations share takes its place.
         mode: "min" or "max"; needed only if the metric is not a built-in loss, accuracy, cost or distance.
         at: the "last" or the "best" value of a run; {last: 5} for the mean of its last five evaluations; a budget such
-            as {bits_up: 1e9}, {rounds: 50} or {epsilon: 2}, for the last measurement within it; or a target such as
-            {accuracy: 0.9}, for the value when a run first reaches it.
+            as {bits_up: 1e9}, {rounds: 50} or {epsilon: 2}, for the last measurement within it, where planned noise
+            and schedules end too; or a target such as {accuracy: 0.9}, for the value when a run first reaches it.
         seeds: runs of each configuration, with seeds that count up from the experiment's.
         samples: draws for each combination of the grids, or configurations that a search tries; 16 if not given. It
             may also be written ``trials``.
@@ -116,26 +127,27 @@ class SweepConfig(Plugin):
     @property
     def deciding_columns(self) -> tuple[str, ...]:
         """The metric, and that of the target or the budget if there is one."""
-        budget = ranking.budget_of(self.at)
-        return (self.metric, *(ranking.target_of(self.at) or ()), *(budget[:1] if budget else ()))
+        budget = judging.budget_of(self.at)
+        return (self.metric, *(judging.target_of(self.at) or ()), *(budget[:1] if budget else ()))
 
-    def check(self) -> None:
-        """Refuse fields that do not go together."""
-        if self.search == "adaptive" and self.scheduler not in ("none", None):
-            raise ConfigError(
-                "sweep.search is adaptive, which compares whole runs, so it takes no scheduler. Write search: quasi."
-            )
-        if self.search != "adaptive" and self.recheck is not None:
-            raise ConfigError("sweep.recheck belongs to search: adaptive. Leave it out.")
-        if not isinstance(self.at, dict):
-            return
-        ranking.require_at(self.at)
-        if self.scheduler not in ("none", None) and not ranking.window_of(self.at):
-            kind = "target" if ranking.target_of(self.at) else "budget"
-            raise ConfigError(
-                f"sweep.at is a {kind}, which trials that a scheduler stops may not have reached. Write "
-                "scheduler: none."
-            )
+
+def _require_consistent(block: SweepConfig, name: str) -> None:
+    """Refuse fields that do not go together; ``name`` is that of the block."""
+    has_scheduler = block.scheduler not in ("none", None)
+    if block.search == "adaptive" and has_scheduler:
+        raise ConfigError(
+            f"{name}.search is adaptive, which compares whole runs, so it takes no scheduler. Write search: quasi."
+        )
+    if block.search != "adaptive" and block.recheck is not None:
+        raise ConfigError(f"{name}.recheck belongs to search: adaptive. Leave it out.")
+    if not isinstance(block.at, dict):
+        return
+    ranking.require_at(block.at, f"{name}.at")
+    if has_scheduler and not judging.window_of(block.at):
+        kind = "target" if judging.target_of(block.at) else "budget"
+        raise ConfigError(
+            f"{name}.at is a {kind}, which trials that a scheduler stops may not have reached. Write scheduler: none."
+        )
 
 
 def read_over(over: Any) -> Any:
@@ -154,32 +166,34 @@ def require_varied(block: SweepConfig) -> None:
         )
 
 
-def read_block(tree: Any) -> SweepConfig:
-    """Build the block ``sweep`` from YAML's data, or from the arguments of ``sweep``."""
+def read_block(tree: Any, name: str = "sweep") -> SweepConfig:
+    """Build the block from YAML's data, or from the arguments of ``sweep``; ``name`` is its path in messages."""
     if not isinstance(tree, dict):
-        raise ConfigError(f"sweep must be a mapping with over, got {shown(tree)}.")
+        raise ConfigError(f"{name} must be a mapping with over, got {shown(tree)}.")
     tree = with_own_terms(tree)
     if "trials" in tree and "samples" in tree:
-        raise ConfigError("sweep.trials is another name of sweep.samples. Give one of them.")
-    for name in map(str, tree):
-        if name != "trials" and difflib.get_close_matches(name, ["trials"], cutoff=0.8):
-            raise ConfigError(f"sweep has no field {name!r}. Did you mean 'trials'?")
-    tree = {"samples" if name == "trials" else name: value for name, value in tree.items()}
+        raise ConfigError(f"{name}.trials is another name of {name}.samples. Give one of them.")
+    tree = {"samples" if key == "trials" else key: value for key, value in tree.items()}
     tree["over"] = read_over(tree.get("over") or {})
     if isinstance(tree.get("variants"), dict):
         tree["variants"] = {str(label): {} if c is None else c for label, c in tree["variants"].items()}
-    try:
-        built = spec.build(SweepConfig, tree, "sweep", named=False)
-    except ConfigError as error:
-        message = str(error).replace("sweep: SweepConfig", "sweep")
-        if message.startswith("sweep.search must be"):
-            message = (
-                "sweep.search must be random, quasi, adaptive, optuna or a searcher of Ray Tune, got "
-                f"{shown(tree['search'])}. With random, lists of values make a grid."
-            )
-        raise ConfigError(message) from None
-    assert isinstance(built, SweepConfig)
+    for key, value in tree.items():
+        _require_field(name, key, value)
+    built = spec.build(SweepConfig, tree, name, named=False)
+    _require_consistent(built, name)
     return built
+
+
+def _require_field(name: str, key: Any, value: Any) -> None:
+    known = field_types(SweepConfig)
+    if key not in known:
+        raise ConfigError(f"{name} has no field {shown(key)}. {suggestion(key, [*known, 'trials'])}")
+    if key == "search" and not isinstance(value, OfRayTune) and value not in SEARCHES:
+        raise ConfigError(
+            f"{name}.search must be {', '.join(SEARCHES)} or a searcher of Ray Tune, got {shown(value)}. With random, "
+            "lists of values make a grid."
+        )
+    check_field(SweepConfig, key, value, f"{name}.{key}")
 
 
 def drawn_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[dict[str, Any]]:

@@ -9,7 +9,7 @@ import contextlib
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from raysim import spec
 from raysim.core.plugin import ConfigError
@@ -37,6 +37,7 @@ class SweepOutline:
         mode: whether small or large values of the metric are better.
         seeds: seeds of each configuration's runs.
         evaluation: examples that are held out; None if reading this would run code.
+        rounds: the experiment's limit of rounds; None if the file has none.
     """
 
     name: str
@@ -45,6 +46,7 @@ class SweepOutline:
     mode: Mode
     seeds: tuple[int, ...]
     evaluation: Evaluation | None
+    rounds: int | None = None
 
     @classmethod
     def read(cls, text: str) -> SweepOutline:
@@ -66,6 +68,7 @@ class SweepOutline:
             mode=block.mode or direction(block.metric) or "min",
             seeds=tuple(range(block.seeds + block.rechecks)),
             evaluation=_evaluation(tree.get("evaluation")),
+            rounds=tree["rounds"] if type(tree.get("rounds")) is int else None,
         )
 
     @property
@@ -73,6 +76,10 @@ class SweepOutline:
         """Number of runs in the whole sweep."""
         points = drawn_points(self.block, self.spaces)
         return self.block.count_runs(len(points) or most_points(self.block, self.spaces))
+
+    def written_rounds(self, point: dict[str, Any]) -> int | None:
+        """Return the limit of rounds that the user wrote for a configuration; None if it is not known."""
+        return point.get("rounds", self.rounds)
 
     def choice(self, runs: list[Run]) -> str:
         """Compare the best configuration's test metric with a choice on the test set; see ``selection_bias_note``."""
@@ -108,6 +115,10 @@ class WithoutExperiment(SweepDefinition):
     def base(self) -> NoReturn:  # type: ignore[override]
         """The experiment, which is missing."""
         raise ConfigError(self._why)
+
+    def written_rounds(self, point: dict[str, Any]) -> int | None:
+        """Return what the outline knows."""
+        return self.outline.written_rounds(point)
 
     @property
     def stops(self) -> bool:

@@ -66,7 +66,8 @@ class OpenSweep:
 
     def store(self, run: Run) -> None:
         """Add a run that has ended, and write it to the folder."""
-        self._add(replace(run, device=self.device))
+        length = None if run.status == "failed" else self.definition.length_of(run.values, run.seed)
+        self._add(replace(run, device=self.device, length=length))
 
     def _add(self, run: Run) -> None:
         self.runs[:] = [other for other in self.runs if other.key != run.key] + [run]
@@ -98,7 +99,7 @@ def stacks_of(
     for seed, of_seed in itertools.groupby(left, lambda key: key[1]):
         keys = list(of_seed)
         for group, reason in stackable_groups(
-            [definition.simulation(definition.points[i], seed) for i, _ in keys]
+            [definition.planned_run(definition.points[i], seed) for i, _ in keys]
         ):
             if tell and reason and len(group) == 1:
                 tell(f"Some runs train one at a time, which is slower: {reason}.")

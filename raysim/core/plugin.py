@@ -70,14 +70,10 @@ class Plugin:
 
     def __post_init__(self) -> None:
         """Check every field against its annotation, then call ``check`` for conditions on several fields."""
-        for name, (adapter, opaque) in _adapters(type(self)).items():
-            where = f"{type(self).__name__}.{name}"
-            value = getattr(self, name)
-            object.__setattr__(
-                self,
-                name,
-                _validate_value(where, adapter, value) if opaque else checked(where, adapter, value),
-            )
+        cls = type(self)
+        for name in _adapters(cls):
+            value = check_field(cls, name, getattr(self, name), f"{cls.__name__}.{name}")
+            object.__setattr__(self, name, value)
         if _deeper(self, LEVELS):
             raise ConfigError(f"{type(self).__name__} holds plug-ins nested deeper than {LEVELS} levels.")
         self.check()
@@ -185,6 +181,12 @@ def _adapter(hint: Any) -> TypeAdapter:
     if isinstance(hint, type) and issubclass(hint, Plugin):
         return TypeAdapter(_plain(hint))  # pydantic accepts no configuration for these
     return TypeAdapter(_plain(hint), config=ConfigDict(arbitrary_types_allowed=True))
+
+
+def check_field(cls: type, name: str, value: Any, where: str) -> Any:
+    """Return a value converted for the field ``name`` of a class; see ``checked``."""
+    adapter, is_opaque = _adapters(cls)[name]
+    return _validate_value(where, adapter, value) if is_opaque else checked(where, adapter, value)
 
 
 def checked(where: str, adapter: TypeAdapter, value: Any) -> Any:

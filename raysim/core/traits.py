@@ -16,6 +16,7 @@ Trait = Literal[
     "warnings_in",
     # rules
     "fetched_rows",
+    "ignores_local_lr",
     "keeps_head",
     "needs_one_step_size",
     "needs_public",

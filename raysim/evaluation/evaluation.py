@@ -77,9 +77,11 @@ class Evaluation(Plugin):
         return {"loss", "accuracy", *(metric.column for metric in self.metrics), *of_function}
 
     def direction(self, column: str) -> Mode | None:
-        """Return the direction of a column of the function, if ``better`` gives it or its name is a usual one."""
+        """Return the direction of a column of ``metrics``; or of the function, by ``better`` or by a usual name."""
         if self.function is None:
-            return None
+            return next(
+                (each.better for each in self.metrics if f"_{column}".endswith(f"_{each.column}")), None
+            )
         given = USUAL | (self.better or {})
         on_sets = (column.removeprefix(each.column("")) for each in self.test_sets)
         return next((given[name] for name in (column, metric_of(column), *on_sets) if name in given), None)

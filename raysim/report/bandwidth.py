@@ -12,9 +12,10 @@ import pandas as pd
 from raysim.clock.devices import bandwidth_of
 from raysim.core.plugin import ConfigError
 from raysim.report import plots
+from raysim.report.judging import cost_to_target
 from raysim.report.paired import equal
 from raysim.report.tables import Runs
-from raysim.report.targets import cost_to_target, in_words
+from raysim.report.targets import in_words
 from raysim.report.units import label as label_of, scale, with_spread
 from raysim.report.written_table import WrittenTable
 

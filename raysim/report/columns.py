@@ -725,9 +725,10 @@ _STUDY = ColumnGroup(
         ColumnInfo(
             "COLUMN",
             "mean over the seeds of its final value: ``loss``, ``accuracy``, also with ``client_`` where clients use "
-            "their own models, the study's ``columns``, ``tokens_seen``, ``bits_up``, ``sim_seconds``, ``seconds`` "
-            "and, with stop rules or a ``target``, ``round``. With a ``target``, ``client_updates`` replaces "
-            "``seconds``; all totals then count until a run first reaches it, and are NaN if a seed never does.",
+            "their own models, the metric that the study tunes by, its ``columns``, the ε of private runs, "
+            "``tokens_seen``, ``bits_up``, ``sim_seconds``, ``seconds`` and, with stop rules, a ``target`` or "
+            "``at: best``, ``round``. With a ``target``, ``client_updates`` replaces ``seconds``; all totals and ε "
+            "then count until a run first reaches it, and are NaN if a seed never does.",
         ),
         ColumnInfo(
             "COLUMN_sd",

@@ -12,15 +12,18 @@ import numpy as np
 
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
+from raysim.report import judging
 from raysim.report.columns import KNOWN, SUCCESS, known_column
 from raysim.report.headline import OF_SERVER, headline, headlines, notes, on_test_sets, shown_first
 from raysim.report.plots import require
-from raysim.report.targets import cost_to_target, first_reached, in_words
+from raysim.report.targets import first_reached, in_words
 from raysim.report.units import (
+    PRIVACY,
     Mode,
     better,
     data_size,
     duration,
+    is_cost,
     is_total,
     label,
     rate,
@@ -78,7 +81,7 @@ def _closing_rows(result: EndedRun) -> list[tuple[str, str]]:
         total = float(done[name])
         each = f", {data_size(total / updates)} per client update" if updates else ""
         rows.append((label(name), data_size(total) + each))
-    spent = [name for name in ("top_bits_up", "top_bits_down", "example_epsilon") if name in metrics]
+    spent = [name for name in ("top_bits_up", "top_bits_down", *PRIVACY) if name in metrics]
     rows += [(label(name), with_unit(name, float(metrics[name].iloc[-1])) + since) for name in spent]
     rows.append(("time in rounds", duration(result.seconds)))
     if result.folder is not None:
@@ -147,7 +150,7 @@ def summary(metrics: pd.DataFrame, metric: str, mode: Mode | None = None) -> tup
 
 def has_diverged(metrics: pd.DataFrame) -> bool:
     """Return whether a run's last loss is not finite."""
-    return "loss" in metrics and len(metrics) > 0 and not math.isfinite(float(metrics["loss"].iloc[-1]))
+    return judging.has_diverged(judging.rows_of(metrics.iloc[-1:], ()))
 
 
 # ---- several runs side by side ---------------------------------------------------------------------------------------
@@ -160,6 +163,7 @@ _COSTS = {
     "bits_down": "downlink",
     "seconds": "time",
     "sim_seconds": "simulated time",
+    **{name: label(name) for name in PRIVACY},
 }
 """Headings of the cost columns."""
 
@@ -231,7 +235,7 @@ Runs: TypeAlias = "dict[str, list[pd.DataFrame]]"
 
 
 def summarise_runs(
-    runs: Runs, columns: Sequence[str] = (), target: dict[str, float] | None = None
+    runs: Runs, columns: Sequence[str] = (), target: dict[str, float] | None = None, last: int = 1
 ) -> pd.DataFrame:
     """Return each variant's final values: the mean over seeds, and the sample standard deviation as ``<column>_sd``.
 
@@ -242,6 +246,7 @@ def summarise_runs(
         columns: extra columns of the metrics.
         target: a metric and its value. Rounds, bits, times and all other totals are then counted until a run first
             reaches it, with NaN if one never does; ``reached`` is the number of runs that do.
+        last: the number of last evaluations whose mean is a final value.
 
     Returns:
         A row per variant.
@@ -258,13 +263,13 @@ def summarise_runs(
         *measured,
         *shown_first(all_tables(runs)),
         *columns,
-        *_present_columns(runs, "tokens_seen"),
+        *_present_columns(runs, *PRIVACY, "tokens_seen"),
         *costs,
     ]
     names = list(dict.fromkeys(names))
     for name in [*names, *(target or {})]:
         require_column(runs, name)
-    rows = {variant: _row(tables, names, target) for variant, tables in runs.items()}
+    rows = {variant: _row(tables, names, target, last) for variant, tables in runs.items()}
     return pd.DataFrame.from_dict(rows, orient="index")
 
 
@@ -272,21 +277,23 @@ def _present_columns(runs: Runs, *names: str) -> list[str]:
     return [name for name in names if any(name in table for table in all_tables(runs))]
 
 
-def counted_value(table: pd.DataFrame, name: str, target: dict[str, float] | None) -> float:
-    """Return a run's total up to the target if there is one, else its final value; NaN if the run has none."""
-    if name not in table or (has_diverged(table) and not is_total(name)):
-        return math.nan
-    if target is not None and is_total(name):
-        return cost_to_target(table.filter({name, *target}).to_dict("records"), target, name)  # type: ignore[arg-type]
-    return float(table[name].iloc[-1])
+def counted_value(table: pd.DataFrame, name: str, target: dict[str, float] | None, last: int = 1) -> float:
+    """Return a run's total, up to the target if there is one; or the mean of a metric's ``last`` values. Else NaN."""
+    rows = judging.rows_of(table, [name, *(target or ())])
+    if target is not None and is_cost(name):
+        return judging.cost_to_target(rows, target, name)
+    final = judging.number(rows[-1], name)
+    if is_total(name) or (math.isinf(final) and not judging.has_diverged(rows)):
+        return final  # infinite if a client's own model has diverged
+    return judging.value_of_run(rows, name, "min", {"last": 1 if is_cost(name) else last})
 
 
 def _row(
-    tables: list[pd.DataFrame], names: Sequence[str], target: dict[str, float] | None
+    tables: list[pd.DataFrame], names: Sequence[str], target: dict[str, float] | None, last: int
 ) -> dict[str, float]:
     row: dict[str, float] = {"runs": len(tables), "diverged": sum(has_diverged(t) for t in tables)}
     for name in names:
-        values = [counted_value(table, name, target) for table in tables]
+        values = [counted_value(table, name, target, last) for table in tables]
         row[name] = float(np.mean(values))
         if name != "seconds":  # its spread is the machine's, not the seeds'
             spreads = len(values) > 1 and math.isfinite(row[name])
@@ -341,7 +348,7 @@ def final_values(
 
 def _cell(name: str, row: dict[Any, Any], first: bool) -> str:
     """Return mean and spread, or how many runs diverged or reached the target."""
-    if row[name] == math.inf:  # the loss of a client's own model
+    if row[name] == math.inf and name not in PRIVACY:  # the loss of a client's own model
         return "diverged"
     if first and row["diverged"]:
         return (
@@ -352,7 +359,7 @@ def _cell(name: str, row: dict[Any, Any], first: bool) -> str:
         some = row.get("reached", 0)
         return "–" if reached else f"{some} of {row['runs']} seeds" if some else "never"
     sd = float(row.get(f"{name}_sd", math.nan))
-    return with_spread(name, float(row[name]), math.nan if is_total(name) and not sd else sd)
+    return with_spread(name, float(row[name]), math.nan if is_cost(name) and not sd else sd)
 
 
 def all_tables(runs: Runs) -> list[pd.DataFrame]:

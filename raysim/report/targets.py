@@ -48,17 +48,3 @@ def in_words(target: Mapping[str, float]) -> str:
     """Format a target, such as "test accuracy ≥ 90 %"."""
     [(metric, value)] = target.items()
     return f"{label(metric)} {'≥' if better(metric, None, HOW) == 'max' else '≤'} {with_unit(metric, value)}"
-
-
-def cost_to_target(rows: Sequence[Mapping[str, float]], target: Mapping[str, float], cost: str) -> float:
-    """Return what a run had spent when it first reached a target, or NaN if it never did.
-
-    Args:
-        rows: metrics of the run, one mapping per evaluated round.
-        target: one metric with its value.
-        cost: the cost column.
-    """
-    [(metric, value)] = target.items()
-    at = first_reached([row.get(metric, math.nan) for row in rows], value, better(metric, None, HOW))
-    amount = None if at is None else rows[at].get(cost)
-    return math.nan if amount is None else float(amount)

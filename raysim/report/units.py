@@ -10,6 +10,8 @@ from raysim.core.common.metric_names import USUAL, metric_of
 from raysim.core.plugin import ConfigError
 from raysim.report.columns import AT_RATE, KNOWN, OF_MODELS, SUCCESS, TOTALS, Mode as Mode, known_column
 
+PRIVACY = ("epsilon", "example_epsilon")
+"""The columns with the privacy that a run has spent."""
 _OVER_CLIENTS = {"mean", "weighted", "median", "min", "max", "worst", "best"}
 """Summaries over clients, at the end of a column's name, which keep the direction of the metric."""
 _CLIENTS = {
@@ -164,7 +166,7 @@ def is_total(column: str) -> bool:
 
 def is_cost(column: str) -> bool:
     """Return whether a column is something that a run spends: a total, or privacy."""
-    return is_total(column) or column in ("epsilon", "example_epsilon")
+    return is_total(column) or column in PRIVACY
 
 
 def is_at_rate(column: str) -> bool:

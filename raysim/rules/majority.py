@@ -73,6 +73,7 @@ class MajorityVote(Rule):
         zeros: "abstain" or "vote" if a gradient is exactly zero; None for the default of the vote, see above.
     """
 
+    ignores_local_lr: ClassVar[bool] = True
     tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log"}
     averages: ClassVar[bool] = False
     stacks: ClassVar[bool] = True

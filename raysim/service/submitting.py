@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from raysim import spec
+from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths
 from raysim.service import job_kinds, packing, states
@@ -140,7 +141,8 @@ def submit_study(
     cluster: Cluster, study: Study, storage: str | None = None, code: Path | None = None
 ) -> list[Submitted]:
     """Submit one run for each variant and seed of a study, except those submitted before; see ``submit``."""
-    runs = [(name, s.replaced(name=f"{study.name}-{name}")) for _, name, s in study.experiments()]
+    experiments = study.experiments(pilots_on=Placement())  # this machine lacks the cluster's hardware
+    runs = [(name, s.replaced(name=f"{study.name}-{name}")) for _, name, s in experiments]
     return [submit(cluster, run, storage, code, name=f"{study.name}/{name}") for name, run in runs]
 
 

@@ -1,4 +1,14 @@
-"""Studies: variants of one experiment, each run with several seeds and compared."""
+"""Studies: variants of one experiment, each run with several seeds and compared.
+
+study.py            the job; variants.py reads its block; study_runs.py and run_folders.py make and keep its runs
+compared_runs.py    each variant's runs, written for their length; budgets.py adds the budget
+run_length.py       what depends on a run's length; pilot_runs.py finds the length that a budget allows
+validation.py       keeps test examples out of choices; comparable.py makes metrics mean the same
+study_tables.py     the tables, with differences.py, summary.py and remarks.py
+earlier_studies.py  folders of releases up to 0.6
+
+Sweeps and regimes use the same modules for lengths, validation and comparable metrics.
+"""
 
 from raysim import old_names
 from raysim.study.study import Study

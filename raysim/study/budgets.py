@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
+from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError, shown
-from raysim.report.tables import Runs, has_diverged
+from raysim.report import judging
+from raysim.report.tables import Runs
 from raysim.report.units import label, with_unit
 from raysim.simulation import Simulation
-from raysim.stopping import BUDGETS, Stop, why_over
+from raysim.stopping import BUDGETS, Stop
+from raysim.study.run_length import binding_budgets, needs_length, planned_privacy, with_length
 from raysim.study.variants import naming_variant
 
 KNOWN = ("rounds", *(name for name in BUDGETS if name != "seconds"))
@@ -31,7 +35,7 @@ def _require_budget(budget: Any, where: str) -> None:
 def all_within(
     variants: Mapping[str, Simulation], budget: Mapping[str, float] | None, where: str = "study.budget"
 ) -> dict[str, Simulation]:
-    """Return experiments that end before they exceed a budget.
+    """Return experiments that end before they exceed a budget. ``pilot_runs.py`` finds the length that they then have.
 
     Raises:
         ConfigError: it is no budget, or a variant does not count that cost.
@@ -50,27 +54,40 @@ def within(simulation: Simulation, budget: Mapping[str, float] | None) -> Simula
     if budget is None:
         return simulation
     if "rounds" in budget:
-        return simulation.replaced(rounds=int(budget["rounds"]))
+        return with_length(simulation, int(budget["rounds"]))
     limits: Any = budget
     stop = Stop(**limits)
     return simulation if stop in simulation.stop else simulation.replaced(stop=(*simulation.stop, stop))
 
 
+def within_if_needed(simulation: Simulation, budget: judging.Budget, fixed: Collection[str]) -> Simulation:
+    """Return an experiment that ends at a budget if its noise or a schedule depends on that; else as it is.
+
+    Args:
+        simulation: the experiment.
+        budget: any cost with its limit.
+        fixed: see ``with_length``.
+    """
+    cost, limit = budget
+    if cost == "round":
+        short = with_length(simulation, max(1, min(simulation.rounds, int(limit))), fixed)
+        is_planned = planned_privacy(short) or not same(short.replaced(rounds=simulation.rounds), simulation)
+        return short if is_planned else simulation
+    if cost in KNOWN:
+        with contextlib.suppress(ConfigError):  # no run counts it, which the sweep reports
+            limited = within(simulation, {cost: limit})
+            return limited if budget in binding_budgets(limited) and needs_length(limited) else simulation
+    return simulation
+
+
 def describe_budget(budget: Mapping[str, float], runs: Runs, variants: Mapping[str, Simulation]) -> str:
-    """Return a sentence on the budget, which names the variants whose rounds end before they have spent it."""
+    """Return a sentence on the budget, which names the variants whose written rounds end before they have spent it."""
     [(cost, limit)] = budget.items()
     if cost == "rounds":
         return f"Compared after {limit:,.0f} rounds."
 
     def is_short(variant: str, table: Any) -> bool:
-        """Whether another round like the mean one would have fitted."""
-        last = table.iloc[-1]
-        if last["round"] < variants[variant].rounds:  # a longer round than the mean may have ended it
-            return False
-        has_room = last.get(cost, 0) * (1 + 1 / max(1, last["round"])) <= limit
-        return (
-            has_room and not has_diverged(table) and not why_over(variants[variant], table.to_dict("records"))
-        )
+        return judging.leaves_unspent(judging.rows_of(table, [cost]), (cost, limit), variants[variant].rounds)
 
     short = [f'"{variant}"' for variant, tables in runs.items() if any(is_short(variant, t) for t in tables)]
     text = f"Compared at {label(cost)} ≤ {with_unit(cost, limit)}."

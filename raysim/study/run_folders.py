@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 import warnings
+from collections.abc import Callable
 from pathlib import Path
 
 import pandas as pd
@@ -15,7 +16,7 @@ from raysim.files import file_paths
 from raysim.files.folder_names import command
 from raysim.report.headline import is_personal, metrics_table
 from raysim.runtime import launch
-from raysim.runtime.earlier.reused_runs import may_be_wrong, warn_of_reused
+from raysim.runtime.earlier.reused_runs import may_be_wrong, ran_as_written, warn_of_reused
 from raysim.runtime.folder import resuming
 from raysim.runtime.listeners.events import Watch
 from raysim.runtime.listeners.logged_runs import Loggers
@@ -100,18 +101,29 @@ def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bo
     for _, name, simulation in experiments:
         place = inside(root, name)
         if has_run(place):
-            return not identity.changed_fields(reading.read_experiment(place), simulation, place)
+            return holds(place, simulation)
     return False
 
 
-def free_slug(root: Path | str, slug: str, first: Simulation) -> str:
+def holds(place: Path | str, simulation: Simulation) -> bool:
+    """Return whether a folder holds a run of this experiment."""
+    return has_run(place) and not identity.changed_fields(reading.read_experiment(place), simulation, place)
+
+
+def free_slug(root: Path | str, slug: str, seed: int, first: Callable[[Path | str], Simulation]) -> str:
     """Return the first of slug, slug.2, slug.3, ... whose runs are those of a tuned variant, or have not begun.
 
     So runs with values that an earlier, shorter tuning chose stay where they are.
+
+    Args:
+        root: folder of the study.
+        slug: the variant's usual one.
+        seed: its first seed.
+        first: returns the experiment with that seed, given a folder that may hold it.
     """
     names = itertools.chain([slug], (f"{slug}.{number}" for number in itertools.count(2)))
-    is_free = lambda name: not has_run(inside(root, name)) or fits(root, [("", name, first)])
-    return next(name for name in names if is_free(f"{name}-{first.seed}"))
+    is_free = lambda place: not has_run(place) or holds(place, first(place))
+    return next(name for name in names if is_free(inside(root, f"{name}-{seed}")))
 
 
 def read_ended_run(
@@ -148,11 +160,22 @@ def warn_of_earlier(root: Path | str, experiments: list[tuple[str, str, Simulati
 
 
 def _ended_earlier(place: Path | str) -> bool:
+    format = _format_of(place)
+    return format is not None and may_be_wrong(format)
+
+
+def is_of_release_6(place: Path | str) -> bool:
+    """Return whether a release up to 0.6 ended the run in a folder."""
+    format = _format_of(place)
+    return format is not None and ran_as_written(format)
+
+
+def _format_of(place: Path | str) -> int | None:
     try:
         last = next(checkpoint.manifests(place), None) if state(place) in ENDED else None
     except ConfigError:  # damage is reported when the run is read
-        return False
-    return last is not None and may_be_wrong(last.get("format", 1))
+        return None
+    return None if last is None else last.get("format", 1)
 
 
 def metrics(

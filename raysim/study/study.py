@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import time
 import warnings
 from collections.abc import Callable, Mapping
@@ -14,6 +15,7 @@ from typing_extensions import Unpack
 
 from raysim import spec
 from raysim.core.common.name_hints import hinted, refuse_member
+from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchor_paths
@@ -31,7 +33,19 @@ from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.simulation import Simulation
 from raysim.spec.sweep_overrides import read_tree
 from raysim.stored.storage import as_place, entries
-from raysim.study import budgets, colours, run_folders, shipped, study_runs, summary, variants as written
+from raysim.study import (
+    budgets,
+    colours,
+    comparable,
+    earlier_studies,
+    remarks,
+    run_folders,
+    shipped,
+    study_runs,
+    summary,
+    variants as written,
+)
+from raysim.study.compared_runs import ComparedVariant
 from raysim.study.study_runs import StudyRun
 from raysim.study.study_tables import StudyTables
 from raysim.study.summary import Grid
@@ -72,11 +86,13 @@ class Study:
         baseline: the variant from which the others' differences are taken; None for the first.
         tune: True to tune every variant first, on validation examples and other seeds; or the fields of the block
             ``sweep`` for that, such as ``{"trials": 32, "variants": {LABEL: {"over": {"rule.mu": [0, 1]}}}}``.
-        budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. None for whole runs.
+        budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. Planned noise and
+            schedules end with it. None for whole runs.
 
     Attributes:
         runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
-        variants: the experiments by label; after tuning, with the chosen values.
+        variants: the experiments by label; after ``run`` or ``read``, with the chosen values and for the length that
+            the budget allows with the first seed.
 
     Raises:
         ConfigError: there is no variant or no such baseline, or a label or the name cannot name a folder.
@@ -109,8 +125,8 @@ class Study:
         self._tuning = None if self.tune is None else self._new_tuning(self.tune)
         if self._tuning is not None:
             self.target, self.budget = self._tuning.target, self._tuning.budget
-        self.variants = budgets.all_within(variants, self.budget)
-        self._offered = dict(self.variants)  # to notice that the user has changed them
+        self.variants = self._comparable_variants()
+        self._prepare(self.variants)
         labels = grid.variants if grid else tuple(variants)
         if baseline is not None and baseline not in labels:
             raise ConfigError(
@@ -118,6 +134,8 @@ class Study:
             )
         self.baseline = labels[0] if baseline is None else baseline
         self.runs: dict[str, list[pd.DataFrame]] = {}
+        self._remarks: list[str] = []
+        self._meanings: comparable.Meanings | None = None
         self._earlier: list[Study] = []  # with the settings of earlier releases
 
     def __repr__(self) -> str:
@@ -165,7 +183,8 @@ class Study:
         )
         grid, changes = None, {label: (changes,) for label, changes in block.variants.items()}
         if block.conditions:
-            grid = Grid(tuple(block.conditions), tuple(block.variants))
+            fields = {condition: written.fields_set_by(each) for condition, each in block.conditions.items()}
+            grid = Grid(tuple(block.conditions), tuple(block.variants), fields)
             changes = {
                 label: (block.variants[variant], block.conditions[condition])
                 for label, condition, variant in grid.cells()
@@ -223,7 +242,7 @@ class Study:
             folder: a path or a URL for the runs, each in ``<variant>-<seed>``; "auto" is ``runs/<name>``, None writes
                 nothing.
             fresh: remove earlier runs of the study first.
-            tell: called with a line for each run that has ended, and first with one on the GPUs, if there are any.
+            tell: called with a line for each run that has ended, and first with lines on what is tuned and on GPUs.
 
         Returns:
             The study itself, with its runs.
@@ -235,8 +254,11 @@ class Study:
         root, say = self._root(folder), tell or (lambda _: None)
         if root is not None:
             self._go_on_as_begun(root, fresh, tell)
+        stored = None if fresh else root
+        self._begin(stored)
         if self._tuning is not None:
             self._tune(root, fresh, tell)
+        self._plan_runs(stored, say)
         named = {name: self._study_run(root, label, name, each) for label, name, each in self.experiments()}
         runs = list(named.values())
         hardware = study_runs.hardware_of(runs, root, fresh, say)
@@ -272,49 +294,104 @@ class Study:
                 label: [tables[i] for i, run in enumerate(runs) if run.label == label]
                 for label in self.variants
             }
+            self._review(stored)
             loggers.draw(self.name, self.figure)
         return self
 
     def _new_tuning(self, tune: dict[str, Any]) -> for_study.StudyTuning:
         from raysim.tuning import for_study
 
-        return for_study.StudyTuning(self.name, self._given, tune, self.target, self.budget)
+        return for_study.StudyTuning(self.name, tune, self.target, self.budget, self.grid)
 
-    def _follow_edits(self) -> None:
-        """Let tuning start from the variants that the user has replaced or added since."""
-        is_same = lambda label: self.variants[label] is self._offered.get(label)
-        if self.tune is None or (
-            list(self.variants) == list(self._offered) and all(map(is_same, self.variants))
-        ):
-            return
-        self._given = {
-            label: self._given[label] if is_same(label) else each for label, each in self.variants.items()
+    # ---- from the given variants to the compared runs --------------------------------------------------------
+
+    def _comparable_variants(self) -> dict[str, Simulation]:
+        """The given experiments within the budget; with a target, evaluated in the same rounds."""
+        variants = self._given if not self.target else comparable.with_same_evaluations(self._given)
+        return budgets.all_within(variants, self.budget)
+
+    def _prepare(self, variants: dict[str, Simulation], earlier: Mapping[str, Any] | None = None) -> None:
+        """Take these as the variants to tune and to run; those in ``earlier`` go on as an earlier release began."""
+        if self._tuning is not None:
+            self._tuning.prepare(variants, earlier)
+        self._compared = {
+            label: ComparedVariant(each, label not in (earlier or ())) for label, each in variants.items()
         }
-        spaces = {label: own for label, own in self.tune.get("variants", {}).items() if label in self._given}
-        self._tuning = self._new_tuning(self.tune | {"variants": spaces})
+        self._offer(variants)
+
+    def _offer(self, variants: dict[str, Simulation]) -> None:
+        self.variants = variants
+        self._offered = dict(variants)  # to notice that the user has changed them
+
+    def _is_offered(self, label: str) -> bool:
+        return self.variants[label] is self._offered.get(label)
+
+    def _begin(self, root: Path | str | None) -> None:
+        """Start from the variants that the user has replaced or added since, and from the stored runs in ``root``."""
+        self._given = {
+            k: self._given[k] if self._is_offered(k) else each for k, each in self.variants.items()
+        }
+        self._slugs = run_folders.slugs(list(self._given))
+        if self.tune is not None:
+            spaces = {
+                label: own for label, own in self.tune.get("variants", {}).items() if label in self._given
+            }
+            self._tuning = self._new_tuning(self.tune | {"variants": spaces})
+        variants = self._comparable_variants()
+        if self._tuning is None:  # else the winners get it
+            variants = comparable.with_shared_metric(variants)
+        as_written = {k: earlier_studies.as_written(each, self.budget) for k, each in self._given.items()}
+        earlier: Mapping[str, Any] = {}
+        faults: list[str] = []
+        if root is not None and self._tuning is None:
+            earlier = earlier_studies.untuned_variants(root, as_written, variants, self.seeds)
+            faults += itertools.chain.from_iterable(earlier.values())
+        elif root is not None and self._tuning is not None:
+            earlier = self._tuning.begun_earlier(run_folders.inside(root, run_folders.TUNING), list(variants))
+            for label in earlier:
+                faults += earlier_studies.faults_of_tuned(as_written[label], variants[label], self.target)
+        self._prepare(variants | {label: as_written[label] for label in earlier}, earlier)
+        if self._tuning is not None:
+            faults += itertools.chain.from_iterable(self._tuning.faults.values())
+        earlier_studies.warn_of_faults(f"study in {root}", faults)
 
     def _tune(self, root: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None) -> None:
-        self._follow_edits()
         assert self._tuning is not None
         try:
-            self._tuning.run(
-                root and run_folders.inside(root, run_folders.TUNING), fresh, tell, len(self.experiments())
-            )
+            folder = root and run_folders.inside(root, run_folders.TUNING)
+            self._tuning.run(folder, fresh, tell, len(self.variants) * self.seeds)
         except KeyboardInterrupt:
             kept = " Its finished runs are kept; run the study again to continue." if root else ""
             raise KeyboardInterrupt(f"The tuning was stopped.{kept}") from None
-        self._take_winners(None if fresh else root)
 
-    def _take_winners(self, root: Path | str | None) -> None:
-        """Give the variants their chosen values, and folders that hold no runs with other values."""
-        assert self._tuning is not None
-        self.variants, self._slugs = self._tuning.winners(), run_folders.slugs(list(self.variants))
-        self._offered = dict(self.variants)
+    def _plan_runs(self, root: Path | str | None, tell: Callable[[str], Any]) -> None:
+        """Give the variants their chosen values, their lengths, and folders that hold no runs with other values."""
+        if self._tuning is not None:
+            winners = self._tuning.winners()
+            measured = comparable.with_shared_metric(winners)
+            for label, variant in self._compared.items():
+                variant.written = measured[label] if variant.fits_length else winners[label]
+            for label, end in self._tuning.endings().items():
+                self._compared[label].end = end
+        for label, variant in self._compared.items():
+            if root is not None:
+                may_move = self._tuning is not None
+                self._slugs[label] = variant.find_runs(root, self._slugs[label], self.seeds, may_move)
+            if rounds := variant.find_lengths(self.seeds):
+                said = " or ".join(f"{each:,}" for each in rounds)
+                planned = " Noise and schedules are planned for them." if variant.was_fitted else ""
+                tell(f'"{label}" has {said} rounds within its budget.{planned}')
+        self._offer({label: each.experiment(each.written.seed) for label, each in self._compared.items()})
+
+    def _review(self, root: Path | str | None) -> None:
+        """Note what qualifies the runs, once they are known; ``root`` may hold those of an earlier release."""
+        variants = {label: self._compared[label] for label in self.runs}
+        self._meanings = comparable.Meanings({label: each.written for label, each in variants.items()})
+        is_cut = self._tuning is not None and self._tuning.at == "best"
+        self._remarks = list(remarks.on_study(self.runs, variants, self.target, is_cut))
         if root is not None:
-            self._slugs = {
-                label: run_folders.free_slug(root, self._slugs[label], each)
-                for label, each in self.variants.items()
-            }
+            names = [f"{self._slugs[label]}-{tables[0].attrs['seed']}" for label, tables in self.runs.items()]
+            earlier_studies.warn_of_verdict(root, names, self._tables().corrections())
 
     @property
     def tuning(self) -> VariantSweep | None:
@@ -328,7 +405,7 @@ class Study:
         return StudyRun(label, simulation, run_folders.inside(root, name))
 
     def read(self, folder: str | Path = "auto", *, tell: Callable[[str], Any] | None = None) -> Study:
-        """Read the finished runs, and run nothing.
+        """Read the finished runs, and start none but the pilot runs that a length under a budget may need.
 
         Args:
             folder: as for ``run``.
@@ -343,10 +420,10 @@ class Study:
         root, runs, missing, known = self._root(folder), {}, 0, {}
         assert root is not None, "runs are read from a folder"
         self._go_on_as_begun(root, False, tell)
-        self._follow_edits()
+        self._begin(root)
         if self._tuning is not None:
             self._tuning.read(run_folders.inside(root, run_folders.TUNING))
-            self._take_winners(root)
+        self._plan_runs(root, tell or (lambda _: None))
         run_folders.warn_of_earlier(root, self.experiments())
         self._warn_of_server()
         for label, name, simulation in self.experiments():
@@ -367,6 +444,7 @@ class Study:
                 f"there is nothing to compare{' under all conditions' if runs else ''} yet."
             )
         self.runs = runs
+        self._review(root)
         return self
 
     def _warn_of_server(self) -> None:
@@ -399,14 +477,20 @@ class Study:
                     "current settings, use --fresh or another --folder."
                 )
 
-    def experiments(self) -> list[tuple[str, str, Simulation]]:
-        """Return all runs: the variant's label, the name of the run's folder, and the experiment."""
-        slugs = run_folders.slugs(list(self.variants)) | self._slugs
-        return [
-            (label, f"{slugs[label]}-{seed}", first.replaced(seed=seed))
-            for label, first in self.variants.items()
-            for seed in range(first.seed, first.seed + self.seeds)
-        ]
+    def experiments(self, pilots_on: Placement | None = None) -> list[tuple[str, str, Simulation]]:
+        """Return all runs: the variant's label, the name of the run's folder, and the experiment.
+
+        Args:
+            pilots_on: where pilot runs find the lengths that a budget allows, if noise or schedules need them and the
+                study has not run; None for the variants' own placements.
+        """
+        self._slugs = run_folders.slugs(list(self.variants)) | self._slugs
+        runs = []
+        for label, first in self.variants.items():
+            variant = self._compared[label] if self._is_offered(label) else ComparedVariant(first)
+            for seed in range(first.seed, first.seed + self.seeds):
+                runs.append((label, f"{self._slugs[label]}-{seed}", variant.experiment(seed, pilots_on)))
+        return runs
 
     def _root(self, folder: str | Path | None) -> Path | str | None:
         return Path("runs") / self.name if folder == "auto" else None if folder is None else as_place(folder)
@@ -425,8 +509,9 @@ class Study:
     def table(self, format: Format | None = None) -> pd.DataFrame | str:
         """Return final values as mean and sample standard deviation over seeds.
 
-        With stop rules or a target, ``round`` is a column. In all formats but LaTeX, more tables follow: the time to
-        the target at each of ``Devices.bandwidths``, and with several seeds the ``differences``.
+        With stop rules, a target or ``at: best``, ``round`` is a column; so are the metric that the study tunes by, and
+        the ε of private runs. In all formats but LaTeX, more tables follow: the time to the target at each of
+        ``Devices.bandwidths``, and with several seeds the ``differences``.
 
         Args:
             format: "text", "markdown", "latex" (with booktabs) or "html", with units and spread; with conditions, a
@@ -464,7 +549,8 @@ class Study:
             Text, or a row for each variant and each metric of the table: ``variant``, ``baseline``, ``metric``,
             ``difference``, ``low``, ``high``, ``seeds``, and ``clear``, which says that the interval excludes 0; after
             tuning, also that the difference is larger than that between the two best trials of either variant.
-            Numbers are NaN if one of the runs diverged or missed the target.
+            Numbers are NaN if one of the runs diverged or missed the target, or if the two variants mean different
+            things by the metric, as with different losses.
         """
         if format is None:
             return self._tables().comparison().numbers()
@@ -475,7 +561,13 @@ class Study:
         margins = lambda columns: tuning.margins(columns) if tuning else {}
         chosen = lambda: [tuning.chosen_values()] if tuning else []
         shown = panels or self.panels, self.columns, self.grid, self.target, self.budget, self.baseline
-        return StudyTables(self.name, self.variants, runs, self.seeds, *shown, margins, chosen)
+        variants = {
+            k: self._compared[k].written if self._is_offered(k) else v for k, v in self.variants.items()
+        }
+        meanings = self._meanings or comparable.Meanings(variants)
+        tuned_by, at = (tuning.metric, tuning.at) if tuning else (None, "last")
+        judged = meanings, tuned_by, at, self._remarks
+        return StudyTables(self.name, variants, runs, self.seeds, *shown, margins, chosen, *judged)
 
     def printed(self, panels: tuple[Panel, ...] | None = None) -> Any:
         """Return the table for rich to print; with conditions, a two-way table of each panel's metric.
@@ -503,7 +595,8 @@ class Study:
                 "A study with conditions is drawn as heat maps, which take a title but no scales, limits or labels. "
                 "For curves, give the folders of its runs to raysim plot."
             )
-        figure = summary.heat_maps(self._require_runs(), self.grid, self._tables(panels).metrics())
+        tables = self._tables(panels)
+        figure = summary.heat_maps(tables.runs, self.grid, tables.metrics(), tables.last)
         if view.title:
             figure.suptitle(literal(str(view.title)), fontsize="large")
         return figure

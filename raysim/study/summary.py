@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import math
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -19,7 +20,7 @@ from raysim.report.headline import headlines
 from raysim.report.paired import equal
 from raysim.report.plots import literal
 from raysim.report.tables import Runs, has_diverged, require_column, summarise_runs
-from raysim.report.units import axis_label, direction, duration, scale, with_unit
+from raysim.report.units import Mode, axis_label, direction, duration, scale, with_unit
 from raysim.report.view import Options, View
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
@@ -167,28 +168,33 @@ class Grid:
     Args:
         conditions: names of the rows.
         variants: names of the columns.
+        fields: the paths that each condition sets, which tuning keeps; None for those in which conditions differ.
     """
 
     conditions: tuple[str, ...]
     variants: tuple[str, ...]
+    fields: Mapping[str, Collection[str]] | None = field(default=None, compare=False, repr=False)
 
     def cells(self) -> Iterator[tuple[str, str, str]]:
         """Return (label of the run, condition, variant), row by row."""
         return ((f"{v}, {c}", c, v) for c in self.conditions for v in self.variants)
 
 
-def final(runs: Runs, grid: Grid, metric: str) -> tuple[pd.DataFrame, pd.DataFrame, pd.DataFrame]:
+def final(
+    runs: Runs, grid: Grid, metric: str, last: int = 1
+) -> tuple[pd.DataFrame, pd.DataFrame, pd.DataFrame]:
     """Return mean, sample standard deviation and number of diverged runs over seeds: conditions by variants.
 
     Args:
         runs: metrics by label.
         grid: conditions and variants.
         metric: column of the metrics; runs that diverged have no final value.
+        last: the number of last evaluations whose mean is a final value.
 
     Raises:
         ConfigError: no run has such a column.
     """
-    table = summarise_runs(runs, [metric]).loc[[name for name, _, _ in grid.cells()]]
+    table = summarise_runs(runs, [metric], last=last).loc[[name for name, _, _ in grid.cells()]]
     shape = (len(grid.conditions), len(grid.variants))
     table = table.reindex(columns=[metric, f"{metric}_sd", "diverged"])  # wall time has no deviation
     parts = (table[name].to_numpy().reshape(shape) for name in table)
@@ -196,20 +202,37 @@ def final(runs: Runs, grid: Grid, metric: str) -> tuple[pd.DataFrame, pd.DataFra
     return mean, sd, diverged
 
 
-def tables(runs: Runs, grid: Grid, metrics: Sequence[str], title: str) -> list[WrittenTable]:
-    """Return a two-way table for each metric, with the best mean of a row in bold if its direction is known.
+def tables(
+    runs: Runs,
+    grid: Grid,
+    metrics: Sequence[str],
+    title: str,
+    mode_of: Callable[[str, str], Mode | None] = lambda metric, _: direction(metric),
+    last: int = 1,
+) -> list[WrittenTable]:
+    """Return a two-way table for each metric, with the best mean of a row in bold.
 
     Args:
         runs: metrics by label.
         grid: conditions and variants.
         metrics: columns of the metrics.
         title: title of each table.
+        mode_of: returns a metric's direction under a condition; None if no value is the best there.
+        last: see ``final``.
     """
-    return [_table(runs, grid, metric, title) for metric in dict.fromkeys(metrics)]
+    return [
+        _table(runs, grid, name, title, functools.partial(mode_of, name), last)
+        for name in dict.fromkeys(metrics)
+    ]
 
 
-def _table(runs: Runs, grid: Grid, metric: str, title: str) -> WrittenTable:
-    (mean, sd, diverged), seeds = final(runs, grid, metric), max(len(tables) for tables in runs.values())
+def _table(
+    runs: Runs, grid: Grid, metric: str, title: str, mode_in: Callable[[str], Mode | None], last: int
+) -> WrittenTable:
+    (mean, sd, diverged), seeds = (
+        final(runs, grid, metric, last),
+        max(len(tables) for tables in runs.values()),
+    )
     (divisor, unit), spread = _scale(mean, metric), f"mean ± standard deviation of {seeds} seeds"
     title = f"{title}: final {axis_label(metric, unit)}, {spread if seeds > 1 else 'one seed'}"
     decimals, rows, bold = _decimals(mean / divisor, metric), [], set()
@@ -222,12 +245,12 @@ def _table(runs: Runs, grid: Grid, metric: str, title: str) -> WrittenTable:
             for t, n in zip(texts, lost, strict=True)
         ]
         rows.append((condition, *texts))
-        best = {"max": means.max(), "min": means.min(), None: None}[direction(metric)]
+        best = {"max": means.max(), "min": means.min(), None: None}[mode_in(condition)]
         bold |= {(i, j) for j, m in enumerate(means, 1) if best is not None and equal(m, best)}
     return WrittenTable(title, ("condition", *grid.variants), tuple(rows), frozenset(bold))
 
 
-def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
+def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str], last: int = 1) -> Figure:
     """Draw a heat map of means for each metric; grey cells diverged.
 
     Bright cells are better, or larger if the direction of the metric is unknown. The colours leave out values that
@@ -237,6 +260,7 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
         runs: metrics by label.
         grid: conditions and variants.
         metrics: columns of the metrics, with a panel for each.
+        last: see ``final``.
 
     Returns:
         A figure without a window.
@@ -248,7 +272,7 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str]) -> Figure:
 
     out = Figure(figsize=(width * len(metrics), height), layout="constrained")
     for panel, metric in zip(out.subplots(1, len(metrics), squeeze=False)[0], metrics, strict=True):
-        mean = final(runs, grid, metric)[0]
+        mean = final(runs, grid, metric, last)[0]
         divisor, unit = _scale(mean, metric)
         shown = GoodRange.of(mean / divisor, direction(metric))
         image = _draw_cells(panel, mean / divisor, shown)

@@ -35,6 +35,7 @@ from raysim.core.plugin import ConfigError, Count, Plugin, shown
 from raysim.report.targets import require_target
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
+from raysim.spec.fields import flat
 
 EXPERIMENTS = 10_000  # maximum experiments in a study, sweep or probe
 RUNS = 100_000  # maximum runs, counting all seeds
@@ -94,7 +95,7 @@ class StudyConfig(Plugin):
     Args:
         variants: for each label, changes to the experiment, such as ``{local.optimizer.lr: 0.05}``; ``{}`` for none.
         conditions: changes of the same form. Every variant then runs under every condition, and the final values form a
-            two-way table and a heat map.
+            two-way table and a heat map. What a condition sets is not tuned.
         seeds: runs of each variant, with seeds that count up from the experiment's.
         plot: the figure's ``Panel``, such as ``{metric: accuracy, against: [round, bits_up]}``, or a list of them.
         columns: more columns of the metrics for the table, such as those of probes.
@@ -178,6 +179,14 @@ def split_spaces(
             )
         spaces |= paths if isinstance(paths, dict) else dict.fromkeys(paths, "auto")
     return [{path: value for path, value in each.items() if path != "over"} for each in changes], spaces
+
+
+def fields_set_by(condition: dict[str, Any]) -> list[str]:
+    """Return the paths to which a condition gives values, but for those that it asks to tune."""
+    [changes], spaces = split_spaces("a condition", (condition,))
+    # A part that has a name is set as a whole too, which matters if tuning lists parts.
+    paths = [each for path in flat(changes) for each in (path, path.removesuffix(".name"))]
+    return [path for path in dict.fromkeys(paths) if path not in spaces]
 
 
 @contextlib.contextmanager

@@ -49,11 +49,12 @@ _FIRST_HOMES = {
     "raysim.engine.table.Table": "raysim.engine.exchange",
     "raysim.channel.exchange.Exchange": "raysim.engine.exchange",
     "raysim.channel.exchange.Partial": "raysim.engine.exchange",
+    "raysim.report.judging.is_of_clients": "raysim.tuning.ranking",
     "raysim.stored.manifest.CheckpointError": "raysim.runtime.folder.manifest",
     "raysim.stored.manifest.Damaged": "raysim.runtime.folder.manifest",
     "raysim.stored.owner.Superseded": "raysim.runtime.folder.owner",
 }
-"""Classes that have moved since a release. Stored digests of code that uses them have the module of that time."""
+"""What has moved since a release. Stored digests of code that uses it have the module of that time."""
 
 _NAMES: ContextVar[Mapping[str, str]] = ContextVar("names", default=MappingProxyType({}))
 
@@ -91,7 +92,8 @@ def _description(value: Any) -> str:
     if isinstance(value, (tuple, list)):
         return f"{type(value).__name__} of {len(value)}"
     named = value if hasattr(value, "__qualname__") else type(value)
-    return f"{module_of(named)}.{named.__qualname__}"
+    module = first_home(named) if isinstance(named, types.FunctionType) else module_of(named)
+    return f"{module}.{named.__qualname__}"
 
 
 # ---- modules ---------------------------------------------------------------------------------------------------------

@@ -29,7 +29,9 @@ def exported():
             yield f"{name}:{listed}"
             thing = getattr(module, listed)
             for member, value in vars(thing).items() if inspect.isclass(thing) else ():
-                is_code = inspect.isfunction(value) or isinstance(value, (property, classmethod, staticmethod))
+                is_code = inspect.isfunction(value) or isinstance(
+                    value, (property, classmethod, staticmethod)
+                )
                 if is_code and member[0] != "_":
                     yield f"{name}:{listed}.{member}"
 

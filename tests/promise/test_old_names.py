@@ -102,7 +102,7 @@ def test_old_members_do_what_they_did():
     found = Finding(Claim("wins", "lead", len, above=0), 2.0, 1.0, 3.0)
     assert (found.measured, found.refuted) == ("2 (1 to 3)", "at most 0")
     assert Results(None, [], [found], 0, 0.0).published is False
-    text = "{data: Digits, model: Linear, local: {optimizer: {name: SGD, lr: 0.1}, steps: 1}, sweep: {over: [local.optimizer.lr]}}"
+    text = "{data: Digits, model: Linear, local: {optimizer: SGD, steps: 1}, sweep: {search: adaptive}}"
     definition = SweepDefinition.stored(text, ".", ["evaluation.validation=0.1"])
     assert definition.resolved(definition.block).metric == "val_loss"
     assert rs.spec.changed(SGD, {"lr": 0.2}).lr == 0.2

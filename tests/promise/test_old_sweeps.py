@@ -110,13 +110,15 @@ def test_the_runs_of_a_probe_are_found(old, name, monkeypatch):
     )
     found, read, kept = [], run_cache._metrics, set(Path(name).glob("tried/*.parquet"))
     with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", ".*reported other costs")
+        warnings.filterwarnings("ignore", ".*(reported other costs|chosen on test examples)")
         assert call("regimes", "regimes.yaml", "--folder", name) == 0
     assert len({file.name for file in found} & {file.name for file in kept}) >= min(len(kept), 6)
 
 
 @pytest.mark.sample(1)
 def test_a_probe_with_rare_evaluations_is_corrected(old):
+    if old == "7c846e47":
+        pytest.skip("it evaluated every round; test_wrong_studies.py has its regimes")
     with pytest.warns(UserWarning, match="evaluate_every") as said:
         resumed = Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes").run(folder="regimes")
     assert old == "d55aaed" or "reported other costs" in str(said[-1].message)  # it wrote no table there

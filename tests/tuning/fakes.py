@@ -24,7 +24,7 @@ def curve(needed, rounds, target=0.01, start=1.0):
     loss = np.full(rounds + 1, start) if math.isinf(needed) else start * (target / start) ** (done / needed)
     if math.isnan(needed):
         loss, done = np.array([start, math.nan]), np.arange(2)
-    facts = {"round": done, "loss": loss, "client_updates": done, "bits_up": 64.0 * done}
+    facts = {"round": done, "loss": loss, "val_loss": loss, "client_updates": done, "bits_up": 64.0 * done}
     return pd.DataFrame(facts | {"sim_seconds": 0.5 * done})
 
 

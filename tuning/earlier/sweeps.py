@@ -20,6 +20,7 @@ from raysim import spec
 from raysim.core.interfaces import Data, DataError
 from raysim.core.plugin import ConfigError
 from raysim.data.tokens.earlier_text import FAULTS, earlier_readings
+from raysim.report import judging
 from raysim.runtime.earlier.reader_corrections import misread
 from raysim.simulation import Simulation
 from raysim.stored import origin, storage
@@ -31,7 +32,7 @@ from raysim.user_code.header import missing_parts
 
 from ..definition import SweepDefinition
 from ..records import Run, ended_together, group_by_trial
-from ..results import comparable, ranking
+from ..results import comparable
 from ..results.best import Best
 from ..stored_sweep import StoredSweep
 
@@ -184,7 +185,7 @@ def warn_of_other_metric(stored: StoredSweep) -> bool:
 def was_stopped_blindly(run: Run, metric: str) -> bool:
     """Return whether a scheduler stopped a run in a round in which the metric was not measured."""
     is_earlier = run.format <= LAST_WITHOUT_RECORDS and run.status == "stopped" and bool(run.rows)
-    return is_earlier and math.isnan(ranking.number(run.rows[-1], metric))
+    return is_earlier and math.isnan(judging.number(run.rows[-1], metric))
 
 
 def warn_of_wrong_table(definition: SweepDefinition, runs: list[Run], folder: Path | str) -> None:

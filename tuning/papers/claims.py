@@ -10,9 +10,9 @@ import numpy as np
 import pandas as pd
 
 from raysim import old_names
+from raysim.report.judging import cost_to_target, rows_of
 from raysim.report.paired import half_width
-from raysim.report.tables import has_diverged
-from raysim.report.targets import cost_to_target
+from raysim.report.tables import counted_value, has_diverged
 from raysim.report.units import direction
 from raysim.study.summary import over_seeds
 
@@ -155,7 +155,7 @@ def final(table: pd.DataFrame, metric: str = "loss", last: int = 1) -> float:
     """
     if has_diverged(table):
         return -math.inf if direction(metric) == "max" else math.inf
-    return float(np.mean(table[metric].to_numpy()[-last:]))
+    return counted_value(table, metric, None, last)
 
 
 def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") -> float:
@@ -166,7 +166,7 @@ def reached(table: pd.DataFrame, target: dict[str, float], cost: str = "round") 
         target: a metric and its value, such as ``{"loss": 0.1}``.
         cost: column of the cost.
     """
-    found = cost_to_target(table.to_dict("records"), target, cost)  # type: ignore[arg-type]
+    found = cost_to_target(rows_of(table, [*target, cost]), target, cost)
     return math.inf if math.isnan(found) else found
 
 

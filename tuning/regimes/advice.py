@@ -11,11 +11,12 @@ import numpy as np
 import pandas as pd
 
 from raysim.report.field_labels import field_labels
-from raysim.report.units import data_size, label as column_label, with_spread
+from raysim.report.judging import budget_of, leaves_unspent, rows_of
+from raysim.report.units import PRIVACY, data_size, label as column_label, with_spread
 from raysim.report.written_table import WrittenTable
 from raysim.spec.fields import value_text
 
-from ..results.ranking import budget_in_words, budget_of
+from ..results.ranking import budget_in_words
 from . import fits, law_texts
 from .axis import axis_words, value_words
 from .fits import Fit
@@ -34,8 +35,9 @@ def table(regimes: RegimesResult) -> pd.DataFrame:
 
     Columns: variant, the axis, lr, iterations, rounds, examples (of all clients together), bits_up; for a language
     model, tokens and batch_tokens; if clients have devices, sim_seconds. All are interpolated within the round that
-    reaches the target. Values are NaN if no learning rate reached the target with every seed. At a budget, the metric
-    follows; and unless only the learning rate was searched for on a grid, the tuned fields by their paths.
+    reaches the target. Private runs add their ε. Values are NaN if no learning rate reached the target with every seed.
+    At a budget, the metric follows; and unless only the learning rate was searched for on a grid, the tuned fields by
+    their paths.
     """
     rows = []
     for label, finding in regimes.findings.items():
@@ -46,9 +48,9 @@ def table(regimes: RegimesResult) -> pd.DataFrame:
 
 
 def _further(regimes: RegimesResult, found: Finding, value: float) -> dict[str, Any]:
-    if regimes.on_grid or value not in found.best:
+    if regimes.on_grid or value not in found.tried:
         return {}
-    if regimes.block.target is not None:
+    if regimes.block.target is not None or value not in found.best:
         return found.settings(value)
     metric, values = regimes.block.metric, regimes.cost(found, value)
     return {metric: float(values.mean()), f"{metric}_sd": _sd(values)} | found.settings(value)
@@ -67,7 +69,8 @@ def _costs(regimes: RegimesResult, found: Finding, value: float) -> dict[str, fl
     timed = ("sim_seconds", "sim_seconds_sd") if _has_devices(regimes) else ()
     tokens = ("tokens", "batch_tokens") if _of_tokens(regimes) else ()
     if value not in found.best:
-        return dict.fromkeys([*names, *tokens, *timed], math.nan)
+        chosen = {"lr": found.partly[value][0]} if value in found.tried and value in found.partly else {}
+        return dict.fromkeys([*names, *tokens, *timed, *_privacy(regimes)], math.nan) | chosen
     lr, rounds, tables = found.best[value]
     iterations, last = regimes.iterations(found, value), tables[0].iloc[-1]
     local = found.simulation.local
@@ -92,7 +95,16 @@ def _costs(regimes: RegimesResult, found: Finding, value: float) -> dict[str, fl
     if timed:
         seconds = regimes.sim_seconds(found, value) if found.simulation.devices else np.array([math.nan])
         costs |= {"sim_seconds": float(seconds.mean()), "sim_seconds_sd": _sd(seconds)}
+    for name in _privacy(regimes):  # it is spent by whole rounds
+        at = lambda table, round, name=name: table[name][table["round"] >= round].iloc[0]
+        costs[name] = float(np.mean(list(map(at, tables, rounds)))) if name in tables[0] else math.nan
     return costs
+
+
+def _privacy(regimes: RegimesResult) -> list[str]:
+    """The columns of ε that runs have."""
+    tables = [tables[0] for found in regimes.findings.values() for _, _, tables in found.best.values()]
+    return [name for name in PRIVACY if any(name in table for table in tables)]
 
 
 def _sd(values: np.ndarray) -> float:
@@ -134,8 +146,10 @@ def table_with_units(regimes: RegimesResult) -> WrittenTable:
         cells += [f"{count:,.0f}" if math.isfinite(count) else "–" for count in counts]
         cells += [data_size(row["bits_up"]) if math.isfinite(row["bits_up"]) else "–"]
         cells += [with_spread("sim_seconds", row["sim_seconds"], row["sim_seconds_sd"])] if timed else []
+        cells += [with_spread(name, row[name], math.nan) for name in _privacy(regimes)]
         rows.append(tuple(cells))
     columns = ("variant",) * several + (*heads,) + ("simulated time",) * timed
+    columns += tuple(map(column_label, _privacy(regimes)))
     return WrittenTable(title, columns, tuple(rows))
 
 
@@ -193,7 +207,7 @@ def text(regimes: RegimesResult) -> str:
 def _lines(regimes: RegimesResult, found: Finding) -> list[str]:
     block, values = regimes.block, sorted(found.best)
     if not values:
-        return [_no_result(regimes, found)]
+        return [_no_result(regimes, found), *found.remarks]
     fit = found.fit if found.fit is not None and found.fit.follows else None
     lines, advice = [], ""
     if fit is not None:
@@ -205,7 +219,13 @@ def _lines(regimes: RegimesResult, found: Finding) -> list[str]:
         advice = _best_at_budget(regimes, found)
     if regimes.on_grid and server_optimizer(block, found.simulation):
         lines.append("Learning rates are the server's.")
-    lines += [_ends(found), _short_rounds(found), _first_rounds(found), _unspent(regimes, found)]
+    lines += [
+        *found.remarks,
+        _ends(found),
+        _short_rounds(found),
+        _first_rounds(found),
+        _unspent(regimes, found),
+    ]
     lines += [
         _theory(found),
         _noise(found),
@@ -285,7 +305,7 @@ def _settings(regimes: RegimesResult, found: Finding, value: float) -> str:
 
 
 def _best_at_budget(regimes: RegimesResult, found: Finding) -> str:
-    block, best = regimes.block, min(found.best, key=lambda value: found.tried[value][0].score)
+    block, best = regimes.block, min(found.best, key=lambda value: found.chosen.tried[value][0].score)
     result = block.describe(float(regimes.cost(found, best).mean()))
     return f"The best is {value_words(block.axis, best)} with {_settings(regimes, found, best)}: {result}."
 
@@ -293,12 +313,9 @@ def _best_at_budget(regimes: RegimesResult, found: Finding) -> str:
 def _unspent(regimes: RegimesResult, found: Finding) -> str:
     """Values whose runs end before they have spent the budget."""
     block = regimes.block
-    is_stop = block.budget is not None and "rounds" not in block.budget
-    short = [
-        str(value)
-        for value, (_, rounds, _) in found.best.items()
-        if is_stop and rounds.max() >= block.max_rounds
-    ]
+    budget = budget_of(block.budget or "last")
+    is_short = lambda table: budget and leaves_unspent(rows_of(table, budget[:1]), budget, block.max_rounds)
+    short = [str(value) for value, (_, _, tables) in found.best.items() if any(map(is_short, tables))]
     return (
         f"At {', '.join(short)}, max_rounds ends the runs before the budget does. Raise it." if short else ""
     )

@@ -5,11 +5,12 @@ from __future__ import annotations
 import dataclasses
 
 from raysim.core.interfaces import Partition
-from raysim.core.plugin import ConfigError, fields_of, schedules_in, shown
+from raysim.core.plugin import ConfigError, shown
 from raysim.data.partitions.shifted import Shifted
 from raysim.report.field_labels import field_label
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at
+from raysim.study.run_length import stretched
 
 PATHS = {"batch_size": "local.batch_size", "clients": "partition.clients", "local_steps": "local.steps"}
 """The axes that have short names."""
@@ -58,13 +59,11 @@ def at_value(simulation: Simulation, axis: str, value: float) -> Simulation:
     """Return the experiment at a value of an axis. Along rounds, its schedules are stretched with the run."""
     if axis == "clients":
         return with_clients(simulation, int(value))
+    if axis == "rounds" and isinstance(value, int):
+        return stretched(simulation, value)
     changes = {PATHS.get(axis, axis): value}
     if axis == "local_steps":
         changes["local.epochs"] = None  # type: ignore[assignment]
-    for path, schedule in schedules_in(simulation) if axis == "rounds" else ():
-        for name in {"rounds", "steps", "every"} & {f.name for f in fields_of(type(schedule))}:
-            if isinstance(length := getattr(schedule, name), int):
-                changes[f"{path}.{name}"] = max(1, round(length * value / simulation.rounds))
     return simulation.replaced(changes)
 
 

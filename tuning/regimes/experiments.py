@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import dataclasses
+import json
+from collections.abc import Collection
 from typing import Any
 
+from raysim.core.placement import Placement
 from raysim.optimizers.mass import MaSS
 from raysim.privacy.planned import plans_noise
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
 from raysim.study import budgets
+from raysim.study.earlier_studies import as_written
+from raysim.study.pilot_runs import rounds_within_budget
+from raysim.study.run_length import ending_after, needs_length, with_length
 
 from ..field_spaces import with_changes
+from ..search.declared import without_rates
 from .axis import at_value
 from .regimes_config import (
     RegimesConfig,
@@ -29,22 +36,46 @@ class Experiments:
     Args:
         block: the ``regimes`` block.
         is_on_grid: only the learning rate is searched for. Those runs go on beyond the target, as stored ones did.
+        fits_lengths: False to leave noise and schedules as they are written, as releases up to 0.6 did.
     """
 
-    def __init__(self, block: RegimesConfig, is_on_grid: bool) -> None:
-        self.block, self._is_on_grid = block, is_on_grid
+    def __init__(self, block: RegimesConfig, is_on_grid: bool, fits_lengths: bool = True) -> None:
+        self.block, self.is_on_grid, self._fits_lengths = block, is_on_grid, fits_lengths
+        self._lengths: dict[tuple[int, float, str, int], int] = {}
 
-    def make(self, found: Finding, value: float, point: Point, seed: int, rounds: int) -> Simulation:
+    def make(
+        self, found: Finding, value: float, point: Point, seed: int, rounds: int, may_estimate: bool = False
+    ) -> Simulation:
+        """Return ``unplanned``, written for the length that its budget allows; see ``rounds_within_budget``."""
+        experiment = self.unplanned(found, value, point, seed, rounds)
+        is_open = self._fits_lengths and self.block.target is None and experiment.rounds > 1
+        if not (is_open and needs_length(experiment)):
+            return experiment
+        others = without_rates(point, found.simulation)
+        key = id(found), value, json.dumps(others, sort_keys=True), seed
+        if may_estimate or key not in self._lengths:
+            pilot = self.unplanned(found, value, others, seed, max(rounds, self.block.max_rounds))
+            self._lengths[key] = rounds_within_budget(
+                pilot, Placement() if may_estimate else None, may_estimate
+            )
+        return ending_after(experiment, min(experiment.rounds, self._lengths[key]), found.spaces)
+
+    def until_target(self, found: Finding, value: float, point: Point, seed: int, rounds: int) -> Simulation:
+        """Return the experiment of ``make``, which ends at the target also on a grid."""
+        experiment = self.make(found, value, point, seed, rounds)
+        return experiment.replaced(stop=self.stop_at_target(experiment))
+
+    def unplanned(self, found: Finding, value: float, point: Point, seed: int, rounds: int) -> Simulation:
         """Return the experiment at a value with some settings. It has so many rounds at most, if these are free."""
         block = self.block
-        if plans_noise(found.simulation):  # a shorter run would get less noise
+        if plans_noise(found.simulation) and (
+            rounds > 1 or block.target is not None
+        ):  # a shorter run would get less noise
             rounds = block.max_rounds
-        if self._is_on_grid:
+        if self.is_on_grid:
             return self.on_grid(found, value, next(iter(point.values())), seed, rounds)
         experiment = at_value(found.simulation, block.axis, value)
-        changes: dict[str, Any] = (
-            {"seed": seed} if block.axis == "rounds" else {"seed": seed, "rounds": rounds}
-        )
+        changes: dict[str, Any] = {"seed": seed}
         if block.examples_per_round:
             changes["local.steps"] = block.steps_at(value, experiment.local.steps)
         optimizer = experiment.local.optimizer
@@ -52,7 +83,15 @@ class Experiments:
             changes["local.optimizer"] = found.theory.mass(value, optimizer)
         settings = {path: found.spaces[path].decode_value(coded) for path, coded in point.items()}
         experiment = with_changes(experiment.replaced(changes), settings)
-        return budgets.within(experiment.replaced(stop=self.stop_at_target(experiment)), block.budget)
+        experiment = experiment.replaced(stop=self.stop_at_target(experiment))
+        return experiment if block.axis == "rounds" else self._with_limit(experiment, rounds, found.spaces)
+
+    def _with_limit(self, experiment: Simulation, rounds: int, tuned: Collection[str]) -> Simulation:
+        """The experiment within the budget, whose rounds are then a mere limit; or with so many rounds."""
+        budget = self.block.budget
+        if budget is None or not self._fits_lengths:
+            return as_written(experiment.replaced(rounds=rounds), budget)
+        return budgets.within(with_length(experiment, int(budget.get("rounds", rounds)), tuned), budget)
 
     def stop_at_target(self, experiment: Simulation) -> tuple[Stop, ...]:
         """Return the stop rules of an experiment, and one for the target."""

@@ -212,7 +212,7 @@ def _draw_setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str
     panel.set_ylabel(textwrap.fill(literal(f"1 - {words}" if is_complement else words), 15))
     if space is None or not values:
         return
-    near = [(v, t.point[path]) for v in values for t in near_best(found.tried[v], block.loss_allowed)]
+    near = [(v, t.point[path]) for v in values for t in near_best(found.chosen.tried[v], block.loss_allowed)]
     if not all(type(x) in (int, float) and height(x) > 0 for _, x in near):
         panel.plot(
             values, [literal(value_text(found.settings(v)[path])) for v in values], "o", color=_MEASURED

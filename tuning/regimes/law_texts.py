@@ -35,7 +35,7 @@ def describe_laws(block: RegimesConfig, laws: Laws) -> list[str]:
     words, values = field_labels(laws.settings), sorted(laws.tested)
     lines = [f"Laws, with m for the {axis_words(block.axis)} and {block.level:.0%} intervals:"]
     lines += [f"  {_formula(words[path], setting, values)}" for path, setting in laws.settings.items()]
-    return [*lines, _describe_test(block, laws)]
+    return [*lines, _describe_test(laws.block, laws)]
 
 
 def _formula(name: str, setting: Setting, values: list[float]) -> str:
@@ -82,7 +82,7 @@ def why_no_prediction(block: RegimesConfig, found: Finding) -> str:
     if laws is None:
         return (
             f"No prediction: it takes {FEWEST + 1} values with a result, one of them for its test, and there are "
-            f"{len(found.usable_values)}."
+            f"{len(found.chosen.usable_values)}."
         )
     if laws.hold:
         return ""

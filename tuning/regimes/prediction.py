@@ -133,6 +133,7 @@ class Laws:
         tried: the trials of more than ``FEWEST`` values that have a result, each with the best first.
         runner: runs further trials.
         seeds: the new seeds.
+        tester: runs the settings of the laws once more for the expected cost, if ``runner`` holds examples out.
 
     Attributes:
         settings: the law of each field, from all values.
@@ -147,14 +148,16 @@ class Laws:
         tried: Mapping[float, Sequence[Trial]],
         runner: Runner,
         seeds: Sequence[int],
+        tester: Runner | None = None,
     ) -> None:
         assert len(tried) > FEWEST
-        self._block, self._runner, self.largest = block, runner, max(tried)
+        self.block, self._runner, self.largest = block, runner, max(tried)
         self.settings = fit_settings(block, spaces, tried)
         without = fit_settings(
             block, spaces, {value: each for value, each in tried.items() if value != self.largest}
         )
         self.tested: dict[float, tuple[Trial, Trial]] = {}
+        self._expected: dict[float, Trial] = {}
         for value, (best, *_) in tried.items():
             points = [
                 self.point(value),
@@ -164,6 +167,7 @@ class Laws:
             rounds = min(block.max_rounds, math.ceil(PATIENCE * best.rounds.max()))
             by_law, tuned, *others = runner.trials(value, points, seeds, rounds)
             self.tested[value] = by_law, tuned
+            [self._expected[value]] = tester.trials(value, points[:1], seeds, rounds) if tester else [by_law]
             if others:
                 [self.left_out] = others
 
@@ -187,12 +191,12 @@ class Laws:
     @property
     def misfits(self) -> list[float]:
         """The values at which the settings of the laws lose more than twice what the block allows."""
-        return [value for value, both in self.tested.items() if _loss(*both) > 2 * self._block.loss_allowed]
+        return [value for value, both in self.tested.items() if _loss(*both) > 2 * self.block.loss_allowed]
 
     @property
     def hold(self) -> bool:
         """True if ``left_out`` loses no more than the block allows, and one misfit at most may be chance."""
-        return self.left_out_loss <= self._block.loss_allowed and len(self.misfits) <= 1
+        return self.left_out_loss <= self.block.loss_allowed and len(self.misfits) <= 1
 
     @property
     def _finite_trials(self) -> dict[float, Trial]:
@@ -200,9 +204,9 @@ class Laws:
 
     def expected_score(self, value: float) -> Estimate:
         """Return the mean cost, or score of the metric, that the predicted settings should have; NaN if unknown."""
-        scores = {measured: trial.scores for measured, trial in self._finite_trials.items()}
-        signs = set(np.sign(np.concatenate(list(scores.values()))))
-        if signs not in ({1}, {-1}):
+        scores = {at: trial.scores for at, trial in self._expected.items() if math.isfinite(trial.score)}
+        signs = {sign for each in scores.values() for sign in np.sign(each)}
+        if signs not in ({1}, {-1}) or len(scores) < FEWEST:
             return Estimate(math.nan, math.nan, math.nan)
         sign = float(signs.pop())
         found = self._extrapolate({measured: sign * each for measured, each in scores.items()}, value)
@@ -217,14 +221,14 @@ class Laws:
     def _extrapolate(self, measured: Mapping[float, np.ndarray], value: float) -> Estimate:
         """Its interval has three parts: the law's own, the seeds' luck, and the law's miss at the largest value."""
         values, means = list(measured), [float(each.mean()) for each in measured.values()]
-        law = _law(self._block, values, means, falls=True)
+        law = _law(self.block, values, means, falls=True)
         # All values share their seeds, so residuals do not show this part.
         by_seed = np.log(list(measured.values())).mean(0)
-        quantile = float(stdtrit(len(by_seed) - 1, (1 + self._block.level) / 2))
+        quantile = float(stdtrit(len(by_seed) - 1, (1 + self.block.level) / 2))
         luck = quantile * by_seed.std(ddof=1) / math.sqrt(len(by_seed)) if len(by_seed) > 1 else 0.0
         miss = 0.0
         if len(values) > FEWEST:
-            shorter = fit_law(values[:-1], means[:-1], law.form, self._block.level, falls=True)
+            shorter = fit_law(values[:-1], means[:-1], law.form, self.block.level, falls=True)
             further = max(0.0, math.log(value / values[-1]) / math.log(values[-1] / values[-2]))
             miss = math.log(shorter.at(values[-1]) / means[-1]) * further
         return Estimate(law.at(value), *_widen(law.at(value), law.interval(value), math.hypot(luck, miss)))

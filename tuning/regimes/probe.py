@@ -9,7 +9,8 @@ An experiment's YAML with one more block:
       target: 0.3                          # of the loss; or budget: {rounds: 100}
       predict: [400]
 
-At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``grid_search.py``). Regimes are
+At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``grid_search.py``), on
+validation examples, and the winners are tested (``variant_search.py``). Regimes are
 fitted to the costs (``fits.py``), and shown beside theory and the gradient noise scale. Laws are fitted to the
 settings, and tested (``prediction.py``).
 
@@ -26,11 +27,10 @@ import dataclasses
 import functools
 import math
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
 import pandas as pd
 
 from raysim import old_names, spec
@@ -53,21 +53,20 @@ from raysim.spec.sweep_overrides import read_tree
 from raysim.stored import origin, owner, storage
 from raysim.stored.mirror import working_folder
 from raysim.study import budgets
+from raysim.study.earlier_studies import CUT, warn_of_faults
 from raysim.study.run_folders import slugs
+from raysim.study.run_length import has_decay, planned_privacy
 from raysim.study.variants import naming_variant, require_few, variant
 
 from ..earlier.runs import warn_of_earlier_costs
 from ..population import stackable_groups
 from ..records import in_common
 from ..run_cache import RunCache
-from ..search.adaptive import is_learning_rate
 from ..search.declared import with_starting_values
 from ..spaces import Range, Space
 from . import advice, files, fits, law_texts, noise
 from .axis import LIKE_A_BATCH, at_value
 from .experiments import Experiments
-from .grid_search import GridSearch
-from .laws import FEWEST
 from .prediction import Laws
 from .regimes_config import (
     RegimesConfig,
@@ -81,7 +80,8 @@ from .regimes_config import (
 from .result import Finding, RegimesResult
 from .theory import Theory, theory
 from .trials import Measure
-from .value_search import Runner, ValueSearch, fields_at_edge, spaces_of
+from .value_search import spaces_of
+from .variant_search import VariantSearch, hold_out, reads_test_set
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -220,31 +220,37 @@ class Regimes:
 
     def _run(self, cache: RunCache, tell: Callable[[str], object] | None) -> None:
         findings = {label: self._ready(label, s) for label, s in self.variants.items()}
+        # Runs with rare evaluations are repeated in any case.
+        is_as_given = all(s.evaluate_every == self._given[k].evaluate_every for k, s in self.variants.items())
+        is_earlier = cache.was_begun_as_written(also_before_format_6=is_as_given)
+        self._experiments = Experiments(self.block, self._on_grid, fits_lengths=not is_earlier)
+        if is_earlier:
+            warn_of_faults(f"probe in {cache.shown}", self._earlier_faults(findings.values()))
+        else:
+            for found in findings.values():
+                hold_out(self.block, found)
         self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
         hardware = self._choose_hardware(list(findings.values()), tell)
         for label, found in findings.items():
             self.findings[label] = found
             with processes(found.simulation.placement, tell, hardware) as there:
-                runner = self._runner(found, functools.partial(cache.run_all, there=there, hardware=hardware))
+                run_all = functools.partial(cache.run_all, there=there, hardware=hardware)
                 say = lambda value, line, name=label: (
                     tell and tell(f"{name}, {self.block.along} {value}: {line}")
                 )
-                search = GridSearch(self.result, self._experiments).run if self._on_grid else self._tune
-                search(found, runner, say)
+                search = VariantSearch(found, self._experiments, run_all)
+                search.run(say)
                 self._judge(found, there, hardware)
                 if self.block.predict or not self._on_grid:
-                    self._fit_laws(found, runner)
+                    search.fit_laws()
 
-    def _runner(
-        self, found: Finding, run_all: Callable[[Sequence[Simulation]], list[pd.DataFrame]]
-    ) -> Runner:
-        def run_and_count(simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
-            tables = run_all(simulations)
-            found.trials += len(tables)
-            found.client_updates += sum(int(table["client_updates"].max()) for table in tables)
-            return tables
-
-        return Runner(functools.partial(self._experiments.make, found), run_and_count, Measure(self.block))
+    def _earlier_faults(self, findings: Iterable[Finding]) -> Iterator[str]:
+        for found in findings:
+            simulation = found.simulation
+            if reads_test_set(self.block, simulation) and not found.has_optimum:
+                yield "settings were chosen on test examples"
+            if self.block.budget and (planned_privacy(simulation) or has_decay(simulation)):
+                yield CUT
 
     def _choose_hardware(self, findings: list[Finding], tell: Callable[[str], object] | None) -> Hardware:
         """Return the hardware of all runs, unless variants have placements of their own."""
@@ -262,7 +268,7 @@ class Regimes:
                 for path, space in found.spaces.items()
             }
             for value in self.block.values:
-                first = self._experiments.make(
+                first = self._experiments.unplanned(
                     found, value, own, found.simulation.seed, self.block.max_rounds
                 )
                 runs = [first] * self.block.steps.log_grid[2]
@@ -303,7 +309,7 @@ class Regimes:
         label, laws = self._holding_laws(variant, value)
         found, given = self.findings[label], self._given[label]
         rounds = math.ceil(ROOM * laws.expected_rounds(value).high)
-        made = self._experiments.make(found, value, laws.point(value), given.seed, rounds)
+        made = self._experiments.make(found, value, laws.point(value), given.seed, rounds, may_estimate=True)
         return made.replaced(
             stop=self._experiments.stop_at_target(made), loggers=given.loggers, name=f"{self.name}-{value}"
         )
@@ -362,7 +368,7 @@ class Regimes:
         found = self.findings[label]
         if found.laws is None:  # a search on a grid fits them only when they are needed
             with torch_defaults():
-                self._fit_laws(found, self._runner(found, RunCache(None).run_all))
+                VariantSearch(found, self._experiments, RunCache(None).run_all).fit_laws()
         if found.laws is None or not found.laws.hold:
             raise ConfigError(law_texts.why_no_prediction(self.block, found))
         return label, found.laws
@@ -389,28 +395,12 @@ class Regimes:
                     "momentum: theory needs plain SGD or MaSS, on data that a linear model fits exactly or with a "
                     "network, and a round that is a step on a batch. Write momentum: fixed, or leave it out."
                 )
-        length = tokens_per_example(simulation.load()[0].y_train)
-        return Finding(simulation, shares_N, theory=known, length=length, spaces=self._spaces[label])
-
-    def _tune(self, found: Finding, runner: Runner, tell: Callable[[float, str], object]) -> None:
-        """Tune all fields at each value."""
-        first = at_value(found.simulation, self.block.axis, self.block.values[0])
-        rate = next(filter(is_learning_rate, found.spaces), "")
-        for value, ranked in ValueSearch(self.block, first, found.spaces, runner).each_value(tell):
-            best = ranked[0]
-            if math.isinf(best.score):
-                found.partly[value] = math.nan, max(int(np.isfinite(trial.scores).sum()) for trial in ranked)
-                continue
-            found.tried[value] = ranked
-            found.best[value] = best.point.get(rate, math.nan), best.rounds, best.tables
-            if edges := fields_at_edge(ranked):
-                found.edges[value] = next(iter(edges.values()))
-
-    def _fit_laws(self, found: Finding, runner: Runner) -> None:
-        tried = {value: found.tried[value] for value in found.usable_values}
-        if len(tried) > FEWEST:
-            first = found.simulation.seed + self.block.seeds
-            found.laws = Laws(self.block, found.spaces, tried, runner, range(first, first + self.block.seeds))
+        dataset = simulation.load()[0]
+        length, has_optimum = tokens_per_example(dataset.y_train), dataset.optimum is not None
+        spaces = self._spaces[label]
+        return Finding(
+            simulation, shares_N, theory=known, length=length, spaces=spaces, has_optimum=has_optimum
+        )
 
     def _judge(self, found: Finding, there: Processes, hardware: Hardware) -> None:
         """Fit the regimes, and measure the noise."""

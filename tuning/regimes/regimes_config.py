@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal
 
 import numpy as np
@@ -17,12 +17,14 @@ from raysim.core.plugin import ConfigError, Count, Plugin, Positive, shown
 from raysim.engine.formulas import as_sgd, keeps_state
 from raysim.optimizers.mass import MaSS
 from raysim.optimizers.sgd import SGD
+from raysim.report.judging import is_of_clients
 from raysim.report.units import Mode, better, data_size, is_total, label, with_unit
 from raysim.rules import Averaging
 from raysim.simulation import Simulation
+from raysim.study.comparable import with_evaluations
 
 from ..field_spaces import require_effect
-from ..results.ranking import is_of_clients
+from ..search.declared import is_rate_replaced
 from ..spaces import Listed
 from ..sweep_block import SAMPLES, read_over
 from ..tune.given_objects import with_own_terms
@@ -47,8 +49,8 @@ class RegimesConfig(Plugin):
             "batch_size", "clients" or "local_steps".
         values: values of the axis in increasing order. Batches are examples of one client, at most all that it has.
         target: value of the metric to reach, whose cost is the measure. None with a ``budget``, and along rounds.
-        metric: "loss" or "accuracy" on the test set, or a probe's metric. If ``evaluation.validation`` holds examples
-            out, it is measured on those.
+        metric: "loss" or "accuracy" on the test set, or a probe's metric. Settings are chosen on a tenth of each
+            client's examples instead. If ``evaluation.validation`` holds examples out, all is measured on those.
         mode: "max" if the metric rises to the target, "min" if it falls; None for built-in metrics.
         cost: unit of the cost: "iterations" (local steps of a client), "rounds", "bits_up", "examples_seen", or
             "sim_seconds" (simulated time, for experiments with devices). None is "iterations" along batch sizes and
@@ -244,6 +246,8 @@ def _why_no_grid(block: RegimesConfig, simulation: Simulation) -> str:
         return "only your own code knows the learning rate"
     if not isinstance((server or local.optimizer).lr, (int, float)):
         return "the learning rate is a schedule"
+    if server is None and is_rate_replaced(simulation):
+        return "another learning rate replaces the optimiser's"
     return "the experiment has no local.steps" if local.steps is None else ""
 
 
@@ -309,12 +313,9 @@ def with_every_evaluation(block: RegimesConfig, simulation: Simulation) -> Simul
         "interpolated between the evaluations, and their runs are repeated. A smaller test set saves time.",
         stacklevel=3,
     )
-    # Patience counts evaluations.
-    stop = [
-        replace(r, patience=r.patience * simulation.evaluate_every) if r.patience else r
-        for r in simulation.stop
-    ]
-    return simulation.replaced(changes, stop=stop)
+    return with_evaluations(
+        simulation, 1, 1 if "evaluation.every" in changes else simulation.evaluation.every or 1
+    )
 
 
 def require(block: RegimesConfig, simulation: Simulation, on_grid: bool = True) -> None:

@@ -43,6 +43,10 @@ class Finding:
         tried: by value, all trials with the best first. Each has its ``point``, and ``scores`` for each seed.
         laws: the laws of the best settings and their test; None if there are too few values, or none were needed.
         client_updates: the work of all runs, in client updates.
+        has_optimum: whether the data are a generated problem with a known minimiser.
+        tuning: the search on validation examples that chose the settings; None if it is this one. The first of
+            ``tried`` is then the new run, and the others are that search's.
+        remarks: sentences on what the results depend on.
     """
 
     simulation: Simulation
@@ -61,6 +65,14 @@ class Finding:
     tried: dict[float, list[Trial]] = field(default_factory=dict)
     laws: Laws | None = None
     client_updates: int = 0
+    has_optimum: bool = False
+    tuning: Finding | None = None
+    remarks: list[str] = field(default_factory=list)
+
+    @property
+    def chosen(self) -> Finding:
+        """The finding whose trials have chosen the settings."""
+        return self.tuning or self
 
     @property
     def usable_values(self) -> list[float]:

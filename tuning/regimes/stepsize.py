@@ -11,6 +11,7 @@ import numpy as np
 import pandas as pd
 
 from raysim.core.plugin import ConfigError, Count, Plugin, Positive
+from raysim.report import judging
 from raysim.report.tables import has_diverged
 from raysim.report.units import Mode, better
 from raysim.simulation import Simulation
@@ -97,29 +98,24 @@ class Goal:
         return bool(before - after > SOME * (before - target))
 
     def rounds(self, table: pd.DataFrame) -> float:
-        """Return the rounds until the target was first reached, interpolated between evaluations; infinite if never.
+        """Return the rounds until the target was first reached; see ``cost``."""
+        return self.cost(table, "round")
 
-        Losses are interpolated in logarithms, as they fall by factors.
+    def cost(self, table: pd.DataFrame, column: str) -> float:
+        """Return the cost at which the target was first reached, interpolated between evaluations; infinite if never.
 
         Raises:
             ConfigError: there is no such column, or the target is reached before the first round.
         """
         value, target = self.falling(table)
-        hit = np.flatnonzero(value <= target)
-        if not len(hit):
-            return math.inf
-        i, rounds = int(hit[0]), table["round"].to_numpy(np.float64)
-        if rounds[i] == 0:
+        if value[0] <= target and table["round"].iloc[0] == 0:
             raise ConfigError(
                 f"The target {self.metric} {self.target:g} is reached before training starts ({abs(value[0]):.4g} "
                 "at the initial model). Choose a harder one."
             )
-        before, here = value[i - 1], value[i]
-        if i == 0 or not math.isfinite(before):
-            return float(rounds[i])
-        if target > 0 and here > 0:
-            before, here, target = math.log(before), math.log(here), math.log(target)
-        return float(rounds[i - 1] + (rounds[i] - rounds[i - 1]) * (before - target) / (before - here))
+        rows = judging.rows_of(table, [self.metric, column])
+        cost = judging.cost_to_target(rows, {self.metric: self.target}, column, self.mode, interpolate=True)
+        return math.inf if math.isnan(cost) else cost
 
 
 @dataclass
@@ -196,10 +192,10 @@ class StepSizeSearch:
     def _edge(self, best: float | None, promising: bool) -> str | None:
         """The end beyond which a better rate may lie, judged by the last metric until the target is reached."""
         rates = sorted(self.rounds)
-        at = rates.index(min(rates, key=self._last) if best is None else best)
+        ahead = min(rates, key=self._last) if best is None else best
         if best is None and not promising:  # no information about either end
-            return "low" if at < len(rates) / 2 else "high"
-        return "low" if at == 0 else "high" if at == len(rates) - 1 else None
+            return "low" if rates.index(ahead) < len(rates) / 2 else "high"
+        return judging.edge_of([ahead], rates, ends_at_zero=False)
 
     def _last(self, rate: float) -> float:
         """The last metric, lower being better; infinite if a run diverged."""

@@ -11,7 +11,7 @@ import numpy as np
 import pandas as pd
 
 from raysim.core.plugin import ConfigError
-from raysim.report import units
+from raysim.report import judging, units
 from raysim.report.tables import has_diverged
 from raysim.simulation import Simulation
 
@@ -98,9 +98,10 @@ class Measure:
         return self.as_shown(value) if math.isfinite(value) else math.inf
 
     def _last(self, table: pd.DataFrame) -> float:
-        if has_diverged(table):
-            return math.nan
-        return float(_column(table, self._block.metric).iloc[-1])
+        metric = self._block.metric
+        if not has_diverged(table):
+            _require_column(table, metric)
+        return judging.value_of_run(judging.rows_of(table, [metric]), metric, "min", "last")
 
     def _cost(self, rounds: float, table: pd.DataFrame, experiment: Simulation) -> float:
         column = self._block.cost_column
@@ -108,12 +109,13 @@ class Measure:
             return rounds
         if column == "iterations":
             return rounds * (experiment.local.steps or math.nan)
-        return float(np.interp(rounds, table["round"], _column(table, column)))
+        assert self.goal is not None
+        _require_column(table, column)
+        return self.goal.cost(table, column)
 
 
-def _column(table: pd.DataFrame, name: str) -> pd.Series:
+def _require_column(table: pd.DataFrame, name: str) -> None:
     if name not in table:
         raise ConfigError(
             f"The metrics have no column {name!r}. Known: {', '.join(map(str, table.columns))}."
         )
-    return table[name]  # type: ignore[return-value]

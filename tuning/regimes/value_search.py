@@ -11,6 +11,7 @@ import pandas as pd
 
 from raysim.core.plugin import ConfigError
 from raysim.privacy.planned import plans_noise
+from raysim.report import judging
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at, label
 
@@ -18,7 +19,6 @@ from ..field_spaces import read_spaces
 from ..search.adaptive import AdaptiveSearch, Outlook, is_learning_rate
 from ..search.axes import Axis, log_position
 from ..search.declared import fields_to_tune
-from ..search.stages import LEARNT
 from ..spaces import Listed, Space
 from .regimes_config import RegimesConfig
 from .trials import Measure, Point, Trial
@@ -166,16 +166,14 @@ class ValueSearch:
 def _outlook(best: Trial, metric: str) -> Outlook:
     if best.has_diverged:
         return "diverges"
-    losses = best.tables[0].get("val_loss" if metric.startswith("val_") else "loss")
-    is_stuck = losses is not None and math.isinf(best.score) and losses.iloc[-1] > LEARNT * losses.iloc[0] > 0
-    return "stuck" if is_stuck else "learns"
+    rows = judging.rows_of(best.tables[0], [name for name in best.tables[0] if str(name).endswith("loss")])
+    return "stuck" if math.isinf(best.score) and judging.is_stuck(rows, metric) else "learns"
 
 
 def fields_at_edge(ranked: list[Trial]) -> dict[str, str]:
     """Return "high" or "low" for each field whose best value is the largest or smallest of several that were tried."""
-    edges = {}
-    for path, best in ranked[0].point.items():
-        tried = {trial.point[path] for trial in ranked if type(trial.point[path]) in (int, float)}
-        if len(tried) > 1 and best != 0 and best in (min(tried), max(tried)):
-            edges[path] = "high" if best == max(tried) else "low"
-    return edges
+    sides = {
+        path: judging.edge_of([best], [trial.point[path] for trial in ranked], ends_at_zero=True)
+        for path, best in ranked[0].point.items()
+    }
+    return {path: side for path, side in sides.items() if side}

@@ -6,10 +6,12 @@ import math
 
 from raysim.core.plugin import ConfigError
 from raysim.privacy.planned import plans_noise
+from raysim.report import judging
 from raysim.report.targets import in_words
 from raysim.report.units import count_text, direction, label as column_label, with_unit
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
+from raysim.study.run_length import describe_misfits
 
 from ..definition import SweepDefinition
 from ..records import Run, group_by_trial, nearest
@@ -44,12 +46,29 @@ class Best:
 
     def experiment(self) -> Simulation:
         """Return the experiment of its first seed. Unless it ranks at a target, that ends where its value was taken."""
-        experiment = self._definition.simulation(self._run.values, self._run.seed)
-        if ranking.target_of(self._definition.block.at) or not self._rows[-1]["round"]:
-            return experiment
-        if self._rows[-1] is self._run.rows[-1] and self._run.status == "finished":
-            return experiment
-        return _end_at(experiment, self._rows[-1])
+        experiment = self._definition.experiment_of_run(self._run.values, self._run.seed, self._run.length)
+        row = self.early_end()
+        return experiment if row is None else end_at(experiment, row)
+
+    def early_end(self) -> judging.Row | None:
+        """Return the row at which ``experiment`` must end; None if it goes on to its own end."""
+        if judging.target_of(self._definition.block.at) or not self._rows[-1]["round"]:
+            return None
+        is_last = self._rows[-1] is self._run.rows[-1] and self._run.status == "finished"
+        return None if is_last else self._rows[-1]
+
+    def describe_lengths(self) -> str:
+        """Return a sentence if its noise or a schedule is written for another length than counts of its run."""
+        at = self._definition.block.at
+        if at == "best" or not self._rows or self._run.status == "stopped":
+            return ""
+        experiment = self._definition.experiment_of_run(self._run.values, self._run.seed, self._run.length)
+        done = self._rows[-1]["round"]
+        text = describe_misfits(experiment, [done]) if done < experiment.rounds else ""
+        return (
+            text
+            and f"The best value is that of round {done:,}, but {text}. The result depends on that length."
+        )
 
     def describe_result(self) -> str:
         """Return its values and its result in one line."""
@@ -79,7 +98,7 @@ class Best:
             return [f"This file has seed {run.seed}, which never reaches it."]
         first, last = self._rows[0]["round"], self._rows[-1]["round"]
         rounds = f"in round {last}" if first == last else f"as the mean of rounds {first} to {last}"
-        said = f"This file has seed {run.seed}, and gives {ranking.mean_of(self._rows, metric):.6g} {rounds}"
+        said = f"This file has seed {run.seed}, and gives {judging.mean_of(self._rows, metric):.6g} {rounds}"
         if run.device == "cuda":
             return [f"{said}, but for the rounding of a GPU, which training can amplify."]
         if run.history:  # only a trial of Ray Tune that trains alone has one
@@ -87,18 +106,18 @@ class Best:
         return [f"{said}, but for the rounding of a stack of runs, which training can amplify."]
 
 
-def _end_at(experiment: Simulation, row: ranking.Row) -> Simulation:
+def end_at(experiment: Simulation, row: judging.Row) -> Simulation:
     """Return an experiment that trains as this one does, and ends with a row of its metrics."""
     if plans_noise(experiment):  # fewer rounds would get less noise
         return experiment.replaced(stop=(*experiment.stop, Stop(client_updates=row["client_updates"])))
-    return experiment.replaced(rounds=int(row["round"]))
+    return experiment.replaced(rounds=min(experiment.rounds, int(row["round"])))
 
 
-def why_no_best(runs: list[Run], definition: SweepDefinition) -> str:
-    """Explain why no configuration is the best, and what to try."""
+def why_no_best(runs: list[Run], definition: SweepDefinition, where: str = "sweep.at") -> str:
+    """Explain why no configuration is the best, and what to try; ``where`` is the field with the target or budget."""
     block = definition.block
     ended = [run for run in runs if run.status_at(block.at) in ("finished", "stopped")]
-    if ended and (target := ranking.target_of(block.at)):
+    if ended and (target := judging.target_of(block.at)):
         if any(math.isfinite(run.value(block.metric, definition.mode, block.at)) for run in ended):
             return f"Some seeds reached {in_words(target)}, but other seeds of those settings diverged or failed."
         [metric] = target
@@ -106,12 +125,12 @@ def why_no_best(runs: list[Run], definition: SweepDefinition) -> str:
         values = [value for run in ended if math.isfinite(value := nearest(run.rows, target))]
         came = f", the best was {with_unit(metric, best(values))}" if values else ""
         return (
-            f"No run reached {in_words(target)}{came}. Raise rounds, or choose an easier target in sweep.at."
+            f"No run reached {in_words(target)}{came}. Raise rounds, or choose an easier target in {where}."
         )
-    if ended and (budget := ranking.budget_of(block.at)):
+    if ended and (budget := judging.budget_of(block.at)):
         return (
             f"No configuration was measured within {ranking.budget_in_words(budget)} with all its seeds. Raise the "
-            "budget in sweep.at, or evaluate more often."
+            f"budget in {where}, or evaluate more often."
         )
     if ended and not any(math.isfinite(run.value(block.metric, definition.mode, block.at)) for run in ended):
         return f"No run has a value of {column_label(block.metric)} in the rounds that count. Try at: best."

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.loggers.logger import RunInfo
+from raysim.report.judging import target_of
 from raysim.report.notebook import LiveOutput, in_notebook
 from raysim.report.output import console
 from raysim.report.units import duration, time_left
@@ -18,7 +19,6 @@ from raysim.runtime.listeners.logged_runs import configuration, open_loggers
 
 from ..records import Run
 from . import table as tables
-from .ranking import target_of
 
 if TYPE_CHECKING:
     from raysim.report.written_table import WrittenTable

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import pandas as pd
 
+from raysim.report.judging import edge_of, mean_of, picks_round, target_of
 from raysim.report.paired import equal
 from raysim.report.targets import in_words
-from raysim.report.units import duration, is_total, label, with_spread, with_unit
+from raysim.report.units import PRIVACY, duration, is_total, label, with_spread, with_unit
 from raysim.report.written_table import WrittenTable
 from raysim.spec.fields import value_text
 
 from ..records import group_by_trial, nearest
-from .ranking import mean_of, picks_round, target_of
 
 if TYPE_CHECKING:
     from ..definition import SweepDefinition
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from ..sweep_outline import AnySweep
 
 NO_VALUE = "not measured"
-_PRIVACY = ("epsilon", "example_epsilon")
 _HUGE = 1e7  # losses above this are too large for their digits to matter
 _COMPLETE, _PARTIAL, _STOPPED, _MISSED, _DIVERGED, _FAILED = range(6)
 
@@ -84,7 +83,7 @@ def summary_table(runs: list[Run], definition: AnySweep, columns: Sequence[str] 
         if row["_rank"][:3] == rows[0]["_rank"][:3] and equal(row[metric], rows[0][metric])
     ]
     tied = {row["trial"] for row in best} if len(best) > 1 else set()
-    edges = ", ".join(field for field in definition.spaces if _at_edge(field, best, rows, definition))
+    edges = ", ".join(_edges(best, rows, definition))
     for row in rows:
         del row["_rank"]
         row["tied"] = row["trial"] in tied
@@ -94,28 +93,27 @@ def summary_table(runs: list[Run], definition: AnySweep, columns: Sequence[str] 
 
 def further_columns(definition: AnySweep, columns: Sequence[str], measured: Collection[str]) -> list[str]:
     """Return the columns that a table has beside the metric, given those that the runs measure."""
-    named = [*definition.block.columns, *columns, *(name for name in _PRIVACY if name in measured)]
+    named = [*definition.block.columns, *columns, *(name for name in PRIVACY if name in measured)]
     return [
         name for name in dict.fromkeys(named) if name not in (definition.block.metric, *definition.spaces)
     ]
 
 
-def _at_edge(
-    field: str, best: list[dict[str, Any]], rows: list[dict[str, Any]], definition: AnySweep
-) -> bool:
-    """Return whether the best rows all have the smallest number that was tried for a field, or all the largest.
+def fields_at_edge(table: pd.DataFrame, runs: list[Run], definition: AnySweep) -> tuple[str, ...]:
+    """Return the fields whose best value in a ``summary_table`` is the smallest or largest that was tried."""
+    points = {run.trial: run.values for run in runs}
+    best = [table["trial"].iloc[0], *table["trial"][table["tied"]]]
+    return _edges([points[trial] for trial in best], list(points.values()), definition)
 
-    Null stands for no limit, as with full batches or all clients, so it lies beyond the largest number. An adaptive
-    search cannot go below 0.
-    """
-    values = [row.get(field) for row in rows]
-    tried = {value for value in values if isinstance(value, (int, float)) and not isinstance(value, bool)}
-    if len(tried) < 2:
-        return False
-    edges = [{min(tried)}] if None in values else [{min(tried)}, {max(tried)}]
-    if definition.block.search == "adaptive":
-        edges = [edge for edge in edges if edge != {0}]
-    return {row.get(field) for row in best} in edges
+
+def _edges(best: list[dict[str, Any]], tried: list[dict[str, Any]], definition: AnySweep) -> tuple[str, ...]:
+    is_adaptive = definition.block.search == "adaptive"
+    values = lambda field, points: [point.get(field) for point in points]
+    return tuple(
+        field
+        for field in definition.spaces
+        if edge_of(values(field, best), values(field, tried), is_adaptive)
+    )
 
 
 def _of_server(runs: list[Run], definition: AnySweep) -> dict[str, float]:
@@ -131,7 +129,7 @@ def _in_same_rounds(name: str, runs: list[Run], definition: AnySweep) -> dict[st
     """Mean and spread of a column in the rounds that give the runs their values; a cost counts to the last of them."""
     block = definition.block
     deciding = [run.deciding_rows(block.metric, definition.mode, block.at) for run in runs]
-    is_spent = is_total(name) or name in _PRIVACY
+    is_spent = is_total(name) or name in PRIVACY
     values = np.array([mean_of(rows[-1:] if is_spent else rows, name) for rows in deciding])
     return {
         name: float(values.mean()),

@@ -8,13 +8,13 @@ import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from raysim.report import units
+from raysim.report import judging, units
 from raysim.report.headline import ALSO_OWN, OF_SERVER
 from raysim.report.paired import paired_difference
 
 from ..spaces import label
-from . import comparable, ranking
-from .table import summary_table
+from . import comparable
+from .table import fields_at_edge, summary_table
 
 if TYPE_CHECKING:
     from ..records import Run
@@ -36,7 +36,9 @@ class Verdict:
         self._metric, self._at, self._runs = block.metric, block.at, runs
         self._explanation = comparable.explanation(block.metric, definition.spaces)
         self._measures_own = any("own_loss" in run.rows[0] for run in runs if run.rows)
-        self._rows = summary_table(runs, definition).to_dict("records")
+        table = summary_table(runs, definition)
+        self._rows, self._at_edge = table.to_dict("records"), fields_at_edge(table, runs, definition)
+        self._definition = definition
         self._columns = block.columns
         self._points = {run.trial: run.values for run in runs}
         self._values: dict[int, dict[int, float]] = {trial: {} for trial in self._points}
@@ -78,7 +80,7 @@ class Verdict:
 
     def _edges(self) -> Iterator[str]:
         best = self._rows[0]
-        for field in filter(None, best["edge"].split(", ")):
+        for field in self._at_edge:
             value = self._points[best["trial"]][field]
             yield f"The best {field}, {value:g}, is at the edge of the values that were tried."
 
@@ -99,18 +101,19 @@ class Verdict:
         finished = [run for run in self._runs if run.status == "finished"]
         if self._rows[0].get("value_round") == 0:
             yield "The best value is that of the initial model: training did not improve on it."
-        if budget := ranking.budget_of(self._at):
+        if budget := judging.budget_of(self._at):
             rare = sorted({run.trial for run in finished if math.isnan(self._values[run.trial][run.seed])})
+            limit = lambda run: self._definition.written_rounds(run.values)
             short = sorted(
-                {run.trial for run in finished if ranking.number(run.rows[-1], budget[0]) < budget[1]}
+                {run.trial for run in finished if judging.leaves_unspent(run.rows, budget, limit(run))}
             )
             if rare:
                 yield f"No measurement after round 0 is within the budget for {self._name_trials(rare)}."
             if short:
                 yield f"The runs of {self._name_trials(short)} end before the budget is spent. Raise rounds."
-        if window := ranking.window_of(self._at):
+        if window := judging.window_of(self._at):
             few = sorted(
-                {run.trial for run in finished if len(ranking.evaluations(run.rows, self._metric)) < window}
+                {run.trial for run in finished if len(judging.evaluations(run.rows, self._metric)) < window}
             )
             if few:
                 names = self._name_trials(few)

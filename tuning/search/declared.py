@@ -10,7 +10,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from raysim import spec
+from raysim.core.layers import Layers
 from raysim.core.optimizer import Optimizer
+from raysim.core.own_code import OwnCode
 from raysim.core.plugin import ConfigError, Plugin, Schedule, fields_of, shown
 from raysim.core.traits import trait
 from raysim.rule import Rule
@@ -28,6 +30,7 @@ SCALES = {"log": PER_DECADE, "complement": PER_DECADE // 2, "linear": LINEAR // 
 """How many positions of its axis a range of each scale reaches to either side."""
 _WHOLE = 6  # the same for whole numbers: a factor of 4
 _LEARNING_RATES = ("lr", "learning_rate")
+_FLOORS = ("min_", "final_", "end_")  # where a schedule ends, which matters little beside its height
 _NEAR_ONE = re.compile(r"\.(momentum|beta[12]|betas\.[01])$")
 
 
@@ -39,6 +42,13 @@ def declared_spaces(experiment: Simulation) -> dict[str, Any]:
     declared = dict(_declarations(experiment))
     is_on = lambda path: _is_number(value := field_at(experiment, path)[1]) and value != 0
     return {path: AUTO if isinstance(how, str) else how for path, how in declared.items() if is_on(path)}
+
+
+def without_rates(point: dict[str, Any], experiment: Simulation) -> dict[str, Any]:
+    """Return a configuration without learning rates and other declared numbers, which leave a round's cost as it is."""
+    declared = declared_spaces(experiment)
+    is_rate = lambda path, value: path in declared and type(value) is float and value != 0
+    return {path: value for path, value in point.items() if not is_rate(path, value)}
 
 
 def _declarations(experiment: Simulation) -> Iterator[tuple[str, Any]]:
@@ -60,15 +70,39 @@ def _declared_in(part: Any, where: str, experiment: Simulation) -> Iterator[tupl
         raise ConfigError(
             f"{type(part).__name__}.tuned_fields names {shown(unknown[0])}, which is no field of it."
         )
-    if isinstance(part, (Optimizer, Schedule)) or where == "local.train":
-        declared = {name: "log" for name in _LEARNING_RATES if name in names} | declared
+    declared = dict.fromkeys(_learning_rates(part, where, experiment), "log") | declared
     unused = {name for name, _ in trait(part, "unused_fields")(experiment)}
     for name in dict.fromkeys([*declared, *names]):
         value = getattr(part, name)
-        if name in declared and name not in unused and not isinstance(value, Plugin):
+        if name in declared and isinstance(value, tuple) and name.endswith("_lr"):  # one for each group
+            yield from ((f"{where}.{name}.{i}", declared[name]) for i in range(len(value)))
+        elif name in declared and name not in unused and not isinstance(value, Plugin):
             yield f"{where}.{name}", declared[name]
         elif name in declared or not isinstance(value, Schedule):
             yield from _declared_in(value, f"{where}.{name}", experiment)
+
+
+def _learning_rates(part: Plugin, where: str, experiment: Simulation) -> list[str]:
+    """Return a part's fields that are learning rates and take effect."""
+    names = [f.name for f in fields_of(type(part))]
+    if isinstance(part, OwnCode):  # such as head_lr, or max_lr of OneCycleLR
+        others = [name for name in names if name.endswith("_lr") and not name.startswith(_FLOORS)]
+    elif isinstance(part, (Optimizer, Schedule, Layers)):
+        others = []
+    else:
+        return []
+    if where == "local.optimizer" and is_rate_replaced(experiment):
+        return others
+    return [*(name for name in _LEARNING_RATES if name in names), *others]
+
+
+def is_rate_replaced(experiment: Simulation) -> bool:
+    """Return whether the rule, a scheduler or settings by layer replace the optimiser's learning rate everywhere."""
+    local = experiment.local
+    is_whole = lambda entry: "*" in entry.names and not entry.min_axes and entry.max_axes is None
+    by_layers = any(is_whole(entry) and (entry.lr or entry.optimizer) for entry in local.layers)
+    by_scheduler = getattr(local.scheduler, "max_lr", None) is not None
+    return by_layers or by_scheduler or trait(experiment.rule, "ignores_local_lr")
 
 
 def number_inside(experiment: Simulation, path: str) -> str:
@@ -103,7 +137,7 @@ def range_around(experiment: Simulation, path: str, reach: float = 1.0) -> Any:
             f"write a space, such as over: {{{path}: {{log_uniform: [1e-3, 1]}}}}."
         )
     is_whole = type(value) is int and (
-        (hint is Any and not path.endswith(_LEARNING_RATES)) or spec.admits(hint, int)
+        (hint is Any and not path.rstrip(".0123456789").endswith(_LEARNING_RATES)) or spec.admits(hint, int)
     )
     if is_whole:
         start, positions = Range(1.0, 10.0, log=True, whole=True), _WHOLE

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import math
-import re
 from collections.abc import Iterable
+
+from raysim.report import judging
 
 from ..definition import SweepDefinition
 from ..records import Run
-from ..results import ranking
 from ..results.table import summary_table
 from ..sweep_block import FINALISTS
 from .adaptive import Outlook
 
 MOST_FINALISTS = 3 * FINALISTS
-LEARNT = 0.9  # a run whose loss stays above this share of the initial one may have learnt nothing
 
 
 def extend(definition: SweepDefinition, runs: Iterable[Run]) -> bool:
@@ -55,8 +53,5 @@ def _outlook(runs: list[Run], definition: SweepDefinition) -> Outlook:
     block = definition.block
     if any(run.status_at(block.at) == "diverged" for run in runs):
         return "diverges"
-    judged = next(iter(ranking.target_of(block.at) or ()), block.metric)
-    prefix = re.match(r"(val_)?(client_(?!updates))?", judged)
-    column = "train_loss" if judged.startswith("train_") else f"{prefix and prefix[0]}loss"
-    losses = [loss for row in runs[0].rows if math.isfinite(loss := ranking.number(row, column))]
-    return "stuck" if len(losses) > 1 and losses[-1] > LEARNT * losses[0] > 0 else "learns"
+    judged = next(iter(judging.target_of(block.at) or ()), block.metric)
+    return "stuck" if judging.is_stuck(runs[0].rows, judged) else "learns"

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import json
-import math
 import re
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from ray import tune
+from ray import cloudpickle, tune
 
 from raysim.core.plugin import ConfigError
+from raysim.report.judging import has_diverged
 from raysim.stored.owner import Superseded
 
-from ..definition import SweepDefinition
+from ..definition import NotMeasured, SweepDefinition
 from ..records import Run, status_of
 from ..results.progress import Watch
 from ..spaces import label
@@ -185,7 +185,7 @@ class Sink:
     def fail(self, trial: Any) -> None:
         """Keep the traceback of a trial that failed."""
         error = _traceback(trial)
-        if error.startswith(("sweep.metric is", "sweep.at is")):
+        if isinstance(_cause(trial), NotMeasured):
             self.refused = error
             return
         point = self._point(trial)
@@ -237,6 +237,13 @@ class Sink:
         )
 
 
+def _cause(trial: Any) -> BaseException | None:
+    """The error that a trial raised last."""
+    with contextlib.suppress(Exception):  # its process died, or the user's own error cannot be unpickled
+        return cloudpickle.loads(Path(trial.pickled_error_file).read_bytes()).cause
+    return None
+
+
 def _traceback(trial: Any) -> str:
     """The last failure in Ray Tune's file of a trial, without its headline."""
     file = trial.error_file
@@ -248,6 +255,6 @@ def _traceback(trial: Any) -> str:
 
 
 def _status(rows: list[dict[str, Any]], result: dict[str, Any]) -> str:
-    if rows and not math.isfinite(rows[-1].get("loss", 0)):
+    if has_diverged(rows):
         return "diverged"
     return "finished" if result["status"] == "finished" else "stopped"

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ray.tune.experiment import Trial
 from ray.tune.schedulers import AsyncHyperBandScheduler, MedianStoppingRule, TrialScheduler
 
-from ..results.ranking import Row, number, value_of_run
+from raysim.report.judging import Row, number, value_of_run
 
 if TYPE_CHECKING:
     from ..definition import SweepDefinition

@@ -20,6 +20,7 @@ from ray.tune.schedulers import (
 
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
+from raysim.report.judging import number
 from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import capacity, driver_node, ray_internals, reserving
 from raysim.runtime.processes import AS_PLACED, Hardware
@@ -30,7 +31,6 @@ from ..earlier.runs import warn_of_earlier
 from ..population.limits import divide_stacks
 from ..records import Run, group_by_trial
 from ..results.progress import Watch
-from ..results.ranking import number
 from ..spaces import Range, share
 from ..sweep_work import stacks_of
 from .callbacks import Keep, Recorder, Refusal, Sink, send_results_to

@@ -9,11 +9,12 @@ from typing import Any
 from ray.exceptions import RayError
 
 from raysim.report.events import Warned
+from raysim.report.judging import rows_of
 from raysim.runtime.listeners.events import EventLog
 
 from ..population.lockstep import Lockstep
 from ..population.population import Population, describe_failure, describe_stack
-from ..records import rows_of, status_of
+from ..records import status_of
 from .judging import objective, rounds_per_report, worst
 from .trial_work import FACTS, Worker, members_of, read_facts
 

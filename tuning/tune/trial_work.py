@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.preparation.reuse import Reuse
@@ -40,7 +41,9 @@ class Worker:
 
     def simulation(self, values: dict[str, Any], seed: int) -> Simulation:
         """Return the experiment of a run."""
-        return self.hardware.place_run(self.definition.simulation(values, seed))
+        with self.driver.read_data_there():  # a pilot run must not wait for resources that this trial holds
+            experiment = self.definition.planned_run(values, seed, Placement())
+        return self.hardware.place_run(experiment)
 
 
 def values_of(point: dict[str, Any]) -> dict[str, Any]:

@@ -8,20 +8,20 @@ from pathlib import Path
 from typing import Any
 
 from raysim import spec
-from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError, shown
 from raysim.files.file_paths import anchor_paths
+from raysim.report import judging
 from raysim.report.headline import intended_column
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
 from raysim.spec.sweep_overrides import read_tree
+from raysim.study.comparable import have_different_losses, shared_metric, with_same_evaluations
 from raysim.study.run_folders import slugs
 from raysim.study.variants import LABEL, naming_variant, require_few
 from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
 
 from ..definition import SweepDefinition, base_experiment
-from ..results import comparable, ranking
 from ..search.declared import declared_spaces, fields_to_tune, number_inside
 from ..sweep_block import SAMPLES, SweepConfig, read_block, read_over
 from ..tune.given_objects import with_own_terms
@@ -43,6 +43,7 @@ def of_text(text: str, overrides: list[str], name: str, folder: Path | None) -> 
                 )
             experiments[label] = base if folder is None else anchor_paths(base, folder)
             spaces[label] = own
+        experiments = _evaluated_alike(experiments, block.at)
         return str(tree["name"]), of_experiments(str(tree["name"]), experiments, block, spaces, folder)
 
 
@@ -54,7 +55,12 @@ def of_experiment(experiment: Simulation, fields: dict[str, Any]) -> Definitions
         with naming_variant(label):
             experiments[label] = changes if isinstance(changes, Simulation) else experiment.replaced(changes)
         spaces[label] = own
-    return of_experiments(experiment.name or "sweep", experiments, block, spaces)
+    return of_experiments(experiment.name or "sweep", _evaluated_alike(experiments, block.at), block, spaces)
+
+
+def _evaluated_alike(experiments: dict[str, Simulation], at: judging.At) -> dict[str, Simulation]:
+    """Return the experiments with the same rounds of evaluation, if they are ranked at a target."""
+    return with_same_evaluations(experiments) if judging.target_of(at) else experiments
 
 
 def _split_variants(block: SweepConfig) -> Iterator[tuple[str, Any, dict[str, Any]]]:
@@ -111,7 +117,7 @@ def of_experiments(
     made = {}
     for label, experiment in experiments.items():
         with naming_variant(label):
-            over = _spaces_of(experiment, block, spaces.get(label, {}), adds_declared)
+            over = spaces_of(experiment, block, spaces.get(label, {}), adds_declared)
             made[label] = SweepDefinition(
                 experiment,
                 _for_variant(block, over),
@@ -128,9 +134,10 @@ def of_experiments(
     return made
 
 
-def _spaces_of(
+def spaces_of(
     experiment: Simulation, block: SweepConfig, own: dict[str, Any], adds_declared: bool
 ) -> dict[str, Any]:
+    """Return the spaces of one variant as they are written; see ``of_experiments``."""
     # A schedule has one name in ``over``, whether a user or a part names it.
     is_left_to_raysim = lambda space: space is None or isinstance(space, str)
     written = {
@@ -164,9 +171,9 @@ def _with_common_metric(block: SweepConfig, experiments: list[Simulation]) -> Sw
     """Rank by the clients' models if any variant is personalised, and by accuracy if the losses differ."""
     metric = block.metric
     if have_different_losses(experiments) and metric.removeprefix("val_") == "loss":
-        shared = comparable.shared_metric(experiments)
+        shared = shared_metric(experiments)
         metric = metric.replace("loss", shared) if isinstance(shared, str) else metric
-    target = ranking.target_of(block.at)
+    target = judging.target_of(block.at)
     at = (
         {intended_column(column, experiments): value for column, value in target.items()}
         if target
@@ -174,9 +181,3 @@ def _with_common_metric(block: SweepConfig, experiments: list[Simulation]) -> Sw
     )
     mode = block.mode if metric == block.metric else None
     return replace(block, metric=intended_column(metric, experiments), at=at, mode=mode)
-
-
-def have_different_losses(experiments: list[Simulation]) -> bool:
-    """Return whether experiments that raysim evaluates itself have losses that cannot be compared."""
-    first, *others = experiments
-    return first.evaluation.function is None and any(not same(first.loss, other.loss) for other in others)

@@ -4,36 +4,37 @@ from __future__ import annotations
 
 import functools
 import math
-import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pandas as pd
 
+from raysim import spec
 from raysim.core.plugin import ConfigError, shown
-from raysim.core.traits import trait
-from raysim.report import units
-from raysim.report.columns import known_column, may_be_of_probe
+from raysim.report import judging, units
+from raysim.report.columns import may_be_of_probe
 from raysim.report.headline import intended_column, validates
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
+from raysim.spec.fields import field_at, value_text
 from raysim.stopping import Stop
-from raysim.study import budgets
+from raysim.study import validation
+from raysim.study.differences import quote_names
+from raysim.study.run_folders import inside, slugs
+from raysim.study.summary import Grid
 from raysim.study.variants import naming_variant
 
 from ..definition import base_experiment
+from ..earlier.studies import earlier_spaces, wrong_fields
 from ..results import ranking
-from ..results.best import Best, NoBest
+from ..results.best import Best, NoBest, end_at, why_no_best
 from ..single_sweep import Sweep
 from ..sweep_block import SweepConfig, read_block
-from . import definitions
-from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep
-
-HELD_OUT = 0.1  # share of each client's examples, unless the experiment holds some out
-WRAP = 1_000_000  # tuning takes the seeds just before the study's; before 0 come those below this one
+from . import definitions, tuned_fields
+from .variant_sweep import EDGE_NOTE, VariantSweep, short_names
 
 
 def complete_variant(
@@ -47,90 +48,132 @@ def complete_variant(
 
 def _read_tune(tune: dict[str, Any]) -> SweepConfig:
     has_scheduler = tune.get("scheduler") not in (None, "none")
-    try:
-        return read_block({"search": "quasi" if has_scheduler else "adaptive"} | tune)
-    except ConfigError as error:
-        raise ConfigError(re.sub(r"\bsweep(?=[.:]| has)", "study.tune", str(error))) from None
+    return read_block({"search": "quasi" if has_scheduler else "adaptive"} | tune, "study.tune")
 
 
 class StudyTuning:
-    """Chooses the values of a study's variants.
+    """Chooses the values of a study's variants. Call ``prepare`` first.
 
     Args:
         name: the study's.
-        variants: its experiments by label.
         tune: the fields of the block ``sweep``. Its ``variants`` may only add spaces to the study's.
         target: the study's.
         budget: the study's.
+        grid: the study's conditions, if it has any.
 
     Attributes:
         target, budget: the study's, or those in ``tune["at"]``: tuning and comparison use one measure.
+        at: "last", "best" or a number of last evaluations, as in ``tune``.
         sweep: the sweep; it has no folder and no runs before ``run`` or ``read``.
+        fixed: by label, the fields that are not tuned since a condition sets them, or they tell variants apart.
+        faults: by label, what an earlier release that began the variant has tuned wrongly.
 
     Raises:
         ConfigError: the message names the variant and the field.
     """
 
+    sweep: VariantSweep
+
     def __init__(
         self,
         name: str,
-        variants: Mapping[str, Simulation],
         tune: dict[str, Any],
         target: dict[str, float] | None,
         budget: dict[str, float] | None,
+        grid: Grid | None = None,
     ) -> None:
         block = _read_tune(tune)
-        self.target = _agree("target", target, ranking.target_of(block.at))
-        self.budget = _agree("budget", budget, ranking.budget_of(block.at) and block.at)
-        self._name, self._given = name, budgets.all_within(variants, self.budget)
-        self._holds_out = [label for label, each in variants.items() if _lacks_validation(each)]
-        block = self._with_measure(block, "metric" in tune)
-        self._block, self._spaces = block, _spaces_of_variants(block, variants)
+        self.target = _agree("target", target, judging.target_of(block.at))
+        self.budget = _agree("budget", budget, judging.budget_of(block.at) and block.at)
+        self.at = "last" if judging.budget_of(block.at) or judging.target_of(block.at) else block.at
+        self._name, self._written, self._grid, self._has_metric = name, block, grid, "metric" in tune
         # A list of fields, or a search that is not adaptive, is the user's whole choice.
         self._adds_declared = not block.over or (
             block.search == "adaptive" and isinstance(tune["over"], Mapping)
         )
+
+    def begun_earlier(self, folder: Path | str, labels: Sequence[str]) -> dict[str, dict[str, Any]]:
+        """Return the spaces of each variant whose tuning in a folder was begun by a release up to 0.6."""
+        found = {label: earlier_spaces(inside(folder, slug)) for label, slug in slugs(list(labels)).items()}
+        return {label: spaces for label, spaces in found.items() if spaces is not None}
+
+    def prepare(
+        self, variants: Mapping[str, Simulation], earlier: Mapping[str, dict[str, Any]] | None = None
+    ) -> None:
+        """Decide what is tuned, for experiments that are within the budget; see ``begun_earlier`` for the rest."""
+        self._given, self._earlier = dict(variants), earlier or {}
+        self._block = self._with_measure(self._written)
+        self._spaces = _spaces_of_variants(self._block, variants)
+        self._experiments = {label: self._for_tuning(label, each) for label, each in variants.items()}
+        self.fixed: dict[str, list[str]] = {label: [] for label in variants}
+        asked = {label: [*self._block.over, *self._spaces.get(label, {})] for label in variants}
+        if self._grid is not None:
+            self._fix(tuned_fields.fixed_by_conditions(variants, self._grid, asked))
+        for group in self._by_condition():
+            self._fix(tuned_fields.fixed_by_twins(group, self._tuned_paths(), asked))
+        self.faults: dict[str, list[str]] = {}
+        tuned = self._tuned_paths()
+        for label, stored in self._earlier.items():
+            self.faults[label] = list(wrong_fields(variants[label], stored, tuned[label], self.fixed[label]))
+            if self.faults[label]:  # it goes on as it began
+                self._spaces[label] = stored | {path: None for path in tuned[label] if path not in stored}
+                self.fixed[label] = []
         self.sweep = self._new_sweep(None)
 
-    def _with_measure(self, block: SweepConfig, has_metric: bool) -> SweepConfig:
+    def _by_condition(self) -> list[dict[str, Simulation]]:
+        if self._grid is None:
+            return [self._given]
+        groups: dict[str, dict[str, Simulation]] = {}
+        for label, condition, _ in self._grid.cells():
+            if label in self._given:
+                groups.setdefault(condition, {})[label] = self._given[label]
+        return list(groups.values())
+
+    def _tuned_paths(self) -> dict[str, list[str]]:
+        paths = {}
+        for label, each in self._given.items():
+            with naming_variant(label):
+                own = self._spaces.get(label, {})
+                paths[label] = list(definitions.spaces_of(each, self._block, own, self._adds_declared))
+        return paths
+
+    def _fix(self, fields: Mapping[str, list[str]]) -> None:
+        for label, paths in fields.items():
+            self.fixed[label] += paths
+            self._spaces[label] = self._spaces.get(label, {}) | dict.fromkeys(paths)
+
+    def _with_measure(self, block: SweepConfig) -> SweepConfig:
         """Rank as the study compares, but on validation examples."""
-        at, metric = "last" if ranking.budget_of(block.at) else block.at, block.metric
-        if self.target and (not has_metric or units.is_cost(metric)):
+        at, metric = "last" if judging.budget_of(block.at) else block.at, block.metric
+        if self.target and (not self._has_metric or units.is_cost(metric)):
             at = {self._held_column(column): value for column, value in self.target.items()}
-            metric = metric if has_metric else "client_updates"
+            metric = metric if self._has_metric else "client_updates"
         return replace(block, at=at, metric=self._held_column(metric))
 
     def _held_column(self, column: str) -> str:
         experiments = list(self._given.values())
         column = intended_column(column, experiments)
-        if all(trait(each.data, "tests_training_data") and not validates(each) for each in experiments):
+        if all(map(validation.has_no_test_set, experiments)):
             return column
-        return _on_validation(column, experiments[0])
+        return validation.require_on_validation(column, experiments[0])
 
     def _new_sweep(self, folder: Path | str | None) -> VariantSweep:
-        experiments = {}
-        for label, each in self._given.items():
-            with naming_variant(label):
-                experiments[label] = self._for_tuning(each, label in self._holds_out)
         made = definitions.of_experiments(
-            self._name, experiments, self._block, self._spaces, adds_declared=self._adds_declared
+            self._name, self._experiments, self._block, self._spaces, adds_declared=self._adds_declared
         )
         return VariantSweep(self._name, made, folder)
 
-    def _for_tuning(self, experiment: Simulation, holds_out: bool) -> Simulation:
-        """The experiment with seeds that the study does not use, and with nothing that looks at test examples."""
-        first = experiment.seed - self._block.seeds - self._block.rechecks
-        changes: dict[str, Any] = {"seed": first + WRAP * (first < 0), "loggers": ()}
-        if holds_out:
-            changes["evaluation.validation"] = HELD_OUT
-        stop = list(experiment.stop)
-        if holds_out or validates(experiment):
-            stop = [_stop_on_validation(rule, experiment) for rule in stop]
-        if (target := ranking.target_of(self._block.at)) and Stop(target=target) not in stop:
-            stop.append(Stop(target=target))
-        if not self._needs_probes(stop):
-            changes["probes"] = ()  # they take time, and keep runs out of stacks
-        return experiment.replaced(changes | {"stop": tuple(stop)})
+    def _for_tuning(self, label: str, experiment: Simulation) -> Simulation:
+        """The experiment on seeds that the study does not use, which ends at the target and measures no more."""
+        with naming_variant(label):
+            experiment = validation.for_tuning(experiment, self._block.seeds + self._block.rechecks)
+            stop = list(experiment.stop)
+            if (target := judging.target_of(self._block.at)) and Stop(target=target) not in stop:
+                stop.append(Stop(target=target))
+            # Probes take time, and keep runs out of stacks.
+            return experiment.replaced(
+                stop=stop, probes=experiment.probes if self._needs_probes(stop) else ()
+            )
 
     def _needs_probes(self, stop: Sequence[Stop]) -> bool:
         """Return whether tuning ranks, shows or stops by a column that a probe might measure."""
@@ -142,9 +185,13 @@ class StudyTuning:
     ) -> None:
         """Run or resume the sweep; ``further`` is the number of runs that follow it."""
         self.sweep = self._new_sweep(folder)
-        if tell and self._holds_out:
-            tell(self._describe_held_out())
-        self.sweep.run(resume=self.sweep.exists and not fresh, fresh=fresh, tell=tell, further=further)
+        if tell:
+            for line in filter(
+                None, (*self._describe_fields(), *self._describe_twins(), self._describe_held_out())
+            ):
+                tell(line)
+        with validation.trials_without_guarantee():
+            self.sweep.run(resume=self.sweep.exists and not fresh, fresh=fresh, tell=tell, further=further)
         for label, found in self.sweep.variants.items():
             if len(found.failed) == len(found.runs):
                 raise ConfigError(
@@ -167,18 +214,31 @@ class StudyTuning:
                     "nothing to compare yet."
                 )
 
-    def winners(self) -> dict[str, Simulation]:
-        """Return the study's experiments with the values that were chosen."""
-        return {label: self._winner(label, found) for label, found in self.sweep.variants.items()}
+    # ---- results ---------------------------------------------------------------------------------------------
 
-    def _winner(self, label: str, found: Sweep) -> Simulation:
-        definition = found.definition
-        experiment = definition.with_point(self._given[label], self.sweep.winner_runs(label)[0].values)
-        if definition.block.at == "best" and self._has_best(found):  # the round was chosen too
-            ended = Best(found.runs, definition).experiment()
-            added = ended.stop[len(definition.base.stop) :]
-            return experiment.replaced(rounds=ended.rounds, stop=(*experiment.stop, *added))
-        return experiment
+    @property
+    def metric(self) -> tuple[str, units.Mode] | None:
+        """The column that the user has named to tune by, as the compared runs have it, and its direction."""
+        definition = next(iter(self.sweep.variants.values())).definition
+        return (definition.block.metric.removeprefix("val_"), definition.mode) if self._has_metric else None
+
+    def winners(self) -> dict[str, Simulation]:
+        """Return the study's experiments with the values that were chosen, and with stop rules on validation."""
+        winners = {}
+        for label, found in self.sweep.variants.items():
+            winner = found.definition.with_point(self._given[label], self.sweep.winner_runs(label)[0].values)
+            is_earlier = label in self._earlier
+            winners[label] = winner if is_earlier else validation.stopping_on_validation(winner, self.target)
+        return winners
+
+    def endings(self) -> dict[str, Callable[[Simulation], Simulation]]:
+        """Return by label what ends a compared run at the chosen round, if tuning has chosen one before the last."""
+        endings = {}
+        for label, found in self.sweep.variants.items():
+            if self.at == "best" and self._has_best(found):
+                row = Best(found.runs, found.definition).early_end()
+                endings |= {} if row is None else {label: functools.partial(end_at, row=row)}
+        return endings
 
     @staticmethod
     def _has_best(found: Sweep) -> bool:
@@ -217,25 +277,77 @@ class StudyTuning:
         """Return each variant's values and number of trials, with sentences that qualify them."""
         sweeps, block = self.sweep.variants, next(iter(self.sweep.variants.values())).definition.block
         trials = self.numbers()["trials"]
-        rows = tuple((label, self.sweep.values_text(label) or "–", str(trials[label])) for label in sweeps)
+        cells = {"chosen values": self.sweep.values_text, "fixed": self._fixed_text}
+        if not any(self.fixed.values()):
+            del cells["fixed"]
+        rows = tuple(
+            (label, *(cell(label) or "–" for cell in cells.values()), str(trials[label])) for label in sweeps
+        )
         title = f"{self._name}: values chosen on other seeds, by {ranking.measure_in_words(block.metric, block.at)}"
         sentences = [
             self._describe_held_out(),
-            EDGE_NOTE * any(EDGE in self.sweep.values_text(label) for label in sweeps),
-            *(
-                f'"{label}": ' + found.why_no_best().replace("sweep.at", "study.target")
-                for label, found in sweeps.items()
-                if not self._has_best(found)
-            ),
+            EDGE_NOTE if any(map(self.sweep.edges, sweeps)) else "",
+            *self._describe_twins(),
+            *(f'"{label}": {text}' for label in sweeps for text in self._reservations(label) if text),
             self.sweep.missing(),
         ]
-        heads = ("variant", "chosen values", "trials")
+        heads = ("variant", *cells, "trials")
         return WrittenTable(title, heads, rows, numbers=False, notes=tuple(filter(None, sentences)))
 
+    def _fixed_text(self, label: str) -> str:
+        tuned = [path for found in self.sweep.variants.values() for path in found.definition.spaces]
+        short = short_names(
+            list(dict.fromkeys([*tuned, *(p for paths in self.fixed.values() for p in paths)]))
+        )
+        value = lambda path: value_text(field_at(self._given[label], path)[1])
+        return ", ".join(f"{short[path]}={value(path)}" for path in self.fixed[label])
+
+    def _reservations(self, label: str) -> Iterator[str]:
+        found = self.sweep.variants[label]
+        if not self._has_best(found):
+            yield why_no_best(found.runs, found.definition, "study.target")
+        elif self.at == "best" and not found.table()["value_round"].iloc[0]:
+            yield "no round improved on the initial model, so its runs go on to their end."
+        idle = dict(tuned_fields.without_effect(found.runs))
+        for path, values in idle.items():
+            is_numeric = all(type(value) in (int, float) for value in values)
+            span = f" from {value_text(min(values))} to {value_text(max(values))}" if is_numeric else ""
+            yield f"{path} has no effect: its trials tie{span}."
+        if not idle and len(table := found.table()) > 1 and table["tied"].all():
+            yield f"all trials tie by {units.label(found.definition.block.metric)}, so the first is taken."
+        if any(part.where == "rule" for part in spec.own_parts(self._given[label])):
+            yield self._describe_untuned(label)
+
+    def _describe_untuned(self, label: str) -> str:
+        known = [*self.sweep.variants[label].definition.spaces, *self.fixed[label]]
+        return tuned_fields.describe_untuned(tuned_fields.untuned_numbers(self._given[label], known))
+
+    def _describe_fields(self) -> Iterator[str]:
+        for label, found in self.sweep.variants.items():
+            tuned = f'"{label}" tunes {", ".join(found.definition.spaces) or "nothing"}.'
+            fixed = f"Fixed: {self._fixed_text(label)}." if self.fixed[label] else ""
+            yield " ".join(filter(None, (tuned, fixed, self._describe_untuned(label))))
+
+    def _describe_twins(self) -> Iterator[str]:
+        tuned = {label: list(found.definition.spaces) for label, found in self.sweep.variants.items()}
+        for variants in self._by_condition():
+            for group in tuned_fields.twins(variants, tuned):
+                paths = tuned_fields.differing_fields(variants, group, tuned[group[0]])
+                yield (
+                    f"{quote_names(group)} differ only in {', '.join(paths)}, where the search starts, so tuning makes "
+                    f"them the same method. To keep their values, write over: {{{paths[0]}: null}} in each."
+                )
+
     def _describe_held_out(self) -> str:
-        if not self._holds_out:
+        lacking = {label: each for label, each in self._given.items() if validation.lacks_validation(each)}
+        if not lacking:
             return ""
-        return f"Tuning holds out {HELD_OUT * 100:g} % of each client's examples. The compared runs train on them too."
+        holds_out = lambda each: validates(validation.stopping_on_validation(each, self.target))
+        stop = [label for label, each in lacking.items() if label not in self._earlier and holds_out(each)]
+        text = f"Tuning holds out {validation.HELD_OUT * 100:g} % of each client's examples."
+        if stop:
+            return f"{text} So do the compared runs of {quote_names(stop)}, whose stop rules read them."
+        return f"{text} The compared runs train on them too."
 
 
 def _agree(what: str, of_study: Any, of_tuning: Any) -> Any:
@@ -245,10 +357,6 @@ def _agree(what: str, of_study: Any, of_tuning: Any) -> Any:
             "measure: leave at out."
         )
     return of_study or of_tuning or None
-
-
-def _lacks_validation(experiment: Simulation) -> bool:
-    return not (validates(experiment) or trait(experiment.data, "tests_training_data"))
 
 
 def _spaces_of_variants(block: SweepConfig, variants: Mapping[str, Simulation]) -> dict[str, dict[str, Any]]:
@@ -261,35 +369,3 @@ def _spaces_of_variants(block: SweepConfig, variants: Mapping[str, Simulation]) 
     return {
         label: definitions.own_spaces(label, fields.get("over")) for label, fields in block.variants.items()
     }
-
-
-def _on_validation(column: str, experiment: Simulation) -> str:
-    """Return the column that measures the same on validation examples, or itself if it needs no test examples.
-
-    Raises:
-        ConfigError: it is measured on test examples alone.
-    """
-    evaluation = experiment.evaluation
-    held = replace(evaluation, validation=evaluation.validation or 1e-9).on_validation(column)
-    of_sets = tuple(each.column("") for each in evaluation.test_sets)
-    if held == column and (evaluation.is_tested(column) or column.startswith((*of_sets, "unseen_"))):
-        raise ConfigError(
-            f"{column} is measured on test examples alone, which must not affect the choice of values. Tune by a "
-            "metric such as loss or accuracy, which validation examples have too: study.tune.metric."
-        )
-    is_of_function = (
-        evaluation.function and known_column(held) is None and not held.startswith(("val_", "train_"))
-    )
-    return f"val_{held}" if is_of_function else held
-
-
-def _stop_on_validation(rule: Stop, experiment: Simulation) -> Stop:
-    if rule.budget:
-        return rule
-    if rule.target:
-        return replace(
-            rule, target={_on_validation(column, experiment): v for column, v in rule.target.items()}
-        )
-    return replace(
-        rule, metric=_on_validation(rule.metric or intended_column("loss", [experiment]), experiment)
-    )

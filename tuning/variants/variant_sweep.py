@@ -30,20 +30,20 @@ from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.spec.fields import names, value_text
 from raysim.stored import owner, storage
+from raysim.study.comparable import Meanings
 from raysim.study.differences import verdict
 from raysim.study.run_folders import inside, slugs
 from raysim.study.variants import naming_variant
 
 from ..definition import SweepDefinition
 from ..records import Run, group_by_trial
-from ..results import comparable, ranking, table as tables
+from ..results import ranking, table as tables
 from ..results.best import NoBest
 from ..results.progress import Tally
 from ..running import run_sweeps
 from ..single_sweep import ROOT, Sweep
 from ..sweep_folder import VARIANTS, Folder
 from ..sweep_outline import WithoutExperiment
-from .definitions import have_different_losses
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -259,10 +259,15 @@ class VariantSweep:
         found = self.variants[label]
         return group_by_trial(found.runs)[found.table().iloc[0]["trial"]]
 
+    def edges(self, label: str) -> tuple[str, ...]:
+        """Return the fields whose value in a variant's winner is the smallest or largest that was tried."""
+        found = self.variants[label]
+        return tables.fields_at_edge(found.table(), found.runs, found.definition)
+
     def values_text(self, label: str) -> str:
         """Return the values of a variant's winner, such as "lr=0.3, mu=0.01†"; the mark is for an edge."""
         values = self.winner_runs(label)[0].values
-        edges = self.variants[label].table().iloc[0]["edge"].split(", ")
+        edges = self.edges(label)
         # All fields of all variants, so that "lr" means the same in every row.
         paths = [path for each in self.variants.values() for path in each.definition.spaces]
         short = short_names(list(dict.fromkeys(paths)))
@@ -309,12 +314,18 @@ class VariantSweep:
             label: {run.seed: value_of(run, each.definition) for run in self.winner_runs(label)}
             for label, each in begun.items()
         }
-        has_edge = any(EDGE in self.values_text(label) for label in begun)
-        sentences = [EDGE_NOTE * has_edge, verdict(block.metric, values) * (len(definition.seeds) > 1)]
-        has_experiments = not any(isinstance(each.definition, WithoutExperiment) for each in begun.values())
-        by_loss = has_experiments and comparable.is_of_loss(block.metric)
-        if by_loss and have_different_losses([each.definition.base for each in begun.values()]):
-            sentences.append("The variants have different losses. Rank by a metric that they share.")
+        sentences = [EDGE_NOTE] if any(map(self.edges, begun)) else []
+        known = [
+            each.definition for each in begun.values() if not isinstance(each.definition, WithoutExperiment)
+        ]
+        bases = {each.name: each.base for each in known}
+        if fields := bases and Meanings(bases).differing_fields(block.metric, bases):
+            sentences.append(
+                f"The variants have different {'tokens' if 'data.tokenizer' in fields else 'losses'}. Rank by a "
+                "metric that they share."
+            )
+        elif len(definition.seeds) > 1:
+            sentences.append(verdict(block.metric, values, mode=definition.mode))
         if any(each.definition.spaces for each in begun.values()):
             sentences.append(
                 "A winner looks too good on the seeds that chose it; a tuned study compares on new ones."
@@ -360,7 +371,9 @@ class VariantSweep:
 def short_names(paths: list[str]) -> dict[str, str]:
     """Return unambiguous endings of paths. The clients' learning rate is "lr" beside any other."""
     own = [path for path in paths if path.startswith("local.optimizer.lr")]
-    return names(paths) | dict.fromkeys(own[:1] if len(own) == 1 else (), "lr")
+    of_layers = {path: path.removeprefix("local.") for path in paths if path.startswith("local.layers.")}
+    of_lists = {path: ".".join(path.split(".")[-2:]) for path, name in names(paths).items() if name.isdigit()}
+    return names(paths) | of_lists | of_layers | dict.fromkeys(own[:1] if len(own) == 1 else (), "lr")
 
 
 def read_variants(folder: Path | str) -> tuple[str, dict[str, str]]:

@@ -27,6 +27,11 @@ def may_be_wrong(format: int) -> bool:
     return format <= LAST_FAULTY
 
 
+def ran_as_written(format: int) -> bool:
+    """Return whether studies, sweeps and regimes of this format left noise, schedules and stop rules as written."""
+    return format <= 6
+
+
 def warn_of_reused(where: str, simulations: Iterable[Simulation]) -> None:
     """Warn of the first wrong run among these; ``where`` names the study or sweep."""
     faults = next(filter(None, map(_faults, simulations)), None)

@@ -37,6 +37,9 @@ REESTIMATED = (
     "model without noise, and epsilon would not hold. Leave it out."
 )
 
+NO_GUARANTEE = "The run has no privacy guarantee"
+"""Begins the warning, so that a search can filter it for trials whose ε is never reported."""
+
 
 class Guarantee:
     """Keeps in ``ServerState.privacy`` whether each column of ε still holds.
@@ -96,9 +99,7 @@ class Guarantee:
             reason = self._in_settings[column] or clients.withdrawn.get(column)
             if reason:
                 clients.withdraw((column,), reason)
-                warnings.warn(
-                    f"The run has no privacy guarantee, and {column} is NaN: {reason}.", stacklevel=2
-                )
+                warnings.warn(f"{NO_GUARANTEE}, and {column} is NaN: {reason}.", stacklevel=2)
             state[HOLDS + column] = torch.tensor(not reason and self._holds(before, column))
         return replace(after, state=replace(after.state, privacy=state))
 

@@ -84,7 +84,9 @@ def test_a_budget_that_some_miss_and_some_do_not_spend():
     assert "no value" in [text.get_text() for text in found.figure().axes[0].texts]
     notes = " ".join(found.notes())
     assert "within the budget for hidden=[64]" in notes
-    assert "hidden=[2], lr=0.3 end before" in notes
+    assert "end before" not in notes  # a fourth round of [2] would exceed the budget too
+    more = tuning.sweep(tiny(model=rs.models.MLP()), over, at={"bits_up": 62_000}, folder=None)
+    assert "hidden=[2], lr=0.3 end before" in " ".join(more.notes())
     with refused("Raise the budget"):
         tuning.sweep(tiny(), {LR: [0.1]}, at={"bits_up": 1}, folder=None).best()
 

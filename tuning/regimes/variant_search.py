@@ -1,0 +1,221 @@
+"""Measures one variant along the axis, as a study does: it tunes on validation examples, and then tests the winners."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+import math
+import warnings
+from collections.abc import Callable, Sequence
+
+import numpy as np
+import pandas as pd
+
+from raysim.core.plugin import ConfigError
+from raysim.report.units import better
+from raysim.simulation import Simulation
+from raysim.study import validation
+from raysim.study.remarks import on_stop_rules
+from raysim.study.run_length import describe_misfits
+
+from ..search.adaptive import is_learning_rate
+from .axis import at_value
+from .experiments import Experiments
+from .grid_search import GridSearch
+from .laws import FEWEST
+from .prediction import Laws
+from .regimes_config import RegimesConfig
+from .result import Finding, RegimesResult
+from .stepsize import HOW
+from .trials import Measure, Trial
+from .value_search import Runner, ValueSearch, fields_at_edge
+
+RunAll = Callable[[Sequence[Simulation]], list[pd.DataFrame]]
+RESERVES = 3  # settings that are tried on the new seeds at most, while they diverge there
+GAP = 2.0  # factor between the rounds on validation and test examples, from which it is worth a remark
+
+
+def reads_test_set(block: RegimesConfig, simulation: Simulation) -> bool:
+    """Return whether the block's metric is measured on test examples."""
+    is_held = validation.on_validation(block.metric, simulation) == block.metric
+    return not (is_held or validation.has_no_test_set(simulation))
+
+
+def hold_out(block: RegimesConfig, found: Finding) -> None:
+    """Let a variant be tuned on validation examples and other seeds; where that cannot be, say so."""
+    target = None if block.target is None else {block.metric: block.target}
+    with contextlib.suppress(ConfigError):  # only test examples have the column
+        found.simulation = validation.stopping_on_validation(found.simulation, target)
+    found.remarks += on_stop_rules({found.simulation.name or "the experiment": found.simulation}, target)
+    if not reads_test_set(block, found.simulation):
+        return
+    if found.has_optimum:  # holding examples out would change the constants that theory has for the problem
+        found.remarks.append(
+            "The test set is the objective of this least-squares problem, so it also chooses the settings."
+        )
+        return
+    try:
+        validation.require_on_validation(block.metric, found.simulation)
+        held = validation.for_tuning(found.simulation, block.seeds)
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # the runs give them
+            at_value(held, block.axis, block.values[-1]).load()
+    except ConfigError:
+        found.remarks.append(
+            f"No validation examples can measure {block.metric}, so settings are chosen on test examples, and the "
+            "results are optimistic."
+        )
+        return
+    found.tuning = Finding(
+        held, found.shares_N, theory=found.theory, spaces=found.spaces, shortened=found.shortened
+    )
+    share = f"{held.evaluation.validation * 100:g} % of each client's examples"
+    found.remarks.append(
+        f"Settings are chosen on {share if held.evaluation.validation else 'validation examples'}, with other seeds. "
+        "The table has new runs, measured on the test set."
+    )
+
+
+class VariantSearch:
+    """Fills in the finding of one variant.
+
+    Args:
+        found: the finding.
+        experiments: makes the runs that are reported.
+        run_all: returns the metrics of experiments, in order.
+    """
+
+    def __init__(self, found: Finding, experiments: Experiments, run_all: RunAll) -> None:
+        self._found, self._run_all, self._experiments = found, run_all, experiments
+        self._for_tuning = experiments
+        if found.tuning is not None:
+            block = experiments.block
+            metric = validation.require_on_validation(block.metric, found.simulation)
+            held = dataclasses.replace(block, metric=metric, mode=better(block.metric, block.mode, HOW))
+            self._for_tuning = Experiments(held, experiments.is_on_grid)
+
+    def _runner(self, make: Callable[..., Simulation], block: RegimesConfig) -> Runner:
+        def run_and_count(simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
+            is_held = block is not self._experiments.block
+            with validation.trials_without_guarantee() if is_held else contextlib.nullcontext():
+                tables = self._run_all(simulations)
+            self._found.trials += len(tables)
+            self._found.client_updates += sum(int(table["client_updates"].max()) for table in tables)
+            return tables
+
+        return Runner(make, run_and_count, Measure(block))
+
+    @property
+    def _tuner(self) -> Runner:
+        make = functools.partial(self._for_tuning.make, self._found.chosen)
+        return self._runner(make, self._for_tuning.block)
+
+    @property
+    def _tester(self) -> Runner:
+        return self._runner(
+            functools.partial(self._experiments.until_target, self._found), self._experiments.block
+        )
+
+    def run(self, tell: Callable[[float, str], object]) -> None:
+        """Find the best settings at each value, and measure them."""
+        found, experiments = self._found, self._for_tuning
+        try:
+            if experiments.is_on_grid:
+                GridSearch(RegimesResult("", experiments.block), experiments).run(
+                    found.chosen, self._tuner, tell
+                )
+            else:
+                self._tune(found.chosen, tell)
+        except KeyboardInterrupt:  # the values that are tuned have a result too
+            with contextlib.suppress(KeyboardInterrupt):
+                self._test_winners()
+            raise
+        self._test_winners()
+        self._note_gap()
+        self._note_lengths()
+
+    def _tune(self, found: Finding, tell: Callable[[float, str], object]) -> None:
+        block = self._for_tuning.block
+        first = at_value(found.simulation, block.axis, block.values[0])
+        for value, ranked in ValueSearch(block, first, found.spaces, self._tuner).each_value(tell):
+            best = ranked[0]
+            if math.isinf(best.score):
+                found.partly[value] = math.nan, max(int(np.isfinite(trial.scores).sum()) for trial in ranked)
+                continue
+            found.tried[value] = ranked
+            found.best[value] = self._rate_of(best), best.rounds, best.tables
+            if edges := fields_at_edge(ranked):
+                found.edges[value] = next(iter(edges.values()))
+
+    def _rate_of(self, trial: Trial) -> float:
+        return trial.point.get(next(filter(is_learning_rate, self._found.spaces), ""), math.nan)
+
+    def _test_winners(self) -> None:
+        """Run the best settings of each value on the experiment's own seeds and examples."""
+        found = self._found
+        if found.tuning is None:
+            return
+        found.edges, found.partly = found.tuning.edges, dict(found.tuning.partly)
+        for value, ranked in found.tuning.tried.items():
+            tested = self._first_sound(value, ranked)
+            found.tried[value] = [tested, *(trial for trial in ranked if trial.point != tested.point)]
+            if math.isfinite(tested.score):
+                found.best[value] = self._rate_of(tested), tested.rounds, tested.tables
+            else:
+                found.partly[value] = self._rate_of(tested), int(np.isfinite(tested.scores).sum())
+        if missed := [f"{value:g}" for value in found.tried if value not in found.best]:
+            found.remarks.append(
+                f"At {', '.join(missed)}, the chosen settings miss a result on some of the new seeds."
+            )
+
+    def _first_sound(self, value: float, ranked: list[Trial]) -> Trial:
+        """The best learning rate is often near divergence, and may lose on other seeds."""
+        block, first = self._experiments.block, self._found.simulation.seed
+        steps = self._found.shortened.get(value)
+        usual = block.steps_at(value, self._found.simulation.local.steps) or 1
+        rounds = block.max_rounds * usual // steps if steps else block.max_rounds
+        tested = []
+        for trial in [trial for trial in ranked if math.isfinite(trial.score)][:RESERVES]:
+            tested += self._tester.trials(value, [trial.point], range(first, first + block.seeds), rounds)
+            if not tested[-1].has_diverged:
+                return tested[-1]
+        return tested[0]
+
+    def _note_gap(self) -> None:
+        """Clients' examples may be harder than the test set, as with augmented copies or noisy labels."""
+        found, held = self._found, self._found.tuning
+        if held is None or self._experiments.block.target is None:
+            return
+        cure = "Set evaluation.validation to measure all on them, with a target that suits them."
+        ratios = [held.best[value][1].mean() / rounds.mean() for value, (_, rounds, _) in found.best.items()]
+        if held.partly:
+            missed = ", ".join(f"{value:g}" for value in held.partly)
+            found.remarks.append(f"At {missed}, it is the validation examples that miss the target. {cure}")
+        elif ratios and not 1 / GAP < (ratio := float(np.median(ratios))) < GAP:
+            found.remarks.append(
+                f"Validation examples take {ratio:.2g} times the rounds of the test set to reach the target, so the "
+                f"settings suit another one. {cure}"
+            )
+
+    def _note_lengths(self) -> None:
+        found, block = self._found, self._experiments.block
+        for value, (_, rounds_S, _) in found.best.items():
+            experiment = self._experiments.make(
+                found, value, found.settings(value), found.simulation.seed, block.max_rounds
+            )
+            if text := describe_misfits(experiment, rounds_S[:1], counts_rounds=block.axis != "rounds"):
+                how = "end" if block.target is None else "reach the target"
+                found.remarks.append(
+                    f"At {value:g}, {text}, whenever the runs {how}. The result depends on that length."
+                )
+                return
+
+    def fit_laws(self) -> None:
+        """Fit the laws of the settings and test them, if there are enough values."""
+        found, block = self._found, self._for_tuning.block
+        tried = {value: found.chosen.tried[value] for value in found.chosen.usable_values}
+        if len(tried) > FEWEST:
+            seeds = range(found.simulation.seed + block.seeds, found.simulation.seed + 2 * block.seeds)
+            tester = self._tester if found.tuning else None
+            found.laws = Laws(block, found.spaces, tried, self._tuner, seeds, tester)
