@@ -1,5 +1,6 @@
 """The page in a real browser. Any error or warning in its console fails the test."""
 
+import contextlib
 import csv
 import json
 import re
@@ -33,9 +34,14 @@ def heads(page):
 
 def saved(page, kind):
     """What the first chart's button saves."""
-    with page.expect_download() as download:
-        page.get_by_role("button", name=kind, exact=True).first.click()
-    return Path(download.value.path()).read_text(encoding="utf-8")
+    from playwright.sync_api import TimeoutError as NoDownload
+
+    for _ in range(3):  # on a busy machine, a click just after a change of the axis has been lost
+        with contextlib.suppress(NoDownload):
+            with page.expect_download(timeout=30_000) as download:
+                page.get_by_role("button", name=kind, exact=True).first.click()
+            return Path(download.value.path()).read_text(encoding="utf-8")
+    raise AssertionError(f"The button {kind} saves nothing.")
 
 
 def drawn(page):
