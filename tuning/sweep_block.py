@@ -188,6 +188,8 @@ def _require_field(name: str, key: Any, value: Any) -> None:
     known = field_types(SweepConfig)
     if key not in known:
         raise ConfigError(f"{name} has no field {shown(key)}. {suggestion(key, [*known, 'trials'])}")
+    if key == "search" and isinstance(value, dict):  # a searcher of Ray Tune, as a folder records it
+        return
     if key == "search" and not isinstance(value, OfRayTune) and value not in SEARCHES:
         raise ConfigError(
             f"{name}.search must be {', '.join(SEARCHES)} or a searcher of Ray Tune, got {shown(value)}. With random, "

@@ -184,10 +184,10 @@ class Sink:
 
     def fail(self, trial: Any) -> None:
         """Keep the traceback of a trial that failed."""
-        error = _traceback(trial)
-        if isinstance(_cause(trial), NotMeasured):
-            self.refused = error
+        if isinstance(cause := _cause(trial), NotMeasured):
+            self.refused = str(cause)
             return
+        error = _traceback(trial)
         point = self._point(trial)
         if members := members_of(point):  # alone, each run shows whether the fault is its own
             self.watch.once(

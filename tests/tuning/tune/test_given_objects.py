@@ -153,3 +153,8 @@ def test_optuna_finds_the_front_and_the_field_without_effect():
     assert (ranked[0], ranked[-1]) == (LR, "evaluate_every")
     with refused("no column 'dice'|has a column 'dice'"):
         found.to_optuna("dice")
+
+
+def test_a_searcher_is_read_back_from_its_folder(tmp_path):
+    definition = defined(search=ConcurrencyLimiter(Doubling(), 1), over={LR: tune.loguniform(1e-5, 1)})
+    assert SweepDefinition.read_stored(definition.text(), tmp_path).block.search == definition.block.search
