@@ -62,8 +62,12 @@ class Best:
         at = self._definition.block.at
         if at == "best" or not self._rows or self._run.status == "stopped":
             return ""
-        experiment = self._definition.experiment_of_run(self._run.values, self._run.seed, self._run.length)
         done = self._rows[-1]["round"]
+        if done == self._definition.written_rounds(
+            self._run.values
+        ):  # so the user's code need not be imported
+            return ""
+        experiment = self._definition.experiment_of_run(self._run.values, self._run.seed, self._run.length)
         text = describe_misfits(experiment, [done]) if done < experiment.rounds else ""
         return (
             text
