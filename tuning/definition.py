@@ -44,7 +44,8 @@ from .field_spaces import read_spaces, with_changes
 from .records import Run, by_validation
 from .results import comparable
 from .search.adaptive import AdaptiveSearch
-from .search.declared import AUTO, fields_to_tune, with_starting_values, without_rates
+from .search.course import Course
+from .search.declared import AUTO, fields_to_tune, neutral_values, with_starting_values, without_rates
 from .spaces import Listed, label
 from .sweep_block import (
     FINALISTS,
@@ -133,6 +134,7 @@ class SweepDefinition:
     Attributes:
         points: the configurations that are known. An adaptive search adds to them (``search/stages.py``).
         finalists: the numbers of those that it runs with further seeds.
+        course: the rest of that search's state.
         fits_lengths: False if an earlier release began it, whose runs are as they are written under any budget.
 
     Raises:
@@ -168,6 +170,7 @@ class SweepDefinition:
         checks.require_few()
         self.search = self._adaptive_search() if block.search == "adaptive" else None
         self.points = drawn_points(block, self.spaces)
+        self.course = Course()
         self.restart()
         self.how = checks.how
         checks.check(len(self.points))
@@ -179,15 +182,29 @@ class SweepDefinition:
         """Forget the stages that an adaptive search has added."""
         self.finalists: list[int] = []
         self.most_points = most_points(self.block, self.spaces)
+        self.course = Course(self.course.special_cases)
         if self.search:
-            self.points = self.search.first_stage()[: self.most_points]
+            own = max(2, self.most_points - len(self.course.special_cases))  # their winners are tried too
+            self.points = self.search.first_stage()[: min(own, self.most_points)]
+
+    def as_special_case(self, point: dict[str, Any] | None) -> dict[str, Any] | None:
+        """Return the configuration with some values, and neutral ones for the rest; None if there is none."""
+        if self.search is None or point is None or not point.keys() < self.spaces.keys():
+            return None
+        values = self.search.neutral | point
+        is_held = lambda path, space: path in values and (space.holds(values[path]) or space.size == math.inf)
+        if not all(is_held(path, space) for path, space in self.spaces.items()):
+            return None
+        whole = {path: values[path] for path in self.spaces}
+        return whole if self._admits(whole) else None
 
     def _adaptive_search(self) -> AdaptiveSearch:
         start = {}
         for path, space in self.spaces.items():
             with contextlib.suppress(ConfigError):  # only another varied part has the field
                 start[path] = space.encode_value(field_at(self.base, path)[1])
-        search = AdaptiveSearch(self.spaces, start, self.block.seed, self._admits)
+        neutral = neutral_values(self.base, self.spaces)
+        search = AdaptiveSearch(self.spaces, start, self.block.seed, self._admits, neutral)
         if not search.first_stage():
             self.simulation({path: space.encode_value(space.first) for path, space in self.spaces.items()})
         return search
@@ -470,7 +487,7 @@ class SweepDefinition:
     @property
     def samples(self) -> int:
         """Draws for each combination of the grids."""
-        return self.block.samples or SAMPLES
+        return self.block.sample_count
 
     @property
     def total(self) -> int:

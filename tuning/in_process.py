@@ -22,7 +22,7 @@ from .population import population
 from .population.limits import divide_stacks
 from .records import Run, status_of
 from .results.progress import Watch
-from .sweep_work import OpenSweep, stacks_of
+from .sweep_work import OpenSweep, special_cases_first, stacks_of
 
 _USUAL = (
     "loss",
@@ -77,18 +77,20 @@ def run(sweeps: Sequence[OpenSweep], hardware: Hardware = AS_PLACED) -> None:
         Reuse().active(),
         each_warning_once(watch.warn if watch.has_output else None),
     ):
-        while sweeps:
+        going_on = sweeps
+        while going_on:
             stacks = [
                 (sweep, stack)
-                for sweep in sweeps
+                for sweep in going_on
                 for stack in stacks_of(sweep.definition, tried[sweep], watch.once)
             ]
             for sweep, finished in _run_stacks(stacks, there, hardware):
                 if finished.status == "finished":
                     sweep.definition.require_metric(_columns(finished.rows))
                 sweep.keep(finished)
-            sweeps = [sweep for sweep in sweeps if sweep.add_stage()]
-            tried = {sweep: {run.key for run in sweep.runs} for sweep in sweeps}
+            # Also those that had no stage before: they may have waited for their special cases.
+            going_on = [sweep for sweep in special_cases_first(sweeps) if sweep.add_stage()]
+            tried = {sweep: {run.key for run in sweep.runs} for sweep in going_on}
 
 
 def _run_stacks(

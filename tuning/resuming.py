@@ -101,8 +101,10 @@ def match_stored_runs(
     is_reranked = earlier_sweeps.warn_of_other_metric(stored)
     ended = earlier_sweeps.with_records(ended, stored, changes, records.digests)
     ranks_alike = stored.ranks_alike() and not is_reranked
+    if not (changes or is_reranked) and stored.searches_alike():
+        stages.take_stored(definition, runs, stored.has_same_budget())
     placed = _place(ended, records, ranks_alike)
-    while stages.extend(definition, placed):  # an adaptive search takes the steps that it took before
+    while stages.extend(definition, placed):
         placed = _place(ended, records, ranks_alike)
     if longer:
         warnings.warn(

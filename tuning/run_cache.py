@@ -124,6 +124,20 @@ class RunCache:
             tables[left[j]] = table
         return [tables[i] for i in range(len(simulations))]
 
+    def has(self, simulations: Sequence[Simulation]) -> bool:
+        """Return whether all these experiments have stored runs."""
+        kept = self._cached_files()
+        return all(self._read(self._text(each), each, kept) is not None for each in simulations)
+
+    def texts_of_release_6(self) -> Iterator[str]:
+        """Yield the experiments of the runs that releases up to format 6 have stored with them, the oldest first."""
+        for file in (
+            sorted(self.folder.glob("*.parquet"), key=lambda f: f.stat().st_mtime_ns) if self.folder else ()
+        ):
+            with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
+                if ran_as_written(_format_of(file)):
+                    yield (pq.read_schema(file).metadata or {}).get(_TEXT, b"").decode()
+
     def was_begun_as_written(self, also_before_format_6: bool) -> bool:
         """Return whether the folder has runs of a release that chose on test examples, and planned no lengths."""
         for file in self.folder.glob("*.parquet") if self.folder else ():

@@ -10,7 +10,7 @@ from raysim.runtime.processes import Hardware
 
 from . import in_process
 from .results.progress import log_runs
-from .sweep_work import OpenSweep, device_of_runs, hardware_of, is_released
+from .sweep_work import OpenSweep, device_of_runs, hardware_of, is_released, special_cases_first
 
 
 def run_sweeps(sweeps: Sequence[OpenSweep]) -> None:
@@ -30,7 +30,7 @@ def run_sweeps(sweeps: Sequence[OpenSweep]) -> None:
             hardware = hardware_of(group)
             # Loggers hold one sweep at a time.
             is_logged = any(sweep.definition.base.loggers for sweep in group)
-            for together in [[sweep] for sweep in group] if is_logged else [group]:
+            for together in [[sweep] for sweep in special_cases_first(group)] if is_logged else [group]:
                 _run(together, hardware)
 
 
@@ -54,7 +54,7 @@ def _run(sweeps: list[OpenSweep], hardware: Hardware) -> None:
         # Ray Tune would start again for every variant and stage, with too few trials for the GPUs.
         is_single = len(sweeps) == 1 and first.search is None
         if first.how == "tune" or (hardware.share and first.block.how == "auto" and is_single):
-            for sweep in sweeps:
+            for sweep in special_cases_first(sweeps):
                 _run_in_tune(sweep, hardware)
         else:
             in_process.run(sweeps, hardware)

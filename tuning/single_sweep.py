@@ -101,11 +101,12 @@ class Sweep:
             is_variant = VARIANTS in entries(str(stored.place).rpartition("/")[0] or ".")
             if overrides or not (runs or is_variant) or "\nsweep:" not in text:
                 raise
-            definition = WithoutExperiment(SweepOutline.read(text), str(error))
+            definition = WithoutExperiment(SweepOutline.read(text), str(error), runs)
         loaded = cls(definition, folder)
         if not overrides:
             loaded.runs = runs
             keep_lengths(definition, runs, stored.place)
+            stages.take_stored(definition, runs)
             while stages.extend(definition, runs):  # to know how many runs an adaptive search has
                 pass
             warn_of_wrong_table(definition, runs, stored.place)

@@ -74,6 +74,21 @@ class StoredSweep:
         """Return whether a scheduler judges trials as it did."""
         return not any(change.path in _RANKING for change in self.block_changes())
 
+    def searches_alike(self) -> bool:
+        """Return whether an adaptive search is the same but for its budget, so that its trials stand."""
+        changed = {change.path for change in self.block_changes()}
+        if "recheck" in changed and self.old is not None:  # which adds seeds
+            seeds = self.old.block.seeds
+            changed -= (
+                {"seeds"} if self.old.seeds[:seeds] == self.new.seeds[: self.new.block.seeds] else set()
+            )
+        return changed.isdisjoint((*_RANKING, "over", "search", "seed"))
+
+    def has_same_budget(self) -> bool:
+        """Return whether an adaptive search has the trials and the further seeds that it had."""
+        budget = lambda block: (block.is_open_ended, block.sample_count, block.rechecks)
+        return self.stored_block is not None and budget(self.stored_block) == budget(self.new.block)
+
     def changes(self, digests: Digests) -> list[spec.Difference]:
         """Return how the new experiment differs from the recorded one, before any field is varied."""
         if self.there == self.text:
@@ -131,4 +146,5 @@ def _block_in(text: str) -> SweepConfig | None:
 def _resolve_block(definition: SweepDefinition) -> dict[str, Any]:
     """The block's fields as they take effect, however they were written."""
     resolved = {"scheduler": definition.scheduler, "mode": definition.mode, "seeds": definition.seeds}
-    return vars(definition.block) | resolved | {"over": definition.points or definition.spaces}
+    drawn = [] if definition.search else definition.points
+    return vars(definition.block) | resolved | {"over": drawn or definition.spaces}

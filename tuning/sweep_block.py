@@ -39,6 +39,7 @@ from raysim.spec.registry import suggestion
 
 from . import spaces
 from .results import ranking
+from .search.adaptive import trial_limit
 from .search.declared import AUTO
 from .spaces import Range
 from .tune.given_objects import OfRayTune, with_own_terms
@@ -66,12 +67,14 @@ class SweepConfig(Plugin):
             and schedules end too; or a target such as {accuracy: 0.9}, for the value when a run first reaches it.
         seeds: runs of each configuration, with seeds that count up from the experiment's.
         samples: draws for each combination of the grids, or configurations that a search tries; 16 if not given. It
-            may also be written ``trials``.
+            may also be written ``trials``. With "auto", an adaptive search goes on until little is left to gain, up to
+            24 trials for one field and 18 more for each further one; a study does so if it is not given.
         seed: seed of the draws.
         scheduler: ends poor trials early or changes their values: "none", "asha", "median" or "pbt", or a mapping with
             such a ``name`` and the scheduler's fields.
         search: values are drawn at "random", or "quasi"-randomly, which covers ranges evenly. "adaptive" begins so, and
-            then widens and narrows the ranges. "optuna" chooses from the results so far, as do Ray Tune's searchers.
+            then follows a model of the results, also beyond the ranges. "optuna" chooses from the results so far, as
+            do Ray Tune's searchers.
         concurrent: maximum concurrent trials in Ray Tune; by default as many as fit.
         how: "population" as stacks of trials without Ray Tune, "tune" through it. "auto" takes Ray Tune for schedulers,
             searches and actors, on a cluster, and for several GPUs.
@@ -90,7 +93,7 @@ class SweepConfig(Plugin):
     mode: Literal["min", "max"] | None = None
     at: Literal["last", "best"] | dict[str, float] = "last"
     seeds: Count = 1
-    samples: Count | None = None
+    samples: Count | Literal["auto"] | None = None
     seed: CountOrZero = 0
     scheduler: Any = "none"
     search: Literal["random", "quasi", "adaptive", "optuna"] | OfRayTune = "random"
@@ -107,6 +110,16 @@ class SweepConfig(Plugin):
     def is_proposed(self) -> bool:
         """True if a searcher of Ray Tune proposes the configurations one by one."""
         return self.search == "optuna" or isinstance(self.search, OfRayTune)
+
+    @property
+    def is_open_ended(self) -> bool:
+        """True if an adaptive search goes on until it has settled."""
+        return self.samples == "auto"
+
+    @property
+    def sample_count(self) -> int:
+        """The number of draws or trials; the usual one if a search decides it."""
+        return self.samples if isinstance(self.samples, int) else SAMPLES
 
     @property
     def rechecks(self) -> int:
@@ -140,6 +153,8 @@ def _require_consistent(block: SweepConfig, name: str) -> None:
         )
     if block.search != "adaptive" and block.recheck is not None:
         raise ConfigError(f"{name}.recheck belongs to search: adaptive. Leave it out.")
+    if block.search != "adaptive" and block.is_open_ended:
+        raise ConfigError(f"{name}.trials is auto, which belongs to search: adaptive. Write a number.")
     if not isinstance(block.at, dict):
         return
     ranking.require_at(block.at, f"{name}.at")
@@ -202,10 +217,13 @@ def drawn_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[di
     """Return the configurations of a sweep that knows all of them in advance; [] for a search."""
     if block.search not in ("random", "quasi"):
         return []
-    return spaces.points(varied, block.samples or SAMPLES, block.seed, block.search == "quasi")
+    return spaces.points(varied, block.sample_count, block.seed, block.search == "quasi")
 
 
 def most_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> int:
     """Return the number of configurations that a search tries. An adaptive one may leave a range, but no list."""
     is_open = block.search == "adaptive" and any(isinstance(space, Range) for space in varied.values())
-    return int(min(block.samples or SAMPLES, math.inf if is_open else spaces.size(varied)))
+    trials = (
+        trial_limit(sum(s.size > 1 for s in varied.values())) if block.is_open_ended else block.sample_count
+    )
+    return int(min(trials, math.inf if is_open else spaces.size(varied)))

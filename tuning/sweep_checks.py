@@ -12,7 +12,7 @@ from raysim.simulation import Simulation
 from raysim.study.variants import require_few
 
 from .spaces import Listed, Range, Space
-from .sweep_block import SAMPLES, SweepConfig
+from .sweep_block import SweepConfig
 from .tune.schedulers import PBT, Scheduler
 
 _FIXED = {
@@ -44,7 +44,7 @@ class SweepChecks:
         listed = [s for s in self.spaces.values() if isinstance(s, Listed) and not s.drawn]
         listed = [] if self.block.search == "adaptive" else listed  # it draws from them
         drawn = len(listed) < len(self.spaces) or self.block.is_proposed
-        number = math.prod(len(s.values) for s in listed) * ((self.block.samples or SAMPLES) if drawn else 1)
+        number = math.prod(len(s.values) for s in listed) * (self.block.sample_count if drawn else 1)
         require_few("This sweep", number, self.block.seeds)
 
     @functools.cached_property

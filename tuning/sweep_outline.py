@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -19,8 +20,9 @@ from raysim.user_code.import_paths import imports_refused
 
 from . import spaces
 from .definition import SweepDefinition
-from .records import Run, selection_bias_note
+from .records import Run, group_by_trial, selection_bias_note
 from .results import comparable
+from .search.course import Course
 from .spaces import Listed, Space
 from .sweep_block import SweepConfig, drawn_points, most_points, read_block
 from .sweep_folder import Folder
@@ -73,9 +75,16 @@ class SweepOutline:
 
     @property
     def total(self) -> int:
-        """Number of runs in the whole sweep."""
-        points = drawn_points(self.block, self.spaces)
-        return self.block.count_runs(len(points) or most_points(self.block, self.spaces))
+        """Number of runs in the whole sweep; the most, if its search decides."""
+        return self.block.count_runs(self.count_trials(()))
+
+    def count_trials(self, runs: Sequence[Run]) -> int:
+        """Return the number of configurations in the whole sweep, as far as its runs show where a search has ended."""
+        trials = group_by_trial(runs)
+        has_finalists = any(len(group) > self.block.seeds for group in trials.values())
+        if self.block.is_open_ended and trials and (has_finalists or not self.block.rechecks):
+            return len(trials)
+        return len(drawn_points(self.block, self.spaces)) or most_points(self.block, self.spaces)
 
     def written_rounds(self, point: dict[str, Any]) -> int | None:
         """Return the limit of rounds that the user wrote for a configuration; None if it is not known."""
@@ -101,14 +110,14 @@ class SweepOutline:
 class WithoutExperiment(SweepDefinition):
     """A stored sweep whose experiment cannot be built here. Whatever needs that raises ``ConfigError(why)``."""
 
-    def __init__(self, outline: SweepOutline, why: str) -> None:
+    def __init__(self, outline: SweepOutline, why: str, runs: Sequence[Run] = ()) -> None:
         self.outline = outline
         self.name = outline.name
         self.block = outline.block
         self.spaces = outline.spaces
         self.seeds = outline.seeds
         self.points, self.finalists, self.search = drawn_points(self.block, self.spaces), [], None
-        self.most_points = most_points(self.block, self.spaces)
+        self.most_points, self.course = outline.count_trials(runs), Course()
         self._why = why
 
     @property

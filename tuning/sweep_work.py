@@ -90,6 +90,11 @@ class OpenSweep:
         return True
 
 
+def special_cases_first(sweeps: Sequence[OpenSweep]) -> list[OpenSweep]:
+    """Return sweeps in an order in which none waits for the winner of a later one."""
+    return sorted(sweeps, key=lambda sweep: sweep.definition.course.depth)
+
+
 def stacks_of(
     definition: SweepDefinition, ended: Collection[Key], tell: Callable[[str], object] | None = None
 ) -> Iterator[Sequence[Key]]:

@@ -68,6 +68,10 @@ class Plugin:
     """The fields that a tuned study tunes, each with its scale: "log", "linear", or "complement" for the logarithm of
     1 - x; or with a space as in a sweep. An optimiser's ``lr`` needs no entry."""
 
+    neutral_values: ClassVar[dict[str, Any]] = {}
+    """The values of tuned fields with which the part is a simpler method, such as ``{"lr": 1.0}`` for a server's step.
+    Tuning tries them. A field without an entry has 0 if it allows that, unless it is a learning rate; None has none."""
+
     def __post_init__(self) -> None:
         """Check every field against its annotation, then call ``check`` for conditions on several fields."""
         cls = type(self)

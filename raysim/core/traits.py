@@ -11,6 +11,7 @@ from typing import Any, Literal
 Trait = Literal[
     # all parts
     "conflicts_in",
+    "neutral_values",
     "tuned_fields",
     "unused_fields",
     "warnings_in",

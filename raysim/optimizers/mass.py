@@ -56,6 +56,7 @@ class MaSS(Optimizer):
         "alpha": "log",
         "kappa": "log",
     }
+    neutral_values: ClassVar[dict[str, Any]] = {"alpha": 1.0, "kappa": 1.0}
     example_fields = (
         {"lr": {"name": "Step", "lr": 0.05, "every": 2, "factor": 0.5}, "momentum": 0.9, "secondary": 0.5},
     )

@@ -36,6 +36,7 @@ class SGD(Optimizer):
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"momentum": "complement"}
+    neutral_values: ClassVar[dict[str, Any]] = {"lr": 1.0}
     example_fields = ({"lr": 0.05, "momentum": 0.9, "nesterov": True},)
 
     lr: Rate

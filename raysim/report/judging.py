@@ -26,6 +26,7 @@ Budget = tuple[str, float]
 """The column of a cost, and its limit."""
 
 LEARNT = 0.9  # a run whose loss stays above this share of the initial one may have learnt nothing
+EXPLODED = 3.0  # and one whose loss is so many times the initial one is on its way to diverge
 _OF_CLIENTS = re.compile(r"(val_|kind\d+_)?(client|server|own|tuned|unseen)_")
 
 # ---- the forms of `at` ---------------------------------------------------------------------------------------------
@@ -121,6 +122,26 @@ def is_stuck(rows: Sequence[Row], metric: str) -> bool:
     assert prefix is not None
     losses = [loss for row in rows if math.isfinite(loss := number(row, f"{prefix[0]}loss"))]
     return len(losses) > 1 and losses[-1] > LEARNT * losses[0] > 0
+
+
+def has_exploded(rows: Sequence[Row], deciding: Sequence[Row], metric: str) -> bool:
+    """Return whether a metric is a loss, which in the deciding rows is far above that of the initial model."""
+    is_known = metric.endswith("loss") and bool(rows) and rows[0]["round"] == 0
+    return is_known and mean_of(deciding, metric) > EXPLODED * number(rows[0], metric) > 0
+
+
+def share_of_way(rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None = None) -> float:
+    """Return how far a run came from its first value to a target, from 0 to 1; a loss counts by factors."""
+    if _first_at_target(rows, target, mode) is not None:
+        return 1.0
+    [(metric, goal)] = target.items()
+    values = [value for row in rows if math.isfinite(value := number(row, metric))]
+    if not values:
+        return 0.0
+    first, nearest = values[0], min(values, key=lambda value: abs(value - goal))
+    if 0 < goal < nearest:
+        first, nearest, goal = math.log(first), math.log(nearest), math.log(goal)
+    return min((first - nearest) / (first - goal), 1 - 1e-9)
 
 
 def leaves_unspent(rows: Sequence[Row], budget: Budget, rounds: int | None = None) -> bool:
@@ -240,13 +261,15 @@ def cost_to_target(
 
 def cost_unseen(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
     """Return by how much ``cost_to_target`` may be too high, since the rounds before it were not evaluated."""
+    rounds = cost_of_last_step(rows, target, "round")
+    return rounds and cost_of_last_step(rows, target, cost) * (rounds - 1) / rounds
+
+
+def cost_of_last_step(rows: Sequence[Row], target: Mapping[str, float], cost: str) -> float:
+    """Return what a run spent between the evaluation that first reached a target and the one before; 0 if none."""
     measured = [row for row in rows if not math.isnan(number(row, next(iter(target))))]
     first = _first_at_target(measured, target, None)
-    if not first:
-        return 0.0
-    before, reached = measured[first - 1], measured[first]
-    rounds = reached["round"] - before["round"]
-    return (number(reached, cost) - number(before, cost)) * (rounds - 1) / rounds
+    return number(measured[first], cost) - number(measured[first - 1], cost) if first else 0.0
 
 
 def _first_at_target(rows: Sequence[Row], target: Mapping[str, float], mode: units.Mode | None) -> int | None:

@@ -34,18 +34,42 @@ def paired_difference(values: Mapping[int, float], baseline: Mapping[int, float]
     The interval is NaN for one seed. The mean is NaN too if a value is not finite, since the other seeds would flatter.
     Without any common seed, it is the difference of the means with Welch's interval, and 0 seeds.
     """
+    mean, error, freedom, seeds = _estimate(values, baseline)
+    if math.isnan(error):
+        return MeanDifference(mean, math.nan, math.nan, seeds)
+    from scipy.special import stdtrit
+
+    half = float(stdtrit(freedom, 0.975)) * error
+    return MeanDifference(mean, mean - half, mean + half, seeds)
+
+
+def chance_of_lead(values: Mapping[int, float], baseline: Mapping[int, float], margin: float = 0.0) -> float:
+    """Return Student's two-sided p-value for the part of a ``paired_difference`` that exceeds a margin."""
+    from scipy.special import stdtr
+
+    mean, error, freedom, _ = _estimate(values, baseline)
+    if not abs(mean) > margin or math.isnan(error):
+        return 1.0
+    return float(2 * stdtr(freedom, (margin - abs(mean)) / error)) if error else 0.0
+
+
+def spread_of_difference(values: Mapping[int, float], baseline: Mapping[int, float]) -> float:
+    """Return the standard deviation of value - baseline over the seeds that both have; 0 for fewer than two."""
+    _, error, _, seeds = _estimate(values, baseline)
+    return error * math.sqrt(seeds) if seeds > 1 and math.isfinite(error) else 0.0
+
+
+def _estimate(values: Mapping[int, float], baseline: Mapping[int, float]) -> tuple[float, float, float, int]:
+    """Return the mean difference, its standard error, the degrees of freedom, and the number of common seeds."""
     if values and baseline and not values.keys() & baseline.keys():
-        return _unpaired_difference(np.array(list(values.values())), np.array(list(baseline.values())))
+        return *_unpaired_estimate(np.array(list(values.values())), np.array(list(baseline.values()))), 0
     pairs = [(value, baseline[seed]) for seed, value in values.items() if seed in baseline]
     n = len(pairs)
     if not n or not np.isfinite(pairs).all():
-        return MeanDifference(math.nan, math.nan, math.nan, n)
+        return math.nan, math.nan, math.nan, n
     difference_n = np.array([0.0 if equal(a, b) else a - b for a, b in pairs])
-    mean = float(difference_n.mean())
-    if n == 1:
-        return MeanDifference(mean, math.nan, math.nan, n)
-    half = half_width(difference_n)
-    return MeanDifference(mean, mean - half, mean + half, n)
+    error = float(difference_n.std(ddof=1)) / math.sqrt(n) if n > 1 else math.nan
+    return float(difference_n.mean()), error, n - 1, n
 
 
 def half_width(values_n: np.ndarray) -> float:
@@ -56,15 +80,12 @@ def half_width(values_n: np.ndarray) -> float:
     return float(stdtrit(n - 1, 0.975) * values_n.std(ddof=1) / math.sqrt(n))
 
 
-def _unpaired_difference(a_n: np.ndarray, b_m: np.ndarray) -> MeanDifference:
+def _unpaired_estimate(a_n: np.ndarray, b_m: np.ndarray) -> tuple[float, float, float]:
     if not (np.isfinite(a_n).all() and np.isfinite(b_m).all()):
-        return MeanDifference(math.nan, math.nan, math.nan, 0)
+        return math.nan, math.nan, math.nan
     mean = float(a_n.mean() - b_m.mean())
     if min(len(a_n), len(b_m)) == 1:
-        return MeanDifference(mean, math.nan, math.nan, 0)
-    from scipy.special import stdtrit
-
+        return mean, math.nan, math.nan
     a, b = a_n.var(ddof=1) / len(a_n), b_m.var(ddof=1) / len(b_m)  # the variances of the means
     freedom = (a + b) ** 2 / (a**2 / (len(a_n) - 1) + b**2 / (len(b_m) - 1)) if a + b else 1
-    half = float(stdtrit(freedom, 0.975) * math.sqrt(a + b))
-    return MeanDifference(mean, mean - half, mean + half, 0)
+    return mean, math.sqrt(a + b), float(freedom)

@@ -51,6 +51,7 @@ class AsyncDiLoCo(Asynchronous):
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
+    neutral_values: ClassVar[dict[str, Any]] = {"lr": 1.0}
     example_fields = (
         {"lr": 0.3, "momentum": 0.5},
         {

@@ -49,6 +49,7 @@ class DiLoCo(Rule):
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
+    neutral_values: ClassVar[dict[str, Any]] = {"lr": 1.0}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer",)

@@ -51,6 +51,7 @@ class NoLoCo(Rule):
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
+    neutral_values: ClassVar[dict[str, Any]] = {"lr": 1.0}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 5
     fetched_rows: ClassVar[tuple[str, ...]] = ("optimizer", "model", "velocity")

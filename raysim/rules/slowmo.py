@@ -38,6 +38,7 @@ class SlowMo(Weighted):
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"alpha": "log", "beta": "complement"}
+    neutral_values: ClassVar[dict[str, Any]] = {"alpha": 1.0}
     stacks: ClassVar[bool] = True
     kept_rows: ClassVar[int] = 0
     needs_one_step_size: ClassVar[bool] = True

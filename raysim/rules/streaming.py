@@ -63,6 +63,7 @@ class StreamingDiLoCo(Rule):
     """
 
     tuned_fields: ClassVar[dict[str, Any]] = {"lr": "log", "momentum": "complement"}
+    neutral_values: ClassVar[dict[str, Any]] = {"lr": 1.0}
     own_models: ClassVar[bool] = True
     everyone: ClassVar[bool] = True
     averages: ClassVar[bool] = False

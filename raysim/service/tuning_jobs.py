@@ -133,8 +133,9 @@ def stored_status(url: str, kind: job_kinds.JobType) -> dict[str, Any]:
         sweep_folder.Folder(place)
         for place in ([run_folders.inside(url, n) for n in names] if names else [url])
     ]
-    total = sum(sweep_outline.SweepOutline.read(folder.text()).total for folder in folders)
-    runs = [run for folder in folders for run in folder.runs()]
+    sweeps = [(sweep_outline.SweepOutline.read(folder.text()), folder.runs()) for folder in folders]
+    total = sum(outline.block.count_runs(outline.count_trials(own)) for outline, own in sweeps)
+    runs = [run for _, own in sweeps for run in own]
     failed = [run.error for run in runs if run.status == "failed"]
     status = "running" if len(runs) < total else "failed" if failed else "finished"
     progress = f"{len(runs) - len(failed)}/{total} runs"

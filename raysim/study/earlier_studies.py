@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from raysim.core.common.equality import same
@@ -88,9 +88,10 @@ def warn_of_faults(what: str, faults: Iterable[str]) -> None:
         )
 
 
-def warn_of_verdict(root: Path | str, names: Collection[str], reasons: Collection[str]) -> None:
+def warn_of_verdict(root: Path | str, names: Collection[str], corrections: Callable[[], list[str]]) -> None:
     """Warn if such a release made the runs with these names, and so printed another verdict on them."""
-    if reasons and any(run_folders.is_of_release_6(run_folders.inside(root, name)) for name in names):
+    is_earlier = any(run_folders.is_of_release_6(run_folders.inside(root, name)) for name in names)
+    if is_earlier and (reasons := corrections()):
         warnings.warn(
             f"An earlier release of raysim ran the study in {root}. Its runs are kept, but its verdict is corrected: "
             f"{'; '.join(reasons)}.",

@@ -46,6 +46,7 @@ from raysim.study import (
     variants as written,
 )
 from raysim.study.compared_runs import ComparedVariant
+from raysim.study.differences import no_margins
 from raysim.study.study_runs import StudyRun
 from raysim.study.study_tables import StudyTables
 from raysim.study.summary import Grid
@@ -84,8 +85,9 @@ class Study:
         grid: the variants and conditions that make up the labels, if any.
         target: a metric and its value; the table then counts costs up to that target. None for whole runs.
         baseline: the variant from which the others' differences are taken; None for the first.
-        tune: True to tune every variant first, on validation examples and other seeds; or the fields of the block
-            ``sweep`` for that, such as ``{"trials": 32, "variants": {LABEL: {"over": {"rule.mu": [0, 1]}}}}``.
+        tune: True to tune every variant first until little is left to gain, on validation examples and other seeds;
+            or the fields of the block ``sweep`` for that, such as
+            ``{"trials": 32, "variants": {LABEL: {"over": {"rule.mu": [0, 1]}}}}``.
         budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. Planned noise and
             schedules end with it. None for whole runs.
 
@@ -391,7 +393,7 @@ class Study:
         self._remarks = list(remarks.on_study(self.runs, variants, self.target, is_cut))
         if root is not None:
             names = [f"{self._slugs[label]}-{tables[0].attrs['seed']}" for label, tables in self.runs.items()]
-            earlier_studies.warn_of_verdict(root, names, self._tables().corrections())
+            earlier_studies.warn_of_verdict(root, names, self._tables().corrections)
 
     @property
     def tuning(self) -> VariantSweep | None:
@@ -519,7 +521,8 @@ class Study:
 
         Returns:
             Text, or numbers with a row per variant, each metric beside its standard deviation (``_sd``). A tuned study
-            adds the chosen values by field, ``trials``, and the fields whose value is at an ``edge``.
+            adds the chosen values by field, ``trials``, the fields whose value is at an ``edge``, and whether the
+            search has ``settled``.
         """
         if format == "latex":
             return write(self._tables().final_values(), format)
@@ -540,15 +543,15 @@ class Study:
     def differences(self, format: Format | None = None) -> pd.DataFrame | str:
         """Return each variant's difference to the baseline: the mean over common seeds, with Student's 95 % interval.
 
-        With conditions, the baseline is that under the same condition. Intervals are not widened for their number.
+        With conditions, the baseline is that under the same condition. The intervals cover the seeds alone.
 
         Args:
             format: as for ``table``.
 
         Returns:
             Text, or a row for each variant and each metric of the table: ``variant``, ``baseline``, ``metric``,
-            ``difference``, ``low``, ``high``, ``seeds``, and ``clear``, which says that the interval excludes 0; after
-            tuning, also that the difference is larger than that between the two best trials of either variant.
+            ``difference``, ``low``, ``high``, ``seeds``, and ``clear``, which says that one of the two beats the
+            other: by more than the other might gain with better settings, and after Holm's correction for all pairs.
             Numbers are NaN if one of the runs diverged or missed the target, or if the two variants mean different
             things by the metric, as with different losses.
         """
@@ -558,7 +561,7 @@ class Study:
 
     def _tables(self, panels: tuple[Panel, ...] | None = None) -> StudyTables:
         tuning, runs = self._tuning, self._require_runs()
-        margins = lambda columns: tuning.margins(columns) if tuning else {}
+        margins = tuning.gains.margin if tuning else no_margins
         chosen = lambda: [tuning.chosen_values()] if tuning else []
         shown = panels or self.panels, self.columns, self.grid, self.target, self.budget, self.baseline
         variants = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import itertools
+import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean
@@ -19,7 +19,7 @@ from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.study import budgets, summary
 from raysim.study.comparable import Meanings
-from raysim.study.differences import Comparison
+from raysim.study.differences import Comparison, Margin, Margins
 from raysim.study.summary import Grid
 from raysim.study.variants import Panel
 
@@ -30,7 +30,7 @@ class StudyTables:
 
     Args:
         variants: the experiments as they are written, within the budget.
-        margins: returns the ``Comparison.margins`` of some columns.
+        margins: what the variants might still gain by tuning.
         further: returns tables that follow the final values, such as the chosen values.
         meanings: tells which variants can be compared by a column.
         tuned_by: the column that the user has named to tune by, and its direction.
@@ -48,7 +48,7 @@ class StudyTables:
     target: dict[str, float] | None
     budget: dict[str, float] | None
     baseline: str
-    margins: Callable[[Sequence[str]], Mapping[str, Mapping[str, float]]]
+    margins: Margins
     further: Callable[[], list[WrittenTable]]
     meanings: Meanings
     tuned_by: tuple[str, Mode] | None
@@ -79,28 +79,30 @@ class StudyTables:
             baselines = {label: labels[condition, self.baseline] for (condition, _), label in labels.items()}
             columns, target = self._two_way_columns(), None
         differing = self.meanings.differing_fields
-        return Comparison(runs, baselines, columns, target, self._margins(columns), self.last, differing)
+        return Comparison(
+            runs, baselines, columns, target, self._margin, self.last, differing, self._direction
+        )
 
-    def _margins(self, columns: Sequence[str]) -> Mapping[str, Mapping[str, float]]:
-        """Those of tuning; and for the costs of a target, what variants with different periods leave unseen."""
-        of_tuning = self.margins(columns)
-        margins = {name: dict(of_tuning.get(name, {})) for name in self.runs}
-        periods = {(each.evaluate_every, each.evaluation.every or 1) for each in self.variants.values()}
-        if not self.target or self.grid is not None or len(periods) < 2:
-            return margins
-        for (name, tables), cost in itertools.product(self.runs.items(), filter(is_total, columns)):
-            unseen = fmean(
-                cost_unseen(rows_of(table, [*self.target, cost]), self.target, cost) for table in tables
-            )
-            margins[name][cost] = max(margins[name].get(cost, 0.0), unseen)
-        return margins
+    def _margin(self, column: str, mode: Mode, worse: str, better: str) -> Margin:
+        """That of tuning; and for the costs of a target, what variants with different periods leave unseen."""
+        of_tuning = self.margins(column, mode, worse, better)
+        if not self.target or self.grid is not None or not is_total(column) or len(self._periods) < 2:
+            return of_tuning
+        rows = (rows_of(table, [*self.target, column]) for table in self.runs[worse])
+        unseen = fmean(cost_unseen(each, self.target, column) for each in rows)
+        return max(of_tuning, Margin(unseen, "evaluations", of_tuning.seeds)) if unseen else of_tuning
+
+    @functools.cached_property
+    def _periods(self) -> set[tuple[int, int]]:
+        return {(each.evaluate_every, each.evaluation.every or 1) for each in self.variants.values()}
 
     def differences(self) -> WrittenTable:
         """Return the paired differences with units."""
         comparison = self.comparison()
         title = f'{self.name}: difference to "{self.baseline}", paired by seed (95 % interval)'
         if self.grid is not None:
-            return comparison.difference_table(title, {})
+            shown = [each for each in self.ranked_metrics().items() if each[0] in comparison.columns]
+            return comparison.difference_table(title, dict(shown[:1]))
         if not self.target:
             return comparison.difference_table(title, self.ranked_metrics())
         costs: dict[str, Mode] = {name: "min" for name in comparison.columns if is_total(name)}
@@ -132,7 +134,9 @@ class StudyTables:
     def _direction(self, column: str) -> Mode | None:
         if self.tuned_by and column == self.tuned_by[0]:
             return self.tuned_by[1]
-        return self._evaluation.direction(column) or direction(column)
+        return (
+            self._evaluation.direction(column) or direction(column) or ("min" if is_total(column) else None)
+        )
 
     def _is_measured(self, column: str) -> bool:
         return all(any(column in table for table in tables) for tables in self.runs.values())
@@ -186,6 +190,9 @@ class StudyTables:
         is_other = bool(self.tuned_by) or usual == ["train_loss"]
         reasons = [f"it goes by the {label(name)}" for name in decides if name not in usual and is_other]
         reasons += [f"the {label(name)} cannot be compared" for name in self.incomparable_columns()]
+        found = self.comparison().numbers()
+        if (((found["low"] > 0) | (found["high"] < 0)) & ~found["clear"].astype(bool)).any():
+            reasons.append("it allows for the number of comparisons, and for what tuning may have missed")
         return reasons + ([f"values are means of the last {self.last} evaluations"] if self.last > 1 else [])
 
     def all_tables(self) -> list[WrittenTable]:

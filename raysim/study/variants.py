@@ -12,7 +12,7 @@ A study is an experiment's YAML with one more block:
       columns: [consensus]                                # more columns of the table, such as those of probes
       target: {accuracy: 0.9}                             # compare costs up to a target instead of whole runs
       budget: {bits_up: 1e9}                              # or compare results at equal costs
-      tune: {trials: 16}                                  # tune each variant first; a variant may have its own `over`
+      tune: true                                          # tune each variant first; a variant may have its own `over`
 
 With ``conditions``, changes of the same form, every variant runs under every condition. The final values of the panels'
 metrics then form a two-way table and a heat map.

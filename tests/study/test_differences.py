@@ -1,5 +1,6 @@
 """Spreads and paired differences of a study, against pandas and SciPy."""
 
+import itertools
 import math
 import shutil
 
@@ -10,6 +11,7 @@ from scipy import stats
 
 import raysim as rs
 from raysim.report.paired import paired_difference
+from raysim.study.differences import Contest, Margin
 from tests.study.families import experiment
 from tests.study.small import TEXT
 
@@ -55,9 +57,65 @@ def test_pairing_finds_a_small_gain_and_doubts_a_lucky_one():
     assert list(study.differences().query("metric == 'loss'")["clear"]) == [True, False, False]
     text = study.table("markdown")
     assert "| steady | -0.100 (-0.125, -0.075) | tie |" in text
-    assert 'Best by test loss: "lucky". These seeds cannot tell that from "a", "steady".' in text
+    assert (
+        'Best by test loss: "lucky". There is no clear winner: the study cannot tell that from "steady", "a". '
+        'More seeds may help. Some runs of "lost" have no value.'
+    ) in text
     assert 'Best by test accuracy: a tie of "a", "steady", "lucky".' in text
     assert study.table("latex").count(r"\begin") == study.differences("latex").count(r"\begin") == 1
+
+
+def holm(chances):
+    """Which hypotheses the procedure of Holm's paper rejects."""
+    rejected = set()
+    for rank, (pair, chance) in enumerate(sorted(chances.items(), key=lambda each: each[1])):
+        if chance > 0.05 / (len(chances) - rank):
+            break
+        rejected.add(pair)
+    return rejected
+
+
+def test_all_pairs_are_corrected_by_holm():
+    rng, some = np.random.default_rng(0), set()
+    for _ in range(40):
+        losses = {name: 5 + 0.9 * i + rng.normal(size=5) for i, name in enumerate("abcde")}
+        chances = {
+            pair: stats.ttest_rel(*map(losses.get, pair)).pvalue for pair in itertools.combinations(losses, 2)
+        }
+        contest = Contest("loss", {name: dict(enumerate(each)) for name, each in losses.items()}, "min")
+        assert {pair for pair in chances if contest.is_clear(*pair)} == holm(chances)
+        some |= {(chance < 0.05, pair in holm(chances)) for pair, chance in chances.items()}
+    assert some == {(False, False), (True, False), (True, True)}
+
+
+def test_equal_methods_seldom_have_a_winner_however_many_they_are():
+    rng, alarms = np.random.default_rng(0), 0
+    for _ in range(200):
+        contest = Contest("loss", {name: dict(enumerate(rng.normal(size=5))) for name in "abcdef"}, "min")
+        alarms += "beats" in contest.verdict("abcdef")
+    assert alarms <= 15  # at a true 5 %, more happen once in 22 times
+
+
+@pytest.mark.parametrize(
+    ("spread", "margin", "said"),
+    [
+        (0.01, Margin(0.1), '"a" beats "b" by 1.00.'),
+        (1.0, Margin(0.1), "More seeds may help."),
+        (0.01, Margin(2.0, "trials"), "More trials may help."),
+        (2.0, Margin(0.9, "trials"), "More seeds and more trials may help."),
+        (0.01, Margin(2.0), "more seeds or trials will hardly help."),
+        (0.5, Margin(0.1), '"a" beats "b" by 1.00.'),
+        (0.5, Margin(0.1, seeds=1), "More seeds and more runs of each trial may help."),
+        (0.01, Margin(math.inf, "special case"), '"a" is a special case of "b".'),
+    ],
+)
+def test_the_verdict_says_what_would_help(spread, margin, said):
+    values = {
+        "a": dict.fromkeys(range(5), 1.0),
+        "b": dict(enumerate(2 + spread * np.array([-1, -1, 0, 1, 1]))),
+    }
+    only_of_b = lambda column, mode, worse, better: margin if worse == "b" else Margin(9.0)
+    assert Contest("loss", values, "min", only_of_b).verdict("ab").endswith(said)
 
 
 def test_one_seed_tells_nothing_apart():

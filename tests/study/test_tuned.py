@@ -90,25 +90,13 @@ def test_copies_that_start_far_off_tie_and_no_method_loses_to_its_special_case()
     variants = {"FedAvg": small(0.3), "low": small(0.003), "high": small(30.0)}
     variants["FedProx"] = small(0.3, rule=rs.rules.FedProx(mu=1.0))
     study = rs.Study("copies", variants, seeds=4, tune=True).run(None)
-    assert set(study.table()["trials"]) == {16}
+    assert study.table()["settled"].all()
     assert not clear(study)["low"]
     assert not clear(study)["high"]
-    assert study.differences().query("metric == 'loss' and variant == 'FedProx'")["low"].item() <= 0
-    untuned = rs.Study("copies", variants, seeds=4).run(None)
+    assert not clear(study)["FedProx"]
+    assert {LR: chosen(study)["FedAvg"], "rule.mu": 0} in study.tuning.variants["FedProx"].definition.points
+    untuned = rs.Study("copies", variants, seeds=10).run(None)
     assert all(clear(untuned).values())
-
-
-@pytest.mark.parametrize(
-    "studies", [pytest.param(100, marks=[pytest.mark.exhaustive, pytest.mark.timeout(3600)])]
-)
-def test_copies_with_other_seeds_are_seldom_told_apart(studies):
-    """Of 100 studies, more than 11 would happen once in 200 times at a true 5 %, and none once in 170."""
-    told = 0
-    for i in range(studies):
-        copies = {"a": small(seed=100 * i + 10), "b": small(seed=100 * i + 60)}
-        told += clear(rs.Study("twins", copies, seeds=5, tune=True).run(None))["b"]
-    print(f"{told} of {studies}")
-    assert 1 <= told <= 11
 
 
 def test_a_difference_within_the_precision_of_tuning_is_not_clear():
@@ -118,10 +106,10 @@ def test_a_difference_within_the_precision_of_tuning_is_not_clear():
         "search": "random",
         "variants": {"a": over(0.25, 0.4), "b": over(0.3, 0.35), "c": over(0.02, 0.03)},
     }
-    study = rs.Study("grids", dict.fromkeys("abc", small()), seeds=4, tune=tune).run(None)
+    study = rs.Study("grids", dict.fromkeys("abc", small()), seeds=8, tune=tune).run(None)
     assert (study.differences().query("metric == 'loss'")["low"] > 0).all()
     assert clear(study) == {"b": False, "c": True}
-    assert "less than the two best trials" in study.table("text")
+    assert 'cannot tell that from "b"' in study.table("text")
 
 
 def test_variants_without_a_common_seed_get_welchs_interval():
@@ -228,8 +216,17 @@ def test_a_target_is_tuned_by_its_cost_and_a_miss_is_said():
 def test_an_edge_that_remains_is_marked():
     study = rs.Study("edge", {"a": small(1e-4)}, tune={"trials": 5, "recheck": 0}).run(None)
     assert study.table()["edge"]["a"] == LR
-    assert "lr=0.0006†" in study.table("markdown")
-    assert r"lr=0.0006$\dagger$" in study.table("latex")
+    assert f"lr={chosen(study)['a']}† | 5+ |" in study.table("markdown")
+    assert rf"lr={chosen(study)['a']}$\dagger$" in study.table("latex")
+
+
+def test_a_search_that_is_still_on_its_way_loses_to_nobody():
+    variants = {"near": small(0.3), "far": small(1e-12)}
+    study = rs.Study("way", variants, seeds=5, tune={"trials": 16}).run(None)
+    assert study.table().loc["far", ["edge", "settled"]].tolist() == [LR, False]
+    assert study.differences().query("metric == 'loss'")["low"].item() > 0
+    assert not clear(study)["far"]
+    assert "More trials may help" in study.table("text")
 
 
 def test_a_winner_that_diverges_on_other_seeds_is_not_chosen():

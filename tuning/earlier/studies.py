@@ -6,6 +6,7 @@ import contextlib
 import re
 import warnings
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -37,6 +38,20 @@ def earlier_spaces(place: Path | str) -> dict[str, Any] | None:
         if stored.exists and is_earlier(stored.runs()):
             return dict(spec.read_yaml(stored.text())["sweep"]["over"])
     return None
+
+
+def keep_trials(definition: SweepDefinition, place: Path | str | None) -> None:
+    """Let a study's tuning that began with the fixed number of trials, which was the default, go on with it."""
+    stored = Folder(place or Path())
+    with contextlib.suppress(ConfigError, KeyError, TypeError):  # damage is reported when the sweep is read
+        if (
+            place
+            and definition.search
+            and stored.exists
+            and not spec.read_yaml(stored.text())["sweep"]["samples"]
+        ):
+            definition.block = replace(definition.block, samples=None)
+            definition.restart()
 
 
 def wrong_fields(

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from scipy.special import stdtrit
 
+from ..search.coordinates import is_learning_rate
 from ..spaces import Listed, Space
 from .axis import LIKE_A_BATCH
 from .laws import FEWEST, Law, best_law, fit_law
@@ -25,6 +26,7 @@ PATIENCE = 3.0  # a run of a test ends after so many times the rounds of the tun
 _WIDTHS = (
     2.0  # an interval of a setting covers so many standard deviations of the settings that are near the best
 )
+_WIDEST_GAP = 0.2  # in logarithms; a trial further below says nothing on where the good learning rates end
 
 
 class Estimate(NamedTuple):
@@ -82,9 +84,15 @@ def near_best(ranked: Sequence[Trial], tolerance: float) -> list[Trial]:
 
 
 def fit_settings(
-    block: RegimesConfig, spaces: Mapping[str, Space], tried: Mapping[float, Sequence[Trial]]
+    block: RegimesConfig,
+    spaces: Mapping[str, Space],
+    tried: Mapping[float, Sequence[Trial]],
+    by_mean: bool = False,
 ) -> dict[str, Setting]:
-    """Return a law for each field, from the trials of at least ``FEWEST`` values, each with the best first."""
+    """Return a law for each field, from the trials of at least ``FEWEST`` values, each with the best first.
+
+    ``by_mean`` takes the mean of the good settings in place of their middle, as suits the search of releases up to 0.6.
+    """
     near = {value: near_best(ranked, block.loss_allowed) for value, ranked in tried.items()}
     settings = {}
     for path, space in spaces.items():
@@ -96,9 +104,23 @@ def fit_settings(
             settings[path] = Setting(space, None, 0.0, last)
             continue
         logs = [np.log(xs) for xs in numbers.values()]
-        law = _law(block, list(near), [math.exp(each.mean()) for each in logs])
+        others = [
+            [t.point[path] for t in ranked] if is_learning_rate(path) else [] for ranked in tried.values()
+        ]
+        centres = [each.mean() for each in logs] if by_mean else map(_middle, logs, others)
+        law = _law(block, list(near), list(map(math.exp, centres)))
         settings[path] = Setting(space, law, math.sqrt(np.mean([each.var() for each in logs])), last)
     return settings
+
+
+def _middle(logs: np.ndarray, rates: Sequence[Any]) -> float:
+    """Return the middle of the logarithms of good settings; their mean would follow where the search has dwelt.
+
+    Good learning rates reach halfway down to the next of the ``rates`` that were tried. Above them lies a cliff.
+    """
+    gaps = [logs.min() - math.log(rate) for rate in rates if _is_positive(rate)]
+    gap = min((gap for gap in gaps if gap > 1e-9), default=0.0)
+    return (logs.min() - min(gap, _WIDEST_GAP) / 2 + logs.max()) / 2
 
 
 def _is_positive(value: Any) -> bool:
@@ -152,9 +174,10 @@ class Laws:
     ) -> None:
         assert len(tried) > FEWEST
         self.block, self._runner, self.largest = block, runner, max(tried)
-        self.settings = fit_settings(block, spaces, tried)
+        by_mean = runner.earlier is not None
+        self.settings = fit_settings(block, spaces, tried, by_mean)
         without = fit_settings(
-            block, spaces, {value: each for value, each in tried.items() if value != self.largest}
+            block, spaces, {value: each for value, each in tried.items() if value != self.largest}, by_mean
         )
         self.tested: dict[float, tuple[Trial, Trial]] = {}
         self._expected: dict[float, Trial] = {}

@@ -58,6 +58,7 @@ from raysim.study.run_folders import slugs
 from raysim.study.run_length import has_decay, planned_privacy
 from raysim.study.variants import naming_variant, require_few, variant
 
+from ..earlier.probes import EarlierTrials
 from ..earlier.runs import warn_of_earlier_costs
 from ..population import stackable_groups
 from ..records import in_common
@@ -230,6 +231,7 @@ class Regimes:
             for found in findings.values():
                 hold_out(self.block, found)
         self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
+        earlier = EarlierTrials(cache) if is_earlier else None
         hardware = self._choose_hardware(list(findings.values()), tell)
         for label, found in findings.items():
             self.findings[label] = found
@@ -238,7 +240,7 @@ class Regimes:
                 say = lambda value, line, name=label: (
                     tell and tell(f"{name}, {self.block.along} {value}: {line}")
                 )
-                search = VariantSearch(found, self._experiments, run_all)
+                search = VariantSearch(found, self._experiments, run_all, earlier)
                 search.run(say)
                 self._judge(found, there, hardware)
                 if self.block.predict or not self._on_grid:

@@ -87,6 +87,18 @@ class Measure:
         ends = np.mean([self.goal.falling(table)[0][-1] for table in trial.tables])
         return (1, float(ends)) if math.isfinite(ends) else (2, 0.0)
 
+    def share_of_way(self, trial: Trial) -> float:
+        """Return the mean ``judging.share_of_way`` of a trial that missed the target, and was sound; else 1."""
+        goal = self.goal
+        if goal is None or math.isfinite(trial.score) or trial.has_diverged:
+            return 1.0
+        runs = [judging.rows_of(table, [goal.metric]) for table in trial.tables]
+        if any(judging.has_exploded(rows, rows[-1:], goal.metric) for rows in runs):
+            return 1.0
+        return float(
+            np.mean([judging.share_of_way(rows, {goal.metric: goal.target}, goal.mode) for rows in runs])
+        )
+
     def as_shown(self, score: float) -> float:
         """Return a score as the cost, or as the value of the metric."""
         if self.goal is not None or not self._rises:

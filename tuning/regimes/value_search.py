@@ -15,17 +15,19 @@ from raysim.report import judging
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at, label
 
+from ..earlier.probes import EarlierTrials
 from ..field_spaces import read_spaces
-from ..search.adaptive import AdaptiveSearch, Outlook, is_learning_rate
+from ..search.adaptive import AdaptiveSearch
 from ..search.axes import Axis, log_position
-from ..search.declared import fields_to_tune
+from ..search.coordinates import is_learning_rate
+from ..search.declared import fields_to_tune, neutral_values
+from ..search.scores import with_misses
 from ..spaces import Listed, Space
 from .regimes_config import RegimesConfig
 from .trials import Measure, Point, Trial
 
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds at first
 MARGIN = 1.5  # runs end after so many times the rounds of the best so far
-COARSE = 5  # trials with ten values to a decade: a law needs finer ones sooner than a comparison does
 COLD = 3  # further trials for each field at the first value, which has no neighbour to start from
 NEAR = 3.0  # positions, or a factor of 2, that a later value's ranges reach to either side at least
 
@@ -38,11 +40,13 @@ class Runner:
         make: returns the experiment for a value of the axis, settings, a seed and a number of rounds.
         run_all: returns the metrics of experiments, in order.
         measure: what counts of a run.
+        earlier: the experiments with stored runs, if an earlier release began the probe with its own search.
     """
 
     make: Callable[[float, Point, int, int], Simulation]
     run_all: Callable[[Sequence[Simulation]], list[pd.DataFrame]]
     measure: Measure
+    earlier: EarlierTrials | None = None
 
     def trials(self, value: float, points: Sequence[Point], seeds: Sequence[int], rounds: int) -> list[Trial]:
         """Return a trial for each of these settings."""
@@ -87,6 +91,7 @@ class ValueSearch:
         self._start = {
             path: space.encode_value(field_at(experiment, path)[1]) for path, space in spaces.items()
         }
+        self._neutral = neutral_values(experiment, spaces)
         # A run may end early if it cannot win any more. With other costs of a round, a longer one still might.
         same_rounds = all(
             is_learning_rate(p) or p.startswith(("local.optimizer.", "rule.server.")) for p in spaces
@@ -109,21 +114,42 @@ class ValueSearch:
         spaces, start = self._around_neighbours(value, found) if found else (self._spaces, self._start)
         is_on = lambda point: all(point[p] != 0 for p, space in spaces.items() if Axis(space).is_logarithmic)
         admits = lambda point: is_on(point) and self._runner.admits(value, point)  # no law has a place for 0
-        search = AdaptiveSearch(spaces, start, 0, admits, COARSE if found else 2 * COARSE)
+        search = AdaptiveSearch(spaces, start, 0, admits, {} if found else self._neutral)
         rounds = self._rounds_after(found[-1][1]) if found else self._limit(block.max_rounds // FIRST)
-        ranked: list[Trial] = []
-        points = search.first_stage()
         count = block.trial_count + (0 if found else COLD * len(spaces))
-        while points := points[: count - len(ranked)]:
+        ranked = sorted(self._earlier_trials(value), key=measure.rank)
+        points = [] if ranked else search.first_stage()
+        while ranked or points:
             ranked = sorted(
-                [*ranked, *self._runner.trials(value, points, self._seeds, rounds)], key=measure.rank
+                [*ranked, *self._runner.trials(value, points[: count - len(ranked)], self._seeds, rounds)],
+                key=measure.rank,
             )
             ranked, rounds = self._until_one_arrives(value, ranked, rounds)
             tell(f"{len(ranked)} of {count} trials: {self._describe(ranked[0])}")
-            points = search.next_stage([trial.point for trial in ranked], _outlook(ranked[0], block.metric))
+            points = self._next_points(search, ranked) if len(ranked) < count else []
+            if not points:
+                break
         if not ranked:
             self._runner.make(value, start, 0, 1)  # raises the reason
         return ranked
+
+    def _earlier_trials(self, value: float) -> list[Trial]:
+        """The trials that an earlier release has run at a value, each with its longest runs."""
+        runner, seeds = self._runner, self._seeds
+        if runner.earlier is None:
+            return []
+        make = lambda point, rounds: [runner.make(value, point, seed, rounds) for seed in seeds]
+        stored = runner.earlier.find(self._spaces, make, self._block.max_rounds)
+        return [trial for point, rounds in stored for trial in runner.trials(value, [point], seeds, rounds)]
+
+    def _next_points(self, search: AdaptiveSearch, ranked: list[Trial]) -> list[Point]:
+        measure, best = self._runner.measure, ranked[0]
+        scores = with_misses([trial.score for trial in ranked], list(map(measure.share_of_way, ranked)))
+        losses = [name for name in best.tables[0] if str(name).endswith("loss")]
+        is_stuck = math.isinf(best.score) and judging.is_stuck(
+            judging.rows_of(best.tables[0], losses), self._block.metric
+        )
+        return search.next_stage([trial.point for trial in ranked], scores, is_stuck=is_stuck)
 
     def _until_one_arrives(self, value: float, ranked: list[Trial], rounds: int) -> tuple[list[Trial], int]:
         """Give the better half twice the rounds, repeatedly; return all trials, and the rounds for further ones."""
@@ -161,13 +187,6 @@ class ValueSearch:
         if math.isinf(best.score):
             return "none has a result yet"
         return f"best {label(best.point)}, {self._block.describe(self._runner.measure.as_shown(best.score))}"
-
-
-def _outlook(best: Trial, metric: str) -> Outlook:
-    if best.has_diverged:
-        return "diverges"
-    rows = judging.rows_of(best.tables[0], [name for name in best.tables[0] if str(name).endswith("loss")])
-    return "stuck" if math.isinf(best.score) and judging.is_stuck(rows, metric) else "learns"
 
 
 def fields_at_edge(ranked: list[Trial]) -> dict[str, str]:

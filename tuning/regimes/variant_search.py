@@ -19,7 +19,8 @@ from raysim.study import validation
 from raysim.study.remarks import on_stop_rules
 from raysim.study.run_length import describe_misfits
 
-from ..search.adaptive import is_learning_rate
+from ..earlier.probes import EarlierTrials
+from ..search.coordinates import is_learning_rate
 from .axis import at_value
 from .experiments import Experiments
 from .grid_search import GridSearch
@@ -84,9 +85,13 @@ class VariantSearch:
         found: the finding.
         experiments: makes the runs that are reported.
         run_all: returns the metrics of experiments, in order.
+        earlier: see ``Runner``.
     """
 
-    def __init__(self, found: Finding, experiments: Experiments, run_all: RunAll) -> None:
+    def __init__(
+        self, found: Finding, experiments: Experiments, run_all: RunAll, earlier: EarlierTrials | None = None
+    ) -> None:
+        self._earlier = earlier
         self._found, self._run_all, self._experiments = found, run_all, experiments
         self._for_tuning = experiments
         if found.tuning is not None:
@@ -104,7 +109,7 @@ class VariantSearch:
             self._found.client_updates += sum(int(table["client_updates"].max()) for table in tables)
             return tables
 
-        return Runner(make, run_and_count, Measure(block))
+        return Runner(make, run_and_count, Measure(block), self._earlier)
 
     @property
     def _tuner(self) -> Runner:

@@ -2,7 +2,10 @@
 
 declared.py       the fields that an experiment's parts declare worth tuning, and ranges around their values
 axes.py           the round values that a search may try, numbered along each space
-adaptive.py       the search that widens and narrows its ranges; tuned studies and regimes use it
-stages.py         runs it in a sweep
+coordinates.py    configurations as vectors
+gaussian_process.py, model.py   what the trials say about other configurations
+adaptive.py       the search that follows that model; studies, sweeps and regimes use it
+scores.py         runs as the search sees them
+stages.py, course.py   run it in a sweep
 quasi_random.py   draws that cover a cube evenly
 """

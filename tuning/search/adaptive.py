@@ -1,47 +1,61 @@
-"""A search in stages, which widens a range whose best value is at its edge, and narrows it around the best.
+"""A search in stages, which proposes the configurations from which a model of the trials so far expects most.
 
-The first stage has the experiment's own values and quasi-random draws from the ranges. Each later one draws from a box
-around the best configuration so far. With d fields, the box ends at the d-th value that was tried on either side; with
-one field that brackets the optimum. From the fourth stage on, every other one varies a single field, whose effect the
-others would hide. A stage depends on the earlier ones alone, so a larger budget only adds trials.
+The first stage has the experiment's own values, the method's special case, and quasi-random draws from the ranges. Each
+later one maximises the expected improvement (Jones, Schonlau, Welch, 1998), among candidates around the best trials
+and along their valley. The candidates may leave the ranges. A stage depends on the earlier ones alone.
 """
 
 from __future__ import annotations
 
 import itertools
 import json
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Literal
+
+import numpy as np
 
 from ..spaces import Space
 from .axes import PER_DECADE, Axis
+from .coordinates import Coordinates, Point, is_learning_rate
+from .gaussian_process import normal_draws
+from .model import ScoreModel, size_of
 from .quasi_random import even_draws
 
-Point = dict[str, Any]
-Box = dict[str, tuple[float, float]]
-Outlook = Literal["learns", "stuck", "diverges"]
-"""What the best run so far does. Where none learns, their order may be chance."""
-
 STAGE = 3  # trials of each stage but the first
-LINE = 4.0  # positions that a stage with a single field reaches to either side, unless it knows better
-COARSE = 16  # trials with ten values to a decade; then twenty, and forty after twice as many, and so on
+CANDIDATES = 400
+REACH = (1.0, 0.6, 0.3, 0.3, 0.15, 0.15, 0.07, 0.03)  # decades by which candidates lie from a good trial
+CENTRES = 3  # the good trials
+FINEST = 3  # halvings of the step between round values
+ROUND = 0.7  # a rounder configuration is taken if it promises this share of the improvement
+RIVALS = 60  # candidates from whose best the possible gain is taken
+SAMPLES = 100  # of their scores, for each kernel
+ASIDE = 0.25  # decades by which one trial of each later stage lies from the best one
+FAR = 7  # positions, or a factor of 5, by which learning rates move while nothing learns
+TOLERANCE = 0.035  # the gain that is not worth further trials, as a share of ``size_of``
+PER_FIELD = 18  # trials that a field needs, as a rule
+SOONER = 4  # a search may settle with so many fewer
+SETTLED = 0.9  # the quantile of the possible gain that must be within the tolerance
+SURE = 0.75  # and the one that a verdict allows for
+_LIMIT = 30 * PER_DECADE
 
 
-def is_learning_rate(path: str) -> bool:
-    """Return whether a field is a learning rate or a part of its schedule, going by its name."""
-    return any(name in ("lr", "learning_rate") or name.endswith("_lr") for name in path.split("."))
+def trial_limit(fields: int) -> int:
+    """Return the most trials of a search that goes on until it has settled."""
+    return 6 + PER_FIELD * fields
 
 
 class AdaptiveSearch:
-    """Proposes configurations from the order of those that were tried.
+    """Proposes configurations from the scores of those that were tried.
+
+    A score is a number of which less is better; it is infinite for a trial that diverged.
 
     Args:
         spaces: where the search begins, by field. Lists are never left.
         start: the values to try first; those outside their space are replaced by its middle.
         seed: seed of the draws.
         admits: returns whether a configuration is a valid experiment.
-        coarse: the number of trials before values become finer; see ``COARSE``.
+        neutral: by field, the values with which the method is its special case.
     """
 
     def __init__(
@@ -50,173 +64,222 @@ class AdaptiveSearch:
         start: Point,
         seed: int,
         admits: Callable[[Point], bool],
-        coarse: int = COARSE,
+        neutral: Point | None = None,
     ) -> None:
+        self._spaces, self._seed, self._admits = spaces, seed, admits
         self._axes = {path: Axis(space) for path, space in spaces.items()}
-        self._free = [path for path, space in spaces.items() if space.size > 1]
-        self._seed, self._admits, self._coarse = seed, admits, coarse
+        self._free = Coordinates(spaces, []).paths
         self._start = {
             path: axis.nearest((axis.low + axis.high) / 2, 0) for path, axis in self._axes.items()
         } | {path: value for path, value in start.items() if spaces[path].holds(value)}
+        self.neutral = {path: value for path, value in (neutral or {}).items() if path in self._free}
+        single = [{path: value} for path, value in self.neutral.items()]
+        self._special_cases = [self.neutral, *single] if len(single) > 1 else single
+        self._limits: dict[str, tuple[float, float]] | None = None
 
     def first_stage(self) -> list[Point]:
-        """Return the first configurations: five for one field, and two more for each further one, up to nine."""
-        number = 2 * min(len(self._free), 3) + 2
-        box = {path: (self._axes[path].low, self._axes[path].high) for path in self._free}
-        drawn = self._draw(box, self._start, number, tried=0)
-        return self._new([self._start, *drawn], [], self._start, number + 1)
+        """Return the first configurations: the start, its special case, and draws; three more than fields."""
+        box = {path: self._axes[path] for path in self._free}
+        number = min(len(box), 6) + 2
+        drawn = [
+            self._start
+            | {
+                path: axis.nearest(axis.low + share * (axis.high - axis.low), 0)
+                for (path, axis), share in zip(box.items(), shares.tolist(), strict=True)
+            }
+            for shares in (even_draws(self._free, number, self._seed, 0) if box else ())
+        ]
+        wanted = [self._start, self._start | self.neutral, *drawn]
+        return self._take_new(itertools.chain(wanted, self._around(self._start)), [], number + 1)
 
-    def next_stage(self, ranked: Sequence[Point], outlook: Outlook) -> list[Point]:
-        """Return new configurations; none if every one has been tried.
+    def next_stage(
+        self, points: Sequence[Point], scores: Sequence[float], size: int = STAGE, is_stuck: bool = False
+    ) -> list[Point]:
+        """Return so many new configurations; none if every one has been tried.
 
         Args:
-            ranked: all that were tried, best first.
-            outlook: what the best of them does.
+            points: all that were tried.
+            scores: their scores.
+            size: how many.
+            is_stuck: the best run has learnt next to nothing, so the order of the scores may be chance.
         """
-        best, centre = ranked[0], self._centre(ranked)
-        stage = 2 + (len(ranked) - len(self.first_stage())) // STAGE
-        is_lost = outlook == "diverges" or (outlook == "stuck" and stage == 2)
-        if is_lost and (far := self._far_away(ranked, outlook)):
-            return self._new(far, ranked, centre, STAGE)
-        box = {path: self._bracket(path, centre, ranked) for path in self._free}
-        if box and stage >= 4 and stage % 2 == 0:
-            path = self._free[(stage // 2 - 2) % len(self._free)]
-            rest = best | dict.fromkeys(self._better_off(ranked), 0.0)
-            if self._halvings(len(ranked)):  # fine values close in on the best sooner than it moves
-                box[path] = self._on_line(path, box[path], rest | {path: centre[path]}, ranked)
-            return self._new(
-                self._split_gaps(path, box, rest | {path: centre[path]}, ranked), ranked, best, STAGE
-            )
-        off = self._take_new(self._with_a_field_off(best), ranked, 1) if stage > 2 else []
-        drawn = self._draw(box, centre, STAGE - len(off), len(ranked))
-        if len(box) == 1:
-            drawn = self._split_gaps(self._free[0], box, centre, ranked)[: STAGE - len(off)]
-        # A list may have no order, so its best value counts for more than its neighbours.
-        listed = {path: best[path] for path in self._free if self._axes[path].is_listed}
-        drawn[1:] = [point | listed for point in drawn[1:]]
-        return self._new([*off, *drawn], ranked, best, STAGE)
+        best, finite = points[int(np.argmin(scores))], sum(map(math.isfinite, scores))
+        wanted: Iterable[Point] = ()
+        if finite < 2 or (is_stuck and len(points) < len(self.first_stage()) + STAGE):
+            wanted = self._far_away(points, best, diverges=finite < 2)
+        elif self._free:
+            wanted = self._most_promising(points, scores)
+        return self._take_new(itertools.chain(wanted, self._around(best)), points, size)
+
+    def has_settled(self, points: Sequence[Point], scores: Sequence[float]) -> bool:
+        """Return whether little is left to gain on the best trial."""
+        if len(points) >= self.size:
+            return True
+        if len(points) < PER_FIELD * len(self._free) - SOONER or self.size <= trial_limit(len(self._free)):
+            return False
+        tolerance = TOLERANCE * size_of(np.array(scores)) if min(scores) < math.inf else 0.0
+        if _recent_gain(scores) > tolerance:
+            return False
+        gains = self._gains(points, scores, points[int(np.argmin(scores))])
+        return gains is not None and bool(np.quantile(gains, SETTLED) <= tolerance)
+
+    def possible_gain(self, points: Sequence[Point], scores: Sequence[float], chosen: Point) -> float:
+        """Return by how much the score of the best configuration of all may be better than that of a chosen one."""
+        if not self._free:
+            return 0.0
+        gains = self._gains(points, scores, chosen)
+        if gains is None:
+            return math.inf
+        tolerance = TOLERANCE * size_of(np.array(scores))
+        if len(points) >= self.size:
+            return tolerance
+        # A model of few trials is too sure of itself.
+        lack = max(1, min(self.size, PER_FIELD * len(self._free)) / len(points))
+        recent = _recent_gain(scores) if len(points) >= PER_FIELD - SOONER else 0.0
+        return max(lack * float(np.quantile(gains, SURE)), lack**2 * tolerance, recent)
+
+    @property
+    def size(self) -> float:
+        """The number of configurations; a range can be left, so it has no end."""
+        return math.prod(axis.space.size if axis.is_listed else math.inf for axis in self._axes.values())
+
+    def _gains(self, points: Sequence[Point], scores: Sequence[float], chosen: Point) -> np.ndarray | None:
+        """Samples of how far the best configuration of all is ahead of a chosen one; None if there is no model."""
+        if sum(map(math.isfinite, scores)) < 2:
+            return None
+        coordinates, model = self._model(points, scores)
+        at_md, process = self._candidates(coordinates, model, points), model.processes[0]
+        chosen_1d = coordinates.of_points([chosen])
+        worth_m = model.chance(at_md) * model.improvement(
+            process, at_md, process.predict(chosen_1d)[0].item()
+        )
+        rivals_md = at_md[np.argsort(-worth_m, kind="stable")[:RIVALS]]
+        gains = model.gains(chosen_1d[0], rivals_md, normal_draws((self._seed, "gains"), RIVALS + 1, SAMPLES))
+        most = scores[points.index(chosen)] if min(scores) >= 0 else math.inf  # no loss is below 0
+        return gains.clip(max=most)
 
     # ---- where to look -----------------------------------------------------------------------------------------
 
-    def _is_off(self, path: str, point: Point) -> bool:
-        return self._axes[path].is_logarithmic and point[path] == 0
+    def _model(self, points: Sequence[Point], scores: Sequence[float]) -> tuple[Coordinates, ScoreModel]:
+        coordinates = Coordinates(self._spaces, points)
+        at_nd, key = coordinates.of_points(points), (self._seed, len(points))
+        return coordinates, ScoreModel(at_nd, np.array(scores, float), coordinates.speeds_d, key)
 
-    def _centre(self, ranked: Sequence[Point]) -> Point:
-        """The best configuration; a field that is off has its best other value."""
-        return {
-            path: next(point[path] for point in ranked if not self._is_off(path, point))
-            for path in self._axes
-        }
+    def _candidates(self, coordinates: Coordinates, model: ScoreModel, points: Sequence[Point]) -> np.ndarray:
+        """Coordinates around the best trials and along their valley, some with neutral values: [m, d]."""
+        each_m = np.arange(CANDIDATES)
+        centres_md = model.best_nd[each_m % min(CENTRES, len(model.best_nd))]
+        draws_md = normal_draws((self._seed, len(points), "candidates"), *centres_md.shape)
+        # Narrow ranges widen step by step.
+        span = min(1.0, np.ptp(coordinates.of_points(points), axis=0).max())
+        moved_md = centres_md + span * draws_md * np.array(REACH)[each_m % len(REACH), None]
+        at_md = coordinates.within(moved_md, self._allowed_positions())
+        for i, values in enumerate(self._special_cases):
+            some = slice(i, None, 6 * len(self._special_cases) - 1)
+            at_md[some] = coordinates.with_values(at_md[some], values)
+        along = slice(0, 2 * CANDIDATES // 3)
+        at_md[along, 0] -= (at_md - centres_md)[along, 1:] @ model.processes[0].valley_d[1:]
+        return np.hstack([coordinates.within(at_md, self._allowed_positions())[:, :1], at_md[:, 1:]])
 
-    def _positions(self, path: str, points: Iterable[Point]) -> list[float]:
+    def _most_promising(self, points: Sequence[Point], scores: Sequence[float]) -> Iterator[Point]:
+        """Yield new configurations, each the most promising if those before it have their expected scores."""
+        coordinates, model = self._model(points, scores)
+        at_md, process = self._candidates(coordinates, model, points), model.processes[0]
+        best, known = float(process.predict(model.best_nd[:1])[0][0]), set(map(_name, points))
+        is_left_m, chance_m = np.ones(len(at_md), bool), model.chance(at_md)
+        worth_m = chance_m * model.improvement(process, at_md, best)
+        is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], points)
+        for _ in at_md:
+            i = int(np.where(is_left_m, np.where(is_wanted_m, worth_m, -1), -2).argmax())
+            is_left_m[i] = False
+            roundings = [p for p in self._roundings(coordinates, at_md[i]) if _name(p) not in known]
+            if not roundings:
+                continue
+            rounded_rd = coordinates.of_points(roundings)
+            worth_r = model.chance(rounded_rd) * model.improvement(process, rounded_rd, best)
+            r = int((worth_r >= ROUND * worth_r.max()).argmax())
+            known.add(_name(roundings[r]))
+            if self._admits(roundings[r]):
+                yield roundings[r]
+                is_wanted_m = is_left_m
+                best = min(best, float(process.predict(rounded_rd[r : r + 1])[0][0]))
+                process = process.with_expected_trial(rounded_rd[r])
+                worth_m = chance_m * model.improvement(process, at_md, best)
+
+    def _to_explore(
+        self, coordinates: Coordinates, at_md: np.ndarray, best_d: np.ndarray, points: Sequence[Point]
+    ) -> np.ndarray:
+        """Return the candidates for a stage's first trial: in turn the special case, and each side of the best trial.
+
+        A valley may fall so gently that the model takes it for flat, and would never look along it.
+        """
+        tried = len(points)
+        others, (lap, step) = len(best_d) - 1, divmod(tried // STAGE, 3)
+        if self.neutral and step == 0 and lap > 0:
+            case = self._special_cases[(lap - 1) % len(self._special_cases)]
+            return (coordinates.with_values(at_md, case) == at_md).all(1)
+        if not others:
+            return _in_wider_gap(at_md[:, 0] - best_d, coordinates.of_points(points)[:, 0] - best_d)
+        if tried < 10 + 4 * others:
+            return np.ones(len(at_md), bool)
+        turn = 2 * lap + step - 1 if self.neutral else tried // STAGE
+        apart_md = at_md - best_d
+        is_near_m = np.abs(apart_md).max(1) <= 3 * ASIDE
+        return is_near_m & ((-1) ** turn * apart_md[:, 1 + turn // 2 % others] >= ASIDE)
+
+    def _roundings(self, coordinates: Coordinates, at_d: np.ndarray) -> list[Point]:
+        """The configurations at some coordinates, the roundest first. Neutral values stay exact."""
+        is_neutral = lambda values: np.array_equal(coordinates.with_values(at_d[None], values)[0], at_d)
+        kept = {path: value for path, value in self.neutral.items() if is_neutral({path: value})}
+        points = [self._start | coordinates.point_at(at_d, halvings) | kept for halvings in range(FINEST + 1)]
+        off = {path: 0.0 for path in coordinates.near_zero(at_d) if self.neutral.get(path) == 0}
+        return [point | off for point in points if off] + points
+
+    def _allowed_positions(self) -> dict[str, tuple[float, float]]:
+        """The ends of what each range's field allows, beside the other values of the first configuration."""
+        if self._limits is None:
+            [first, *_] = self.first_stage()
+            ranges = [path for path in self._free if not self._axes[path].is_listed]
+            ends = lambda path: (
+                self._last_allowed(path, first, -_LIMIT),
+                self._last_allowed(path, first, _LIMIT),
+            )
+            self._limits = {path: ends(path) for path in ranges}
+        return self._limits
+
+    def _last_allowed(self, path: str, point: Point, end: float) -> float:
         axis = self._axes[path]
-        return sorted({axis.position(point[path]) for point in points if not self._is_off(path, point)})
+        is_allowed = lambda position: self._admits(point | {path: axis.value(position)})
+        if end < 0 and not axis.space.log and axis.value(axis.low) >= 0:
+            end = axis.position(0.0)  # users' own code would not refuse a negative momentum
+        if is_allowed(end):
+            return end
+        inside, outside = round(axis.position(point[path])), round(end)
+        while abs(outside - inside) > 1:
+            middle = (inside + outside) // 2
+            inside, outside = (middle, outside) if is_allowed(middle) else (inside, middle)
+        return inside
 
-    def _bracket(self, path: str, centre: Point, ranked: Sequence[Point]) -> tuple[float, float]:
-        """The positions between which the optimum of a field probably lies."""
-        axis, tried = self._axes[path], self._positions(path, ranked)
-        at = axis.position(centre[path])
-        below = [position for position in tried if position < at][-len(self._free) :]
-        above = [position for position in tried if position > at][: len(self._free)]
-        if axis.is_listed:
-            return min(below, default=0.0) - 0.5, max(above, default=axis.high - 0.5) + 0.5
-        reach = max(tried[-1] - tried[0], axis.high - axis.low)  # so each widening doubles the range
-        low = min(below) if below else self._last_admitted(path, centre, at - reach)
-        high = max(above) if above else self._last_admitted(path, centre, at + reach)
-        if not below and low < at:
-            return low, at
-        if not above and high > at:
-            return at, high
-        return low, high
-
-    def _on_line(
-        self, path: str, ends: tuple[float, float], centre: Point, ranked: Sequence[Point]
-    ) -> tuple[float, float]:
-        """A bracket by the trials that differ from the centre in this field alone. Others may have lost by another."""
-        axis, (low, high) = self._axes[path], ends
-        at = axis.position(centre[path])
-        if axis.is_listed or not low < at < high:
-            return ends
-        tried = self._positions(path, (point for point in ranked if point | {path: centre[path]} == centre))
-        below = max((position for position in tried if position < at), default=min(low, at - LINE))
-        return below, min((position for position in tried if position > at), default=max(high, at + LINE))
-
-    def _last_admitted(self, path: str, centre: Point, position: float) -> float:
-        """The position nearest to this one, on the way from the centre, that the field allows."""
-        axis = self._axes[path]
-        at = axis.position(centre[path])
-        positions = (position + (at - position) * i / PER_DECADE for i in range(PER_DECADE))
-        values = ((each, axis.nearest(each, 0)) for each in positions)
-        return next(
-            (each for each, v in values if v != centre[path] and self._admits(centre | {path: v})), at
-        )
-
-    def _far_away(self, ranked: Sequence[Point], outlook: Outlook) -> list[Point]:
-        """The start with all learning rates far below those tried; and far above, unless the runs diverge."""
+    def _far_away(self, points: Sequence[Point], best: Point, diverges: bool) -> Iterator[Point]:
+        """Yield the start with learning rates far below those tried; and far above, unless the runs diverge."""
         logarithmic = [path for path in self._free if self._axes[path].is_logarithmic]
         paths = list(filter(is_learning_rate, logarithmic)) or logarithmic
-        tried = {path: self._positions(path, ranked) for path in paths}
-        rises = bool(paths) and self._positions(paths[0], ranked[:1]) == tried[paths[0]][-1:]
-        moves = (-7, -14, -21) if outlook == "diverges" else (7, 14, -10) if rises else (-7, 8, -14)
-        moved = lambda path, move: self._axes[path].nearest(tried[path][0 if move < 0 else -1] + move, 0)
-        return [self._start | {path: moved(path, move) for path in paths} for move in moves if paths]
-
-    def _with_a_field_off(self, best: Point) -> Iterator[Point]:
-        """Yield the best configuration with a field at 0, so that no method loses to its own special case."""
-        for path in self._free:
-            if self._axes[path].is_logarithmic and not is_learning_rate(path):
-                yield best | {path: 0.0}
-
-    def _better_off(self, ranked: Sequence[Point]) -> Iterator[str]:
-        """Yield the fields whose best trial at 0 beats all that differ from it in this field alone."""
-        for path in self._free:
-            off = next((point for point in ranked if self._is_off(path, point)), None)
-            if off and next(point for point in ranked if point | {path: 0.0} == off) is off:
-                yield path
+        tried = {path: [self._axes[path].position(p[path]) for p in points if p[path]] for path in paths}
+        if not paths or not all(tried.values()):
+            return
+        rises = best[paths[0]] == max(point[paths[0]] for point in points)
+        step = max(FAR, np.ptp(tried[paths[0]]) / 4)  # so a start that is far off is left ever faster
+        for move in (-0.5, -1.5, -3) if diverges else (1, 2, -1.5) if rises else (-1, 1, -2):
+            end = min if move < 0 else max
+            # Lowering all rates at once leads into a corner, so the first goes ahead.
+            moved = paths[:1] if diverges and move > -3 and len(points) < 4 * STAGE else paths
+            yield self._start | {p: self._axes[p].nearest(end(tried[p]) + step * move, 0) for p in moved}
 
     # ---- configurations ----------------------------------------------------------------------------------------
 
-    def _halvings(self, tried: int) -> int:
-        return (tried // self._coarse).bit_length()
-
-    def _draw(self, box: Box, rest: Point, number: int, tried: int) -> list[Point]:
-        if not box:
-            return []
-        halvings = self._halvings(tried)
-        return [
-            rest
-            | {
-                path: self._axes[path].nearest(low + share * (high - low), halvings)
-                for (path, (low, high)), share in zip(box.items(), shares.tolist(), strict=True)
-            }
-            for shares in even_draws(list(box), number, self._seed, tried)
-        ]
-
-    def _split_gaps(self, path: str, box: Box, centre: Point, ranked: Sequence[Point]) -> list[Point]:
-        """Configurations that differ from the centre in one field, each in the middle of a wide gap near to it."""
-        axis, (low, high) = self._axes[path], box[path]
-        at = axis.position(centre[path])
-        positions = [at + (low + high - 2 * at) * (i + 0.5) / STAGE for i in range(STAGE)]
-        if low < at < high:
-            worth = lambda gap: (gap[1] - gap[0]) / (high - low + 2 * abs(sum(gap) - 2 * at))
-            positions = []
-            for _ in range(STAGE):
-                positions.append(
-                    sum(max(itertools.pairwise(sorted([low, at, high, *positions])), key=worth)) / 2
-                )
-        return [
-            centre | {path: axis.nearest(position, self._halvings(len(ranked)))} for position in positions
-        ]
-
-    def _new(self, wanted: Sequence[Point], tried: Sequence[Point], near: Point, number: int) -> list[Point]:
-        """So many configurations; for wanted ones that are known or invalid, the nearest new ones."""
-        return self._take_new(
-            itertools.chain(wanted, self._around(near, self._halvings(len(tried)))), tried, number
-        )
-
     def _take_new(self, points: Iterable[Point], tried: Sequence[Point], number: int) -> list[Point]:
         known, new = set(map(_name, tried)), []
-        for point in points:
+        for point in points if number > 0 else ():
             if _name(point) not in known and self._admits(point):
                 new.append(point)
             known.add(_name(point))
@@ -224,20 +287,37 @@ class AdaptiveSearch:
                 break
         return new
 
-    def _around(self, centre: Point, halvings: int) -> Iterator[Point]:
+    def _around(self, centre: Point) -> Iterator[Point]:
         """Yield the valid configurations that steps of single fields lead to, the nearest first."""
         waiting, known = deque([centre]), {_name(centre)}
         while waiting:
             point = waiting.popleft()
             for path, side in itertools.product(self._free, (-1, 1)):
-                if self._is_off(path, point):
+                axis = self._axes[path]
+                if axis.is_logarithmic and point[path] == 0:
                     continue
-                other = point | {path: self._axes[path].neighbour(point[path], side, halvings)}
+                other = point | {path: axis.neighbour(point[path], side, 0)}
                 is_new = _name(other) not in known
                 known.add(_name(other))
-                if is_new and (self._axes[path].is_listed or self._admits(other)):
+                if is_new and (axis.is_listed or self._admits(other)):
                     waiting.append(other)
                     yield other
+
+
+def _in_wider_gap(candidates_m: np.ndarray, tried_n: np.ndarray) -> np.ndarray:
+    """Return which candidates lie in the middle of the wider gap beside the best trial, which is at 0.
+
+    Before a steep wall, a smooth model expects the rise too early, and would creep towards it.
+    """
+    beyond = min(2.0, 2 * np.ptp(tried_n))
+    above, below = tried_n[tried_n > 0].min(initial=beyond), tried_n[tried_n < 0].max(initial=-beyond)
+    return np.abs(candidates_m / max(above, below, key=abs) - 0.5) < 0.15
+
+
+def _recent_gain(scores: Sequence[float]) -> float:
+    """Return by how much the last third of the trials has improved on the others."""
+    earlier = min(scores[: len(scores) - len(scores) // 3])
+    return earlier - min(scores) if earlier < math.inf else math.inf
 
 
 def _name(point: Point) -> str:

@@ -98,8 +98,12 @@ class Axis:
 
     def nearest(self, position: float, halvings: int) -> Any:
         """Return the round value that is nearest to a position."""
-        spacing = self.spacing(halvings)
-        return self.value(round(position / spacing) * spacing)
+        space, spacing = self.space, self.spacing(halvings)
+        if isinstance(space, Listed) or space.log or space.complement or space.whole or space.step:
+            return self.value(round(position / spacing) * spacing)
+        decade, rest = divmod(math.log10(spacing * (space.high - space.low) / LINEAR), 1)
+        step = (1 if rest < 0.2 else 2 if rest < 0.5 else 5 if rest < 0.85 else 10) * 10**decade
+        return float(f"{round(self.value(position) / step) * step:.12g}")
 
     def neighbour(self, value: Any, side: int, halvings: int) -> Any:
         """Return the next round value below (-1) or above (1); the value itself if there is none."""

@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from raysim import spec
@@ -21,8 +21,9 @@ from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
 from raysim.spec.fields import field_at
 
-from ..spaces import Range
+from ..spaces import Listed, Range, Space
 from .axes import LINEAR, PER_DECADE, Axis
+from .coordinates import is_learning_rate
 
 AUTO = "auto"
 """Stands for a range around the experiment's value."""
@@ -31,6 +32,7 @@ SCALES = {"log": PER_DECADE, "complement": PER_DECADE // 2, "linear": LINEAR // 
 _WHOLE = 6  # the same for whole numbers: a factor of 4
 _LEARNING_RATES = ("lr", "learning_rate")
 _FLOORS = ("min_", "final_", "end_")  # where a schedule ends, which matters little beside its height
+_ALMOST_0 = 1e-6  # stands for a momentum of 0, which Nesterov's form refuses
 _NEAR_ONE = re.compile(r"\.(momentum|beta[12]|betas\.[01])$")
 
 
@@ -42,6 +44,44 @@ def declared_spaces(experiment: Simulation) -> dict[str, Any]:
     declared = dict(_declarations(experiment))
     is_on = lambda path: _is_number(value := field_at(experiment, path)[1]) and value != 0
     return {path: AUTO if isinstance(how, str) else how for path, how in declared.items() if is_on(path)}
+
+
+def neutral_values(experiment: Simulation, spaces: Mapping[str, Space]) -> dict[str, Any]:
+    """Return the values with which a method is its special case, as far as the fields allow them together.
+
+    They are those that the parts declare; else 1 for ``server_lr``, and 0 for any number but a learning rate.
+    """
+    neutral: dict[str, Any] = {}
+    for path, space in spaces.items():
+        for value in _neutral_candidates(experiment, path, space):
+            with contextlib.suppress(ConfigError):
+                experiment.replaced(neutral | {path: value})
+                neutral[path] = value
+                break
+    return neutral
+
+
+def _neutral_candidates(experiment: Simulation, path: str, space: Space) -> list[Any]:
+    where, _, name = path.rpartition(".")
+    part = None
+    with contextlib.suppress(ConfigError):  # only another varied part has the field
+        part = field_at(experiment, where)[1] if where else None
+    declared = trait(part, "neutral_values") if isinstance(part, Plugin) else {}
+    if unknown := [each for each in declared if each not in (f.name for f in fields_of(type(part)))]:
+        raise ConfigError(
+            f"{type(part).__name__}.neutral_values names {shown(unknown[0])}, which is no field of it."
+        )
+    if where.startswith("local.") and name in _LEARNING_RATES:  # 1 is neutral for the server's step alone
+        return []
+    value = declared.get(name, 1.0 if name == "server_lr" else None if is_learning_rate(path) else 0.0)
+    if isinstance(space, Listed):
+        is_listed = lambda each: each == value and (name in declared or _is_number(each))
+        return [each for each in space.values if is_listed(each) and space.encode_value(each) is each][:1]
+    if not _is_number(value) or (space.whole and name not in declared) or (space.log and value < 0):
+        return []
+    if space.whole:
+        return [] if space.log and not value else [round(value)]
+    return [float(value), *[_ALMOST_0] * (space.complement and value == 0)]
 
 
 def without_rates(point: dict[str, Any], experiment: Simulation) -> dict[str, Any]:

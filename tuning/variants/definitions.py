@@ -112,7 +112,7 @@ def of_experiments(
     Raises:
         ConfigError: a variant cannot be swept, or they cannot be compared.
     """
-    require_few("This sweep", len(experiments) * (block.samples or SAMPLES), block.seeds)
+    require_few("This sweep", len(experiments) * block.sample_count, block.seeds)
     folders, block = slugs(list(experiments)), _with_common_metric(block, list(experiments.values()))
     made = {}
     for label, experiment in experiments.items():
@@ -125,7 +125,8 @@ def of_experiments(
                 folder,
                 may_vary_nothing=True,
             )
-    require_few("This sweep", sum(each.total for each in made.values()) // block.seeds, block.seeds)
+    runs = (block.count_runs(SAMPLES) if each.block.is_open_ended else each.total for each in made.values())
+    require_few("This sweep", sum(runs) // block.seeds, block.seeds)
     if len({each.block.metric.startswith("val_") for each in made.values()}) > 1:
         raise ConfigError(
             "Only some variants hold validation examples out, so they would be ranked on different examples. Give all "

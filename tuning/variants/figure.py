@@ -46,9 +46,14 @@ def draw_trials(name: str, sweeps: Mapping[str, Sweep], labels: Sequence[str]) -
     panel = out.subplots()
     most = max(map(len, curves.values()))
     for label, curve in curves.items():
-        whole = np.pad(curve, (0, most - len(curve)), "edge")  # more trials could not have helped it
+        is_exhausted = not sweeps[
+            label
+        ].definition.block.is_open_ended  # more trials could not have helped it
+        whole = np.pad(curve, (0, (most - len(curve)) * is_exhausted), "edge")
         style: dict[str, Any] = {"marker": "o" if most == 1 else None} | plots.line_style(labels.index(label))
-        panel.step(np.arange(1, most + 1), whole / divisor, where="post", label=plots.literal(label), **style)
+        panel.step(
+            np.arange(1, len(whole) + 1), whole / divisor, where="post", label=plots.literal(label), **style
+        )
     panel.set(
         xlabel="trials", ylabel=plots.literal(f"best {axis_label(definition.block.metric, unit)} so far")
     )

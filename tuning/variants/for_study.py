@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -28,13 +27,18 @@ from raysim.study.summary import Grid
 from raysim.study.variants import naming_variant
 
 from ..definition import base_experiment
-from ..earlier.studies import earlier_spaces, wrong_fields
+from ..earlier.studies import earlier_spaces, keep_trials, wrong_fields
 from ..results import ranking
 from ..results.best import Best, NoBest, end_at, why_no_best
 from ..single_sweep import Sweep
 from ..sweep_block import SweepConfig, read_block
 from . import definitions, tuned_fields
+from .possible_gains import PossibleGains
+from .special_cases import link_special_cases
 from .variant_sweep import EDGE_NOTE, VariantSweep, short_names
+
+UNSETTLED = "+"
+UNSETTLED_NOTE = f"{UNSETTLED} The search had not settled; more trials may find better values."
 
 
 def complete_variant(
@@ -48,7 +52,8 @@ def complete_variant(
 
 def _read_tune(tune: dict[str, Any]) -> SweepConfig:
     has_scheduler = tune.get("scheduler") not in (None, "none")
-    return read_block({"search": "quasi" if has_scheduler else "adaptive"} | tune, "study.tune")
+    block = read_block({"search": "quasi" if has_scheduler else "adaptive"} | tune, "study.tune")
+    return replace(block, samples="auto") if block.search == "adaptive" and block.samples is None else block
 
 
 class StudyTuning:
@@ -73,6 +78,7 @@ class StudyTuning:
     """
 
     sweep: VariantSweep
+    _gains: PossibleGains | None
 
     def __init__(
         self,
@@ -87,6 +93,7 @@ class StudyTuning:
         self.budget = _agree("budget", budget, judging.budget_of(block.at) and block.at)
         self.at = "last" if judging.budget_of(block.at) or judging.target_of(block.at) else block.at
         self._name, self._written, self._grid, self._has_metric = name, block, grid, "metric" in tune
+        self._has_trials = bool(tune.get("trials") or tune.get("samples"))
         # A list of fields, or a search that is not adaptive, is the user's whole choice.
         self._adds_declared = not block.over or (
             block.search == "adaptive" and isinstance(tune["over"], Mapping)
@@ -157,11 +164,14 @@ class StudyTuning:
             return column
         return validation.require_on_validation(column, experiments[0])
 
-    def _new_sweep(self, folder: Path | str | None) -> VariantSweep:
+    def _new_sweep(self, folder: Path | str | None, resumes: bool = True) -> VariantSweep:
         made = definitions.of_experiments(
             self._name, self._experiments, self._block, self._spaces, adds_declared=self._adds_declared
         )
-        return VariantSweep(self._name, made, folder)
+        sweep, self._gains = VariantSweep(self._name, made, folder), None
+        for found in sweep.variants.values() if resumes and not self._has_trials else ():
+            keep_trials(found.definition, found.folder)
+        return sweep
 
     def _for_tuning(self, label: str, experiment: Simulation) -> Simulation:
         """The experiment on seeds that the study does not use, which ends at the target and measures no more."""
@@ -184,7 +194,7 @@ class StudyTuning:
         self, folder: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None, further: int
     ) -> None:
         """Run or resume the sweep; ``further`` is the number of runs that follow it."""
-        self.sweep = self._new_sweep(folder)
+        self.sweep = self._new_sweep(folder, resumes=not fresh)
         if tell:
             for line in filter(
                 None, (*self._describe_fields(), *self._describe_twins(), self._describe_held_out())
@@ -205,7 +215,10 @@ class StudyTuning:
             ConfigError: it has not ended.
         """
         self.sweep = self._new_sweep(folder)
-        for label, found in self.sweep.variants.items():
+        link_special_cases(found.definition for found in self.sweep.variants.values())
+        for label, found in sorted(
+            self.sweep.variants.items(), key=lambda each: each[1].definition.course.depth
+        ):
             with naming_variant(label):
                 found.read_runs()
             if len(found.runs) < found.total:
@@ -249,44 +262,36 @@ class StudyTuning:
         return True
 
     def numbers(self) -> pd.DataFrame:
-        """Return a row per variant: the chosen values by field, ``trials``, and the fields at an ``edge``."""
+        """Return a row per variant: the chosen values by field, ``trials``, those at an ``edge``, and ``settled``."""
         winners = self.sweep.winners()
         fields = [path for found in self.sweep.variants.values() for path in found.definition.spaces]
-        return winners.reindex(index=list(self._given), columns=[*dict.fromkeys(fields), "trials", "edge"])
+        table = winners.reindex(index=list(self._given), columns=[*dict.fromkeys(fields), "trials", "edge"])
+        return table.assign(settled=[self.gains.has_settled(label) for label in self._given])
 
-    def margins(self, columns: Sequence[str]) -> dict[str, dict[str, float]]:
-        """Return by variant how far its two best trials are apart in these columns, on validation examples if any."""
-        margins = {}
-        for label, found in self.sweep.variants.items():
-            measured = {name for run in found.runs for row in run.rows[-1:] for name in row}
-            names = {column: f"val_{column}" if f"val_{column}" in measured else column for column in columns}
-            is_held = lambda name, each=found: (
-                not (each.definition.evaluation.is_tested(name) and validates(each.definition.base))
-            )
-            names = {
-                column: name
-                for column, name in names.items()
-                if name not in found.definition.spaces and is_held(name)
-            }
-            best = found.table(None, list(names.values())).head(2)
-            apart = {column: float(best[name].max() - best[name].min()) for column, name in names.items()}
-            margins[label] = {column: value for column, value in apart.items() if math.isfinite(value)}
-        return margins
+    @property
+    def gains(self) -> PossibleGains:
+        """What the variants might still gain."""
+        self._gains = self._gains or PossibleGains(
+            {k: each for k, each in self.sweep.variants.items() if each.runs}
+        )
+        return self._gains
 
     def chosen_values(self) -> WrittenTable:
         """Return each variant's values and number of trials, with sentences that qualify them."""
         sweeps, block = self.sweep.variants, next(iter(self.sweep.variants.values())).definition.block
-        trials = self.numbers()["trials"]
+        numbers = self.numbers()
+        trials = numbers["trials"].astype(str) + numbers["settled"].map({True: "", False: UNSETTLED})
         cells = {"chosen values": self.sweep.values_text, "fixed": self._fixed_text}
         if not any(self.fixed.values()):
             del cells["fixed"]
         rows = tuple(
-            (label, *(cell(label) or "–" for cell in cells.values()), str(trials[label])) for label in sweeps
+            (label, *(cell(label) or "–" for cell in cells.values()), trials[label]) for label in sweeps
         )
         title = f"{self._name}: values chosen on other seeds, by {ranking.measure_in_words(block.metric, block.at)}"
         sentences = [
             self._describe_held_out(),
             EDGE_NOTE if any(map(self.sweep.edges, sweeps)) else "",
+            "" if numbers["settled"].all() else UNSETTLED_NOTE,
             *self._describe_twins(),
             *(f'"{label}": {text}' for label in sweeps for text in self._reservations(label) if text),
             self.sweep.missing(),

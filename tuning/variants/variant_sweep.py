@@ -31,7 +31,7 @@ from raysim.simulation import Simulation
 from raysim.spec.fields import names, value_text
 from raysim.stored import owner, storage
 from raysim.study.comparable import Meanings
-from raysim.study.differences import verdict
+from raysim.study.differences import Contest
 from raysim.study.run_folders import inside, slugs
 from raysim.study.variants import naming_variant
 
@@ -44,6 +44,8 @@ from ..running import run_sweeps
 from ..single_sweep import ROOT, Sweep
 from ..sweep_folder import VARIANTS, Folder
 from ..sweep_outline import WithoutExperiment
+from .possible_gains import PossibleGains
+from .special_cases import link_special_cases
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -116,6 +118,7 @@ class VariantSweep:
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
         self._require_room(resume, fresh)
+        link_special_cases(each.definition for each in self.variants.values())
         if progress and tell is None:
             tell = lambda line: console().print(line, markup=False, soft_wrap=True)
         tally, opened = Tally(further), []
@@ -325,7 +328,8 @@ class VariantSweep:
                 "metric that they share."
             )
         elif len(definition.seeds) > 1:
-            sentences.append(verdict(block.metric, values, mode=definition.mode))
+            margins = PossibleGains(begun, on_validation=False).margin
+            sentences.append(Contest(block.metric, values, definition.mode, margins).verdict(list(values)))
         if any(each.definition.spaces for each in begun.values()):
             sentences.append(
                 "A winner looks too good on the seeds that chose it; a tuned study compares on new ones."

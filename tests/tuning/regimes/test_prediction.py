@@ -88,7 +88,9 @@ def test_measurements_laws_and_predictions_are_those_of_the_recursion(along):
         assert (
             exact_steps(row["lr"], BATCH * cohort) <= 1.1 * steps
         )  # the optimum is flat, so a winner may lie aside
-        assert law.point(scale * cohort)[LR] == pytest.approx(lr, rel=0.1)
+        # A law follows the middle of the good learning rates, which reach further below the best than above it.
+        assert 0.85 * lr <= law.point(scale * cohort)[LR] <= 1.1 * lr
+        assert exact_steps(law.point(scale * cohort)[LR], BATCH * cohort) <= 1.1 * steps
     lr, steps = exact(BATCH * FAR)
     predicted = probe.predict(scale * FAR)
     assert predicted.local.optimizer.lr == pytest.approx(lr, rel=0.1)

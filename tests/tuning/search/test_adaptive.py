@@ -32,18 +32,16 @@ def loss(lr, optimum):
     return math.inf if x > 1.5 else min(2.3 + 0.02 * math.sin(99 * x), 0.3 + (0.5 if x < 0 else 4) * x**2)
 
 
-def searched(objective, start, trials, over=None, admits=None):
+def searched(objective, start, trials, over=None, admits=None, neutral=None):
     """All that were tried, and the best."""
     over = over or {path: Range(value / 10, value * 10, log=True) for path, value in start.items()}
-    search = AdaptiveSearch(over, start, 0, admits or (lambda point: point.get("lr", 1) > 0))
+    search = AdaptiveSearch(over, start, 0, admits or (lambda point: point.get("lr", 1) > 0), neutral)
     points = search.first_stage()[:trials]
     while True:
-        ranked = sorted(points, key=objective)
-        best = objective(ranked[0])
-        outlook = "diverges" if best == math.inf else "stuck" if best > 2.07 else "learns"
-        new = search.next_stage(ranked, outlook)[: trials - len(points)]
+        scores = list(map(objective, points))
+        new = search.next_stage(points, scores, is_stuck=min(scores) > 2.07)[: trials - len(points)]
         if not new:
-            return points, ranked[0]
+            return points, min(points, key=objective)
         points += new
 
 
@@ -68,11 +66,12 @@ def test_more_trials_add_to_the_earlier_ones_and_refine():
 
 
 def test_a_field_that_only_does_harm_is_switched_off():
-    """Where the last stage finds no better learning rate, a small value may stay."""
+    """Or almost: the model cannot tell 0 from a value that costs a hundredth of the loss."""
     objectives = [lambda point, o=o: loss(point["lr"], o) + 0.1 * point["mu"] for o in OPTIMA]
-    chosen = [searched(objective, {"lr": 0.1, "mu": 0.1}, 16)[1]["mu"] for objective in objectives]
-    assert chosen.count(0) >= 17
-    assert max(chosen) < 0.1
+    found = [searched(objective, {"lr": 0.1, "mu": 0.1}, 28, neutral={"mu": 0.0}) for objective in objectives]
+    assert all(sum(point["mu"] == 0 for point in points) >= 3 for points, _ in found)
+    assert sum(best["mu"] == 0 for _, best in found) >= 10
+    assert max(best["mu"] for _, best in found) <= 0.03
 
 
 def test_limits_of_fields_and_lists_are_kept():
@@ -138,6 +137,7 @@ def test_declarations_name_fields_and_scales(kind):
             cls.tuned_fields.keys()
             <= spec.defaults(spec.examples(cls)[0]).keys() | vars(spec.examples(cls)[0]).keys()
         ), name
+        assert cls.neutral_values.keys() <= {"lr", *cls.tuned_fields}, name
         assert set(cls.tuned_fields.values()) <= set(SCALES), name
 
 
@@ -189,6 +189,47 @@ def test_users_parts_declare_too():
         Mine.tuned_fields = wrong
         with refused(said):
             ranges(tiny(rule=Mine()))
+
+
+def neutral(experiment, over=None):
+    return defined(over, experiment, search="adaptive").search.neutral
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [rs.rules.FedAvgM(), rs.rules.FedProx(mu=0.1), rs.rules.DiLoCo(), rs.rules.SlowMo(), rs.rules.FedGA(0.1)],
+)
+def test_with_its_neutral_values_a_rule_is_fedavg(rule):
+    special = tiny(rule=rule).replaced(neutral(tiny(rule=rule)))
+    loss = lambda experiment: experiment.run(None).metrics["loss"].iloc[-1]
+    assert loss(special) == pytest.approx(
+        loss(tiny()), rel=1e-3
+    )  # uniform weights, of clients of almost one size
+    assert loss(tiny(rule=rule)) != pytest.approx(loss(special), rel=1e-4)
+
+
+def test_neutral_values_on_every_scale():
+    @dataclass(frozen=True)
+    class Mine(rs.rules.Averaging):
+        tuned_fields: ClassVar = {"scale": "log", "share": "linear", "decay": "complement", "steps": "log"}
+        neutral_values: ClassVar = {"scale": 1.0, "steps": 1, "width": None}
+        scale: float = 3.0
+        share: float = 0.4
+        decay: float = 0.9
+        steps: int = 5
+        width: float = 2.0
+
+    special = {"rule.scale": 1.0, "rule.share": 0.0, "rule.decay": 0.0, "rule.steps": 1}
+    assert neutral(tiny(rule=Mine())) == special
+    assert defined(None, tiny(rule=Mine()), search="adaptive", trials=2).points[1] == {LR: 0.1} | special
+    assert neutral(
+        tiny(rule=Mine()), {"rule.width": "auto", "rule.share": [0.5, 0], "rule.scale": [2, 3]}
+    ) == {"rule.share": 0}
+    assert neutral(training(rs.optimizers.SGD(0.1, 0.9, nesterov=True))) == {"local.optimizer.momentum": 1e-6}
+    assert neutral(tiny(rule=rs.rules.FedAdam(lr=0.01))) == {}
+    Mine.neutral_values = {"shore": 0}
+    with refused("neutral_values names 'shore', which is no field"):
+        neutral(tiny(rule=Mine()))
 
 
 def test_a_field_without_a_number_needs_a_space():

@@ -72,7 +72,7 @@ def test_variants_rank_by_what_they_share():
 
 
 def test_a_failure_is_said_and_the_search_goes_on():
-    found = sweep(training(Brittle(lr=0.1, breaks=0.6)), search="adaptive", trials=8, recheck=0, folder=None)
+    found = sweep(training(Brittle(lr=0.1, breaks=0.5)), search="adaptive", trials=8, recheck=0, folder=None)
     assert (len(found.failed), len(found.runs)) == (1, 8)
     assert "1 failed" in found.missing()
     with refused("every run of its tuning failed"):

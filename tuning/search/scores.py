@@ -1,0 +1,70 @@
+"""Turns runs into the scores of a search: less is better, and a trial that diverged has an infinite one."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from statistics import fmean
+
+from raysim.report import judging, units
+
+from ..records import Run
+from ..sweep_block import SweepConfig
+
+_LEAST_SHARE = 1e-6
+
+
+def as_score(column: str, value: float, mode: str) -> float:
+    """Return a value as a score. An accuracy's is the error, so a share of it means as much at 99 % as at 90 %."""
+    if not math.isfinite(value):
+        return math.inf
+    return value if mode == "min" else (units.unit(column) == "fraction") - value
+
+
+def with_misses(scores: Sequence[float], shares: Sequence[float]) -> list[float]:
+    """Return scores in which trials that miss a target lie behind all that reach it, the nearest first.
+
+    Args:
+        scores: of all trials; those of misses are not read.
+        shares: ``judging.share_of_way`` of each; 1 if it did not miss.
+    """
+    reached = [
+        score for score, share in zip(scores, shares, strict=True) if share == 1 and math.isfinite(score)
+    ]
+    worst = max(reached, default=1.0)
+    behind = lambda share: worst + (abs(worst) or 1) * (1 / max(share, _LEAST_SHARE) - 1)
+    return [score if share == 1 else behind(share) for score, share in zip(scores, shares, strict=True)]
+
+
+def scores_of(
+    trials: Mapping[int, Sequence[Run]], block: SweepConfig, mode: str, by: tuple[str, str] | None = None
+) -> list[float]:
+    """Return the score of each configuration, on the seeds that all have. If any of its runs diverged, it has.
+
+    Args:
+        trials: the runs of each, in the order of their seeds.
+        block: what the sweep ranks by.
+        mode: the direction of its metric.
+        by: another column with its direction, which is read in the rounds that decide on the metric.
+    """
+    target, (column, direction) = judging.target_of(block.at), by or (block.metric, mode)
+
+    def value(run: Run) -> float:
+        rows = run.deciding_rows(block.metric, mode, block.at)
+        if rows and target and units.is_cost(column):  # many runs reach a target in the same round
+            return judging.cost_to_target(run.rows, target, column, interpolate=True)
+        return judging.mean_of(rows, column)
+
+    def is_lost(run: Run) -> bool:
+        rows = run.deciding_rows(block.metric, mode, block.at) or run.rows[-1:]
+        has_exploded = judging.has_exploded(run.rows, rows, next(iter(target or [block.metric])))
+        return has_exploded or run.status_at(block.at) in ("diverged", "failed")
+
+    scores, shares = [], []
+    for runs in trials.values():
+        is_sound, shared = not any(map(is_lost, runs)), runs[: block.seeds]
+        scores.append(as_score(column, fmean(map(value, shared)), direction) if is_sound else math.inf)
+        shares.append(
+            fmean(judging.share_of_way(run.rows, target) for run in shared) if is_sound and target else 1
+        )
+    return with_misses(scores, shares)

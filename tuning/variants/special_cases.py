@@ -1,0 +1,55 @@
+"""Finds the variants that are another's special case, as FedAvg is FedAvgM with momentum 0 and server rate 1."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+from typing import Any
+
+from raysim.core.common.equality import same
+from raysim.core.plugin import ConfigError
+from raysim.optimizers import SGD
+from raysim.rules.averaging import Averaging
+from raysim.spec.fields import field_at
+
+from ..definition import SweepDefinition
+
+
+def link_special_cases(definitions: Iterable[SweepDefinition]) -> None:
+    """Tell each adaptive sweep which of the others are its special cases."""
+    searches = [each for each in definitions if each.search is not None]
+    for general in searches:
+        general.course.special_cases = [each for each in searches if _is_special_case(each, general)]
+        if not general.course.stored and not general.course.has_ended:
+            general.restart()
+
+
+def _is_special_case(special: SweepDefinition, general: SweepDefinition) -> bool:
+    """Return whether two experiments differ only in parts whose further fields all have neutral values.
+
+    In the place of each, the special case has nothing, a base class, or the plain rule or optimiser. Whether the runs
+    are indeed the same shows later; if they are not, that has cost a trial.
+    """
+    assert general.search is not None
+    further = general.spaces.keys() - special.spaces.keys()
+    if not (special.spaces.keys() < general.spaces.keys() and further <= general.search.neutral.keys()):
+        return False
+    if special.how != general.how or not all(
+        _may_be_alike(special, general, name) for name in ("partition", "cohort", "rounds", "model")
+    ):
+        return False  # as under other conditions, which is quick to see
+    with contextlib.suppress(ConfigError):
+        parts = {owner: field_at(general.base, owner)[1] for owner in {p.rpartition(".")[0] for p in further}}
+        if all(_is_plainer(field_at(special.base, owner)[1], part) for owner, part in parts.items()):
+            values = {path: field_at(general.base, path)[1] for path in special.spaces}
+            return same(special.base.replaced(parts | {"name": general.name}).replaced(values), general.base)
+    return False
+
+
+def _may_be_alike(special: SweepDefinition, general: SweepDefinition, name: str) -> bool:
+    is_tuned = any(path.partition(".")[0] == name for path in general.spaces)
+    return is_tuned or same(getattr(special.base, name), getattr(general.base, name))
+
+
+def _is_plainer(part: Any, other: Any) -> bool:
+    return part is None or type(part) in (Averaging, SGD) or isinstance(other, type(part))
