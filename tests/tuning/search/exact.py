@@ -1,0 +1,223 @@
+"""Methods whose expected results are known exactly, tuned by raysim's own sweeps with made-up runs.
+
+Only the training is replaced: a run's loss is the exact value times a log-normal noise. The experiments are real, so
+ranges, neutral values, stages, finalists, margins and the verdict are those of a study.
+"""
+
+import functools
+import math
+import zlib
+from collections.abc import Callable
+from typing import NamedTuple
+
+import numpy as np
+from numba import njit
+from scipy import optimize
+
+import raysim as rs
+from raysim.study.differences import Contest
+from tests.tuning.parts import LR, tiny
+from tuning.records import Run
+from tuning.search import stages
+from tuning.sweep_block import read_block
+from tuning.variants import definitions
+from tuning.variants.possible_gains import PossibleGains
+from tuning.variants.special_cases import link_special_cases
+from tuning.variants.variant_sweep import VariantSweep
+
+MOMENTUM, SECONDARY = "local.optimizer.momentum", "local.optimizer.secondary"
+SERVER, SERVER_MOMENTUM = "rule.server.lr", "rule.server.momentum"
+CURVATURES = np.geomspace(1, 0.01, 16)
+SEEDS = 5
+
+
+@njit
+def _steps(batch, lr, momentum, of_gradient, of_velocity):
+    """Steps until the loss of least squares with Gaussian inputs has fallen by 1e-4, from the second moments of
+    v ← momentum v + g, x ← x - lr (of_gradient g + of_velocity v) in each direction."""
+    h = CURVATURES
+    xx, xv, vv = np.ones(16), np.zeros(16), np.zeros(16)
+    by_g, by_v = lr * (of_gradient + of_velocity), lr * of_velocity * momentum
+    keep, loss = 1 - by_g * h, 1.0
+    for step in range(4000):
+        noise = h * (h * xx + loss * h.sum()) / batch
+        xx, xv, vv = (
+            keep**2 * xx - 2 * keep * by_v * xv + by_v**2 * vv + by_g**2 * noise,
+            keep * h * xx + (keep * momentum - by_v * h) * xv - by_v * momentum * vv - by_g * noise,
+            h**2 * xx + 2 * h * momentum * xv + momentum**2 * vv + noise,
+        )
+        before, loss = loss, (h * xx).sum() / h.sum()
+        if loss <= 1e-4:
+            return step + math.log(before / 1e-4) / math.log(before / max(loss, 1e-300))
+        if not loss < 1e6:
+            return math.inf
+    return 4000 * math.log(1e-4) / math.log(loss) if loss < 1 - 1e-12 else math.inf
+
+
+def _least_squares(batch, looks_ahead=True):
+    def steps(point):
+        momentum = point.get(MOMENTUM, 0.0)
+        weights = (1.0, momentum - point.get(SECONDARY, 0.0)) if looks_ahead else (0.0, 1.0)
+        return _steps(float(batch), float(point[LR]), float(momentum), *weights)
+
+    return steps
+
+
+_RNG = np.random.default_rng(0)
+_H_CD, _OPTIMA_CD = CURVATURES * _RNG.lognormal(0, 0.5, (50, 16)), _RNG.normal(0, 1, (50, 16))
+
+
+def _federated(point):
+    """The loss of FedAvgM on 50 quadratic clients, after 30 rounds with cohorts of 10 and 10 local steps."""
+    rate, momentum = point.get(SERVER, 1.0), point.get(SERVER_MOMENTUM, 0.0)
+    with np.errstate(all="ignore"):
+        pull = 1 - (1 - point[LR] * _H_CD) ** 10
+        bias = pull * (_OPTIMA_CD - (_H_CD * _OPTIMA_CD).sum(0) / _H_CD.sum(0))
+        a, b = pull.mean(0), bias.mean(0)
+        var_a, var_b, cov = pull.var(0), bias.var(0), (pull * bias).mean(0) - a * b
+        x, v, xx, xv, vv, keep, by_v = 1.0, 0.0, 0.0, 0.0, 0.0, 1 - rate * a, rate * momentum
+        for _ in range(30):
+            noise = (var_a * (xx + x * x) - 2 * cov * x + var_b) / 10
+            v = momentum * v + a * x - b
+            x = x - rate * v
+            xx, xv, vv = (
+                keep**2 * xx - 2 * keep * by_v * xv + by_v**2 * vv + rate**2 * noise,
+                keep * a * xx + (keep * momentum - by_v * a) * xv - by_v * momentum * vv - rate * noise,
+                a**2 * xx + 2 * a * momentum * xv + momentum**2 * vv + noise,
+            )
+        share = float((_H_CD.mean(0) * (xx + x * x)).sum() / _H_CD.mean(0).sum())
+    return 0.05 + share if 0 <= share < 1e3 else math.inf
+
+
+class Problem(NamedTuple):
+    """The changes that make the method, the fields that it tunes, and its exact result."""
+
+    changes: dict
+    fields: tuple
+    exact: Callable
+
+
+_SGD, _MASS = rs.optimizers.SGD, {"local.optimizer": rs.optimizers.MaSS(0.1, 0.9, 0.5)}
+_NESTEROV = {"local.optimizer": _SGD(0.1, 0.9, nesterov=True)}
+PROBLEMS = {
+    "SGD 256": Problem({}, (LR,), _least_squares(256)),
+    "heavy 16": Problem({"local.optimizer": _SGD(0.1, 0.9)}, (LR, MOMENTUM), _least_squares(16, False)),
+    "Nest. 1": Problem(_NESTEROV, (LR, MOMENTUM), _least_squares(1)),
+    "Nest. 256": Problem(_NESTEROV, (LR, MOMENTUM), _least_squares(256)),
+    "MaSS 8": Problem(_MASS, (LR, MOMENTUM, SECONDARY), _least_squares(8)),
+    "MaSS 256": Problem(_MASS, (LR, MOMENTUM, SECONDARY), _least_squares(256)),
+    "FedAvg": Problem({"rule": rs.rules.Averaging(server=_SGD(1.0))}, (LR, SERVER), _federated),
+    "FedAvgM": Problem({"rule": rs.rules.FedAvgM()}, (LR, SERVER, SERVER_MOMENTUM), _federated),
+}
+SPECIAL = {
+    "SGD 1": (Problem({}, (LR,), _least_squares(1)), "Nest. 1"),
+    "SGD 16": (Problem({}, (LR,), _least_squares(16, False)), "heavy 16"),
+    "two rates": (PROBLEMS["FedAvg"], "FedAvgM"),
+}
+"""Special cases, each with the name of the general method. In the first and the last it gains 3 % at most."""
+
+
+@functools.cache
+def optimum(name):
+    """The best learning rate, and the best value."""
+    problem = PROBLEMS[name]
+    values = {LR: lambda u: 10 ** (4 * u - 3), SERVER: lambda u: 10 ** (4 * u - 2), SECONDARY: lambda u: u}
+    point = lambda us: {
+        path: values.get(path, lambda u: 1 - 10 ** (-3 * u))(u)
+        for path, u in zip(problem.fields, us, strict=True)
+    }
+    objective = lambda us: math.log(min(problem.exact(point(us)), 1e30))
+    found = optimize.differential_evolution(
+        objective, [(0, 1)] * len(problem.fields), maxiter=60, tol=1e-4, seed=0, polish=False
+    )
+    return point(found.x)[LR], math.exp(found.fun)
+
+
+def measured(problem, point, seed, noise):
+    luck = np.random.default_rng([seed, zlib.crc32(repr(sorted(point.items())).encode())]).normal()
+    return problem.exact(point) * math.exp(noise * luck)
+
+
+def start_of(name, repeat, off):
+    """A learning rate that is up to ``off`` times too high or too low."""
+    return float(f"{optimum(name)[0] * off ** (2 * ((0.5 + repeat * 0.618034) % 1) - 1):.1g}")
+
+
+def tuned(problems, start, repeat, trials="auto", noise=0.05):
+    """The sweep of some problems by label, after all its runs."""
+    block = read_block({"search": "adaptive", "trials": trials, "seed": repeat})
+    experiments = {
+        label: tiny(seed=10 * repeat).replaced(each.changes).replaced({LR: start})
+        for label, each in problems.items()
+    }
+    sweep = VariantSweep("exact", definitions.of_experiments("exact", experiments, block, {}), None)
+    link_special_cases(found.definition for found in sweep.variants.values())
+    for label, found in sorted(sweep.variants.items(), key=lambda each: each[1].definition.course.depth):
+        definition = found.definition
+        assert tuple(definition.spaces) == problems[label].fields
+        while not found.runs or stages.extend(definition, found.runs):
+            for trial, seed in sorted(set(definition.due) - {run.key for run in found.runs}):
+                point = definition.points[trial]
+                loss = measured(problems[label], point, seed, noise)
+                status = "finished" if loss < math.inf else "diverged"
+                found.runs.append(Run(trial, seed, point, status, [{"round": 1, "loss": loss}]))
+    return sweep
+
+
+class Tunings:
+    """Independent tunings of one problem, from drawn starts.
+
+    Attributes:
+        ratios: each winner's exact value over the optimum.
+        runs: the number of runs of each.
+    """
+
+    def __init__(self, name, repeats, trials="auto", noise=0.05, off=30):
+        self._noise, self._problem = noise, PROBLEMS[name]
+        sweeps = [
+            tuned({"": PROBLEMS[name]}, start_of(name, i, off), i, trials, noise) for i in range(repeats)
+        ]
+        self._gains = PossibleGains({str(i): each.variants[""] for i, each in enumerate(sweeps)}, False)
+        self._values = np.array([PROBLEMS[name].exact(each.winner_runs("")[0].values) for each in sweeps])
+        self.ratios = np.minimum(self._values / optimum(name)[1], 10)
+        self.runs = [len(each.runs) for each in sweeps]
+
+    def share_told_apart(self, gap=1.0, studies=400):
+        """The share of studies of two tunings with a winner; with a gap, in which the one without it wins."""
+        rng, told = np.random.default_rng(0), 0
+
+        for _ in range(studies):
+            slow, fast = map(str, rng.choice(len(self._values), 2, replace=False))
+            factors = {slow: gap, fast: 1}
+            values = {
+                label: dict(
+                    enumerate(factor * self._values[int(label)] * np.exp(rng.normal(0, self._noise, SEEDS)))
+                )
+                for label, factor in factors.items()
+            }
+            contest = Contest("loss", values, "min", self._gains.margin)
+            told += contest.is_clear(slow, fast) and (
+                gap == 1 or contest.difference(slow, fast).difference > 0
+            )
+        return told / studies
+
+
+def loses_to_special_case(name, repeat, trials="auto", noise=0.05):
+    """Whether a study says that a special case beats its general method."""
+    special, general = SPECIAL[name]
+    problems = {"special": special, "general": PROBLEMS[general]}
+    sweep = tuned(problems, start_of(general, repeat, 30), repeat, trials, noise)
+    values = {
+        label: {
+            seed: measured(each, sweep.winner_runs(label)[0].values, 10**6 + seed, noise)
+            for seed in range(SEEDS)
+        }
+        for label, each in problems.items()
+    }
+    contest = Contest("loss", values, "min", PossibleGains(sweep.variants, False).margin)
+    return contest.is_clear("general", "special") and contest.difference("general", "special").difference > 0
+
+
+def regret(ratios):
+    """The geometric mean of ratios, less 1."""
+    return math.expm1(np.log(ratios).mean())
