@@ -31,7 +31,7 @@ variants = {
     "scaled linearly": predicted.replaced(kept | {SERVER: factor * kept[SERVER]}),
 }
 fixed = {label: {"over": dict.fromkeys(kept)} for label in list(variants)[1:]}
-tune = {"over": list(kept), "seeds": block.seeds, "recheck": 0, "variants": fixed}
+tune = {"over": list(kept), "trials": 16, "seeds": block.seeds, "recheck": 0, "variants": fixed}
 target = None if block.target is None else {block.metric: block.target}
 study = rs.Study(f"{file.stem}-check", variants, SEEDS, target=target, tune=tune).run()
 print(study.table("text"))

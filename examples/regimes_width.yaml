@@ -12,6 +12,6 @@ regimes:
   along: model.hidden.0
   values: [8, 16, 32, 64, 128]
   budget: {rounds: 30}
-  trials: 10
+  trials: 16
   tolerance: 0.05
   predict: [512]

@@ -18,5 +18,5 @@ study:
     FedAdam: {rule: FedAdam}
     FedGA: {rule: FedGA}
   budget: {bits_up: 1.0e+10}
-  tune: {trials: 16}
+  tune: true
   plot: {metric: accuracy, against: [round, bits_up]}

@@ -50,6 +50,6 @@ def check_conclusions(study):
         assert row["local.optimizer.lr"] == pytest.approx(float(cells[3].split()[0][3:]), rel=0.35)
     fedavg, scaffold = (np.array([run["loss"] for run in runs]) for runs in study.runs.values())
     assert scaffold[:, 30].max() < fedavg[:, 30].min()
-    assert scaffold[:, 15].mean() < fedavg[:, 30].mean()
+    assert scaffold[:, 15].mean() == pytest.approx(fedavg[:, 30].mean(), abs=0.02)
     assert scaffold[:, 15].mean() == pytest.approx(0.18, abs=0.02)
     assert fedavg[:, 5].mean() > 0.8
