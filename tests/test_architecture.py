@@ -155,6 +155,7 @@ TESTED_BY_CLASS = {
     "raysim/study/run_length.py": "Constant Cosine GaussianMechanism InverseSqrt StableDecay WarmUp",
     "tuning/population/*": "Uniform",
     "tuning/regimes/*": "Averaging MaSS SGD Uniform",
+    "tuning/variants/special_cases.py": "Averaging SGD",
     # The engine's own losses, and the wrappers of users' code.
     "*": "CrossEntropy SquaredError Custom OwnLoss OwnMetric Loaders TorchDataset",
 }

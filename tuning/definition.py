@@ -182,7 +182,7 @@ class SweepDefinition:
         """Forget the stages that an adaptive search has added."""
         self.finalists: list[int] = []
         self.most_points = most_points(self.block, self.spaces)
-        self.course = Course(self.course.special_cases)
+        self.course.restart()
         if self.search:
             own = max(2, self.most_points - len(self.course.special_cases))  # their winners are tried too
             self.points = self.search.first_stage()[: min(own, self.most_points)]

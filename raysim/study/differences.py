@@ -98,11 +98,16 @@ class Contest:
     def _margin(self, variant: str, other: str, difference: float) -> Margin:
         """The margin of the one that trails; without a direction, the larger of both."""
         low, high = (variant, other) if difference < 0 else (other, variant)
-        sides: dict[Mode, tuple[str, str]] = {"min": (high, low), "max": (low, high)}
-        modes: list[Mode] = [self._mode] if self._mode else ["min", "max"]
-        margin = max(self._margins(self._column, mode, *sides[mode]) for mode in modes)
+        if self._mode is None:
+            margin = max(
+                self._margins(self._column, "min", high, low), self._margins(self._column, "max", low, high)
+            )
+        else:
+            margin = self._margins(
+                self._column, self._mode, *((high, low) if self._mode == "min" else (low, high))
+            )
         if self._mode == "min" and 0 < margin.level < (mean := fmean(self._values[high].values())):
-            margin = margin._replace(size=margin.size * mean / margin.level)
+            margin = Margin(margin.size * mean / margin.level, margin.cause, margin.seeds)
         luck = (
             margin.seeds
             and spread_of_difference(self._values[variant], self._values[other]) / margin.seeds**0.5

@@ -109,7 +109,7 @@ def _with_stored(proposed: list[Point], first: int, stored: dict[int, Point]) ->
 
 
 def _winners_of_special_cases(definition: SweepDefinition) -> list[Point]:
-    points = (definition.as_special_case(case.course.winner) for case in definition.course.special_cases)
+    points = (definition.as_special_case(case.winner) for case in definition.course.special_cases)
     return sorted({repr(point): point for point in points if point}.values(), key=repr)
 
 

@@ -19,7 +19,7 @@ def link_special_cases(definitions: Iterable[SweepDefinition]) -> None:
     """Tell each adaptive sweep which of the others are its special cases."""
     searches = [each for each in definitions if each.search is not None]
     for general in searches:
-        general.course.special_cases = [each for each in searches if _is_special_case(each, general)]
+        general.course.special_cases = [each.course for each in searches if _is_special_case(each, general)]
         if not general.course.stored and not general.course.has_ended:
             general.restart()
 
