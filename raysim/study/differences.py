@@ -87,7 +87,8 @@ class Contest:
         groups: Iterable[Sequence[str]] | None = None,
         is_comparable: Callable[[str, str], bool] = lambda a, b: True,
     ) -> None:
-        self._column, self._values, self._mode, self._margins = column, values, mode, margins
+        self._column, self._values, self._margins = column, values, margins
+        self._mode: Mode | None = mode
         self._groups, self._is_comparable = [list(values)] if groups is None else list(groups), is_comparable
 
     def difference(self, variant: str, other: str) -> MeanDifference:
