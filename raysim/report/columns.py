@@ -745,6 +745,7 @@ _STUDY = ColumnGroup(
             "the fields whose chosen value is the smallest or largest that was tried.",
             when="with ``tune``",
         ),
+        ColumnInfo("settled", "whether its search has little left to gain.", when="with ``tune``"),
     ),
 )
 

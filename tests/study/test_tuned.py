@@ -220,13 +220,19 @@ def test_an_edge_that_remains_is_marked():
     assert rf"lr={chosen(study)['a']}$\dagger$" in study.table("latex")
 
 
-def test_a_search_that_is_still_on_its_way_loses_to_nobody():
-    variants = {"near": small(0.3), "far": small(1e-12)}
-    study = rs.Study("way", variants, seeds=5, tune={"trials": 16}).run(None)
-    assert study.table().loc["far", ["edge", "settled"]].tolist() == [LR, False]
+@pytest.mark.parametrize(("start", "trials"), [(1e-12, 4), (1e-5, 7)], ids=["all tie", "at the edge"])
+def test_a_search_that_is_still_on_its_way_loses_to_nobody(start, trials):
+    variants = {"near": small(0.3), "far": small(start)}
+    study = rs.Study("way", variants, seeds=5, tune={"trials": trials}).run(None)
+    assert not study.table()["settled"]["far"]
     assert study.differences().query("metric == 'loss'")["low"].item() > 0
     assert not clear(study)["far"]
     assert "More trials may help" in study.table("text")
+
+
+def test_a_start_at_which_nothing_changes_is_left():
+    study = rs.Study("flat", {"a": small(1e-12)}, tune=True).run(None)
+    assert chosen(study)["a"] > 1e-3  # nine decades on; the best is further than 24 trials reach
 
 
 def test_a_winner_that_diverges_on_other_seeds_is_not_chosen():

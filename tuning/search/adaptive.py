@@ -105,7 +105,10 @@ class AdaptiveSearch:
         """
         best, finite = points[int(np.argmin(scores))], sum(map(math.isfinite, scores))
         wanted: Iterable[Point] = ()
-        if finite < 2 or (is_stuck and len(points) < len(self.first_stage()) + STAGE):
+        if is_stuck and finite >= 2 and self._free and len(set(scores)) == 1:  # steps vanish in the rounding
+            highest = points[int(Coordinates(self._spaces, points).of_points(points)[:, 0].argmax())]
+            wanted = self._far_away(points, highest, diverges=False, least=3 * FAR)
+        elif finite < 2 or (is_stuck and len(points) < len(self.first_stage()) + STAGE):
             wanted = self._far_away(points, best, diverges=finite < 2)
         elif self._free:
             wanted = self._most_promising(points, scores)
@@ -260,7 +263,9 @@ class AdaptiveSearch:
             inside, outside = (middle, outside) if is_allowed(middle) else (inside, middle)
         return inside
 
-    def _far_away(self, points: Sequence[Point], best: Point, diverges: bool) -> Iterator[Point]:
+    def _far_away(
+        self, points: Sequence[Point], best: Point, diverges: bool, least: int = FAR
+    ) -> Iterator[Point]:
         """Yield the start with learning rates far below those tried; and far above, unless the runs diverge."""
         logarithmic = [path for path in self._free if self._axes[path].is_logarithmic]
         paths = list(filter(is_learning_rate, logarithmic)) or logarithmic
@@ -268,7 +273,7 @@ class AdaptiveSearch:
         if not paths or not all(tried.values()):
             return
         rises = best[paths[0]] == max(point[paths[0]] for point in points)
-        step = max(FAR, np.ptp(tried[paths[0]]) / 4)  # so a start that is far off is left ever faster
+        step = max(least, np.ptp(tried[paths[0]]) / 4)  # so a start that is far off is left ever faster
         for move in (-0.5, -1.5, -3) if diverges else (1, 2, -1.5) if rises else (-1, 1, -2):
             end = min if move < 0 else max
             # Lowering all rates at once leads into a corner, so the first goes ahead.

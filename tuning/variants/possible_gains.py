@@ -154,6 +154,9 @@ class _Tuning:
         values = {self._value(run, name) for runs in self._trials.values() for run in runs[:1]}
         target = judging.target_of(block.at)
         is_constant = len({value for value in values if math.isfinite(value)}) == 1
+        is_idle = judging.is_stuck(self._winner[0].rows, block.metric) and not units.is_cost(name)
+        if is_constant and is_idle and block.search == "adaptive":
+            return math.inf  # no trial has learnt anything yet
         if is_constant and not target and (units.is_cost(name) or len(self._trials) > 1):
             return 0.0  # such as the bits of a fixed number of rounds
         if self._has_model:
