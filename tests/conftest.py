@@ -167,18 +167,22 @@ def own_network():
 
 
 @pytest.fixture(scope="session")
-def ray_session():
+def ray_session(pytestconfig):
     """A local Ray with four logical CPUs and no GPU."""
     import ray
 
-    ray.init(
-        address="local",
-        num_cpus=4,
-        num_gpus=0,
-        include_dashboard=False,
-        log_to_driver=False,
-        logging_level="ERROR",
-        object_store_memory=200_000_000,
-    )
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(
+            pytestconfig.rootpath
+        )  # its workers find the tests' parts there, whichever test starts it
+        ray.init(
+            address="local",
+            num_cpus=4,
+            num_gpus=0,
+            include_dashboard=False,
+            log_to_driver=False,
+            logging_level="ERROR",
+            object_store_memory=200_000_000,
+        )
     yield
     ray.shutdown()
