@@ -234,9 +234,16 @@ def test_memory_of_a_thousand_clients():
     assert least <= found <= 1.1 * least
 
 
-def test_a_stack_with_adapters_is_three_times_as_fast_as_a_loop():
-    loop, stacked = lora_cost.speed(repeats=1)
-    assert loop > 3 * stacked
+def test_a_stack_with_adapters_needs_few_of_a_loops_matrix_products():
+    """They are counted, since the ratio of times depends on the machine and its load."""
+
+    def products(step):
+        with torch.autograd.profiler.profile() as profile:
+            step()
+        return sum(event.name in ("aten::mm", "aten::bmm") for event in profile.function_events)
+
+    loop, stacked = map(products, lora_cost.steps(clients=16))
+    assert loop > 5 * stacked > 0
 
 
 @pytest.mark.parametrize("ours", [True, False])

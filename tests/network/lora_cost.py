@@ -3,8 +3,10 @@
 ``python -m tests.network.lora_cost`` prints both for a small GPT-2 with random weights, on one thread.
 """
 
+import functools
 import gc
 import time
+import timeit
 import warnings
 
 import torch
@@ -70,23 +72,23 @@ def memory(clients=1000, width=96):
     return after - before, 4 * (frozen + clients * len(outcome.server.x_P))
 
 
-def speed(clients=64, repeats=5):
-    """Return the CPU seconds of a local step of all clients, in a loop and as a stack."""
+def steps(clients=64):
+    """Yield a local step of all clients as a function, in a loop and as a stack."""
     from raysim.runtime.prepare import prepare
 
     ready = prepare(experiment(clients))
     x = torch.from_numpy(ready.setup.dataset.x_train).view(clients, 2, LENGTH)
     y = torch.from_numpy(ready.setup.dataset.y_train).view(clients, 2, LENGTH)
     batch, x_CP = Batch(x, y, None, torch.arange(clients)), ready.initial().expand(clients, -1).contiguous()
-    seconds = []
     for name in ("loop", "stacked"):
-        form = FORMS[name](ready.network)
-        form.gradient(x_CP, batch)
-        begin = time.process_time()
-        for _ in range(repeats):
-            form.gradient(x_CP, batch)
-        seconds.append((time.process_time() - begin) / repeats)
-    return seconds
+        step = functools.partial(FORMS[name](ready.network).gradient, x_CP, batch)
+        step()
+        yield step
+
+
+def speed(repeats=5):
+    """Return the CPU seconds of ``steps``."""
+    return [timeit.timeit(step, timer=time.process_time, number=repeats) / repeats for step in steps()]
 
 
 if __name__ == "__main__":
