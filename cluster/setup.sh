@@ -49,7 +49,7 @@ same=()
 [ ! -s "$versions" ] || same=(--constraint "$versions")
 rm -rf "$HOME/raysim/build" # from an earlier installation, which may have modules that no longer exist
 uv pip install --quiet "torch==$TORCH_VERSION" "torchvision==$TORCHVISION_VERSION" --index-url "$index"
-uv pip install --quiet ${same[@]+"${same[@]}"} "ray[default,tune]==$RAY_VERSION" ${packages[@]+"${packages[@]}"} \
+uv pip install --quiet ${same[@]+"${same[@]}"} "ray[default,tune]==$RAY_VERSION" optuna ${packages[@]+"${packages[@]}"} \
   "${RAYSIM_FROM:-$HOME/raysim}"
 mkdir -p "$HOME/.local/bin" # on the PATH of login shells, where `ray down` and `ray exec` run "ray"
 ln -sf "$VIRTUAL_ENV/bin/ray" "$VIRTUAL_ENV/bin/raysim" "$HOME/.local/bin/"

@@ -176,7 +176,8 @@ tuning.drawing                 tuning.results.figures
 tuning.explore                 tuning.tune.runner
 tuning.folder                  tuning.sweep_folder
 tuning.going_on                tuning.resuming
-tuning.here                    tuning.in_process
+tuning.here                    tuning.running
+tuning.in_process              tuning.running
 tuning.labels                  tuning.spaces
 tuning.listening               tuning.tune.callbacks
 tuning.live                    tuning.results.progress
@@ -234,6 +235,7 @@ for _old, *_words in map(str.split, _MOVED.strip().splitlines()):
 """For each old module the modules that have its contents now, and ``old=new`` for names that changed as well."""
 
 NAMES = {
+    "raysim.tuning.population.population.run_all": "raysim.tuning.population.run_all",
     "raysim.core.interfaces.as_tensor": "raysim.network.tensors.as_tensor",
     "raysim.describe.described": "raysim.describe.description_of",
     "raysim.describe.kind_of": "raysim.describe.category_of",

@@ -37,7 +37,7 @@ from raysim.report.headline import has_personal_models, headline, headlines, is_
 from raysim.report.notebook import image
 from raysim.report.plots import curves, overview
 from raysim.report.tables import final_values, summarise_runs, summary
-from raysim.report.units import label, unit, with_unit
+from raysim.report.units import label, with_unit
 from raysim.report.written_table import Format, write
 from raysim.rule import predicts
 from raysim.simulation import Simulation
@@ -93,6 +93,8 @@ class Result:
         kinds: what the server's state records about kinds of client.
     """
 
+    _was_interrupted = False  # a signal in the last round leaves a finished run
+
     def __init__(
         self,
         simulation: Simulation | None,
@@ -124,7 +126,6 @@ class Result:
         self.metrics = metrics_table(rows, simulation is not None and is_personal(simulation))
         self.data_notes = dict(data_notes or {})
         self._source = NetworkSource(simulation, folder, self.data_notes, len(x_P))
-        self.metrics.attrs["units"] = {str(c): unit(str(c)) for c in self.metrics.columns if unit(str(c))}
         self.clients = pd.concat(clients, ignore_index=True) if clients else pd.DataFrame()
         self._cohorts = list(cohorts)
         self._of_kinds = kinds or {}
@@ -372,7 +373,7 @@ class Result:
         Raises:
             KeyboardInterrupt: Ctrl-C or SIGTERM ended the run early, so the remaining runs should stop too.
         """
-        if self.status == "stopped":
+        if self.status == "stopped" or self._was_interrupted:
             hint = f" The same command continues it: it is in {self.folder}." if self.folder else ""
             raise KeyboardInterrupt(f"The run was stopped after round {self.totals.get('round', 0)}.{hint}")
         return self

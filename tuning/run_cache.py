@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import hashlib
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -20,7 +19,10 @@ from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
 from raysim.runtime.earlier.reused_runs import may_be_wrong, ran_as_written, warn_of_reused
 from raysim.runtime.folder.run_folder import storable
-from raysim.runtime.processes import AS_PLACED, HERE, Hardware, Processes
+from raysim.runtime.jobs.checkpoints import remove_checkpoints
+from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.runner import Runner
+from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.simulation import Simulation
 from raysim.stored import origin, owner, storage
 from raysim.stored.digests import READ_BY, Digests
@@ -31,8 +33,8 @@ from raysim.user_code.header import without_folders
 
 from .earlier.released_fields import OF_FORMAT_1, OF_FORMAT_2, written_then
 from .earlier.runs import EarlierRuns
-from .population.limits import divide_stacks, stackable_groups
-from .population.population import metrics_of_group
+from .population.limits import stackable_groups
+from .population.stack_runs import Outcome, PlannedRun, Store, metrics_of, run_stack
 from .sweep_folder import IN_DATA_LINE, OWNERS
 
 DIGITS = 16  # length of a digest in a file's name
@@ -40,6 +42,7 @@ _TEXT = b"raysim.experiment"
 """Metadata key under which a file stores its experiment, for later releases to read."""
 _FORMAT = b"raysim.format"
 """Metadata key for ``manifest.FORMAT``. Files without it are of format 3 or earlier."""
+_DEVICE = b"raysim.device"
 _SINCE_FORMAT_6 = ("own data", "model files")
 """Digests that releases up to format 5 did not store."""
 _NAME = re.compile(r"[0-9a-f]{24}(-[0-9a-f]{16})?\.(parquet|part)")
@@ -56,6 +59,7 @@ class RunCache:
         fresh: remove earlier runs first.
         tell: called with a line when the first earlier run is used.
         shown: the folder's name in messages, if it is the working folder of a URL.
+        upload: called when runs have been written.
 
     Raises:
         ConfigError: the folder cannot be written, or holds other files.
@@ -67,7 +71,9 @@ class RunCache:
         fresh: bool = False,
         tell: Callable[[str], object] | None = None,
         shown: Path | str | None = None,
+        upload: Callable[[], object] = lambda: None,
     ) -> None:
+        self._upload = upload
         self.folder, self.found, self.fresh, self.tell = folder and folder / "tried", 0, fresh, tell
         self._digests = Digests()
         self._others: dict[str, list[Path]] | None = None
@@ -86,43 +92,68 @@ class RunCache:
             owner.require_root(self.folder.parent)
         try:
             self.folder.mkdir(parents=True, exist_ok=True)
+            if fresh:
+                remove_checkpoints(self.folder)
             for file in self.folder.glob("*.parquet") if fresh else ():
                 if _is_cache_file(file.name):
                     file.unlink()
         except OSError as error:
             raise self._storage_error(error) from None
 
-    def run_all(
-        self, simulations: Sequence[Simulation], there: Processes = HERE, hardware: Hardware = AS_PLACED
-    ) -> list[pd.DataFrame]:
-        """Return the metrics of experiments, in order; see ``raysim.tuning.population.run_all``.
+    def run_all(self, simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
+        """Return the metrics of experiments, in order, from a job of their own; see ``outcomes``."""
+        found: dict[int, Outcome] = {}
 
-        Args:
-            simulations: the experiments.
-            there: the processes that run the stacks.
-            hardware: what they train on.
+        def search_of(place: Placement) -> Search:
+            own = {i: each for i, each in enumerate(simulations) if each.placement == place}
+            runs = list(own.values())
+            work = ManyRuns(place, ([each] for each in runs), len(runs), began_on=self.device())
+            return Search(
+                work, lambda runner: found.update(zip(own, self.outcomes(runs, runner), strict=True))
+            )
+
+        run_searches(map(search_of, dict.fromkeys(each.placement for each in simulations)), self.tell)
+        self.tidy()
+        return [metrics_of(found[i]) for i in range(len(simulations))]
+
+    def outcomes(self, simulations: Sequence[Simulation], runner: Runner) -> list[Outcome]:
+        """Return the metrics or the error of each experiment, in order. Only those without stored metrics run.
 
         Raises:
             ConfigError: an experiment exists only in Python and cannot be stored, or the disk is full.
         """
-        if self.folder is None:
-            ran = dict(_in_stacks(simulations, there, hardware))
-            return [ran[i] for i in range(len(simulations))]
-        texts = [self._text(simulation) for simulation in simulations]
-        kept = self._cached_files()
-        tables = {
-            i: table
-            for i, text in enumerate(texts)
-            if (table := self._read(text, simulations[i], kept)) is not None
-        }
-        if tables and not self.found and self.tell:
+        runs = [
+            PlannedRun(i, each, self._text(each) if self.folder else "") for i, each in enumerate(simulations)
+        ]
+        kept = self._cached_files() if self.folder else {}
+        read = {i: self._read(text, each, kept) for i, each, text in runs if self.folder}
+        found: dict[int, Outcome] = {i: table for i, table in read.items() if table is not None}
+        if found and not self.found and self.tell:
             self.tell(f"Some runs are taken from {self.shown}; --fresh repeats them.")
-        self.found += len(tables)
-        left = [i for i in range(len(simulations)) if i not in tables]
-        for j, table in _in_stacks([simulations[i] for i in left], there, hardware):
-            self._write(texts[left[j]], table)
-            tables[left[j]] = table
-        return [tables[i] for i in range(len(simulations))]
+        self.found += len(found)
+
+        def keep(ended: dict[int, Outcome], _: float) -> None:
+            found.update(ended)
+            tables = {runs[i].identity: each for i, each in ended.items() if isinstance(each, pd.DataFrame)}
+            if self.folder:
+                self._write(tables, runner.hardware.device_of(simulations[0].placement))
+
+        left = [run for run in runs if run.key not in found]
+        stacks = [[left[i] for i in group] for group, _ in stackable_groups([run.simulation for run in left])]
+        runner.each(lambda stack: run_stack(runner, stack, Store(keep, self.folder)), stacks)
+        return [found[run.key] for run in runs]
+
+    def device(self) -> str:
+        """Return the kind of device that a stored run has trained on; "" if none says so."""
+        for file in self.folder.glob("*.parquet") if self.folder else ():
+            with contextlib.suppress(OSError, ArrowException, ValueError):  # a damaged file is not used
+                return (pq.read_schema(file).metadata or {}).get(_DEVICE, b"").decode()
+        return ""
+
+    def tidy(self) -> None:
+        """Delete the checkpoints that a job has not needed."""
+        if self.folder:
+            remove_checkpoints(self.folder)
 
     def has(self, simulations: Sequence[Simulation]) -> bool:
         """Return whether all these experiments have stored runs."""
@@ -211,35 +242,31 @@ class RunCache:
         plain = plain.replaced(placement=Placement(threads=1))
         yield _name(f"raysim 0.1.0\n{spec.write_yaml(written_then(plain, OF_FORMAT_1))}")
 
-    def _write(self, text: str, table: pd.DataFrame) -> None:
-        """Write a file in one step, with a digest of its content in its name."""
+    def _write(self, tables: dict[str, pd.DataFrame], device: str) -> None:
+        """Write metrics by their experiments' texts. The files appear together, each with a digest in its name."""
         assert self.folder is not None
-        part = self.folder / f"{_name(text)}.part"
+        parts = [self.folder / f"{_name(text)}.part" for text in tables]
         try:
-            written = pa.Table.from_pandas(storable(table), preserve_index=False)
-            metadata = {**(written.schema.metadata or {}), _TEXT: text.encode(), _FORMAT: b"%d" % FORMAT}
-            pq.write_table(written.replace_schema_metadata(metadata), part)
-            part.replace(part.with_name(f"{part.stem}-{file_digest(part)[:DIGITS]}.parquet"))
+            for part, (text, table) in zip(parts, tables.items(), strict=True):
+                written = pa.Table.from_pandas(storable(table), preserve_index=False)
+                metadata = {_TEXT: text.encode(), _FORMAT: b"%d" % FORMAT, _DEVICE: device.encode()}
+                pq.write_table(
+                    written.replace_schema_metadata((written.schema.metadata or {}) | metadata), part
+                )
+            for part, digest in [(part, file_digest(part)[:DIGITS]) for part in parts]:
+                part.replace(part.with_name(f"{part.stem}-{digest}.parquet"))
         except OSError as error:
-            part.unlink(missing_ok=True)
+            for part in parts:
+                part.unlink(missing_ok=True)
             raise self._storage_error(error) from None
+        with contextlib.suppress(OSError):  # it is tried again, and reported at the end
+            self._upload()
 
     def _storage_error(self, error: OSError) -> ConfigError:
         return ConfigError(
             f"Runs cannot be stored in {self.folder}: {error.strerror or error}. Free some disk space, or choose "
             "another --folder."
         )
-
-
-def _in_stacks(
-    simulations: Sequence[Simulation], there: Processes, hardware: Hardware
-) -> Iterator[tuple[int, pd.DataFrame]]:
-    """Yield the position and the metrics of each experiment, as soon as its stack has run."""
-    groups = [group for group, _ in stackable_groups(simulations)]
-    groups = divide_stacks(groups, there.room) if hardware.share else groups
-    stacks = [[hardware.place_run(simulations[i]) for i in group] for group in groups]
-    for k, tables in there.each([functools.partial(metrics_of_group, stack) for stack in stacks]):
-        yield from zip(groups[k], tables, strict=True)
 
 
 def _format_of(file: Path) -> int:

@@ -1,76 +1,160 @@
-"""Runs open sweeps to their end: one, or the variants of one side by side."""
+"""An open sweep as a search of a job. It runs stage by stage, or through Ray Tune."""
 
 from __future__ import annotations
 
-import contextlib
+import functools
 import itertools
+import warnings
 from collections.abc import Sequence
+from typing import Any
 
-from raysim.runtime.processes import Hardware
+from raysim.report.judging import budget_of, rows_of
+from raysim.runtime.jobs.calls import error_text
+from raysim.runtime.jobs.runner import Runner
+from raysim.runtime.jobs.searches import Search
+from raysim.runtime.listeners.warning_once import each_warning_once
+from raysim.runtime.processes import on_workers
 
-from . import in_process
+from .definition import Key, SweepDefinition
+from .earlier.runs import warn_of_earlier
+from .population import population
+from .population.stack_runs import Outcome, PlannedRun, Store, run_stack
+from .records import Run, status_of
 from .results.progress import log_runs
-from .sweep_work import OpenSweep, device_of_runs, hardware_of, is_released, special_cases_first
+from .sweep_work import OpenSweep, has_runs_without_device, stacks_of, work_of
+
+_USUAL = (
+    "loss",
+    "accuracy",
+    "train_loss",
+    "client_updates",
+    "bits_up",
+    "bits_down",
+    "seconds",
+    "examples_seen",
+)
 
 
-def run_sweeps(sweeps: Sequence[OpenSweep]) -> None:
-    """Run what remains of sweeps. Those with the same placement share their hardware and their processes.
+def search_of(sweep: OpenSweep) -> Search:
+    """Return what remains of a sweep. The searches of its special cases must come before it.
 
     Raises:
-        ConfigError: no run measures a sweep's metric.
-        KeyboardInterrupt: on Ctrl-C.
+        ConfigError: no run measures the sweep's metric.
     """
-    for sweep in sweeps:
-        if not sweep.runs:
-            in_process.try_metric(sweep.definition)
-    for group in _alike(sweeps):
-        with contextlib.ExitStack() as stack:
-            for sweep in group:
-                stack.enter_context(sweep.watch)
-            hardware = hardware_of(group)
-            # Loggers hold one sweep at a time.
-            is_logged = any(sweep.definition.base.loggers for sweep in group)
-            for together in [[sweep] for sweep in special_cases_first(group)] if is_logged else [group]:
-                _run(together, hardware)
+    if not sweep.runs:
+        try_metric(sweep.definition)
+    # Loggers hold one sweep at a time.
+    is_alone = sweep.uses_tune or bool(sweep.definition.base.loggers)
+    return Search(work_of(sweep), functools.partial(_run, sweep), is_alone)
 
 
-def _alike(sweeps: Sequence[OpenSweep]) -> list[list[OpenSweep]]:
-    groups: dict[object, list[OpenSweep]] = {}
-    for sweep in sweeps:
-        groups.setdefault((sweep.definition.base.placement, sweep.definition.how), []).append(sweep)
-    return list(groups.values())
-
-
-def _run(sweeps: list[OpenSweep], hardware: Hardware) -> None:
-    with contextlib.ExitStack() as stack:
-        for sweep in sweeps:
-            definition = sweep.definition
-            sweep.device = "" if is_released(sweep.runs) else device_of_runs(definition, hardware)
-            sweep.keep = stack.enter_context(log_runs(sweep.watch, sweep.place, sweep.store))
+def _run(sweep: OpenSweep, runner: Runner) -> None:
+    definition, watch, hardware = sweep.definition, sweep.watch, runner.hardware
+    sweep.device = (
+        "" if has_runs_without_device(sweep.runs) else hardware.device_of(definition.base.placement)
+    )
+    try:
+        with watch, log_runs(watch, sweep.place, sweep.store) as sweep.keep:
             cautions = (*definition.without_effect(hardware.share > 0), *definition.cautions())
             for text in filter(None, (*cautions, definition.substitution())):
-                sweep.watch.warn(text)
-        first = sweeps[0].definition
-        # Ray Tune would start again for every variant and stage, with too few trials for the GPUs.
-        is_single = len(sweeps) == 1 and first.search is None
-        if first.how == "tune" or (hardware.share and first.block.how == "auto" and is_single):
-            for sweep in special_cases_first(sweeps):
-                _run_in_tune(sweep, hardware)
-        else:
-            in_process.run(sweeps, hardware)
+                watch.warn(text)
+            warn_of_earlier(definition, sweep.runs)
+            if sweep.uses_tune or (hardware.share and sweep.suits_tune):
+                _run_in_tune(sweep, runner)
+            else:
+                with each_warning_once(watch.warn if watch.has_output else None):
+                    _run_stages(sweep, runner)
+    finally:
+        sweep.is_over.set()
 
 
-def _run_in_tune(sweep: OpenSweep, hardware: Hardware) -> None:
-    from .tune import runner  # imports Ray
+def _run_in_tune(sweep: OpenSweep, runner: Runner) -> None:
+    from .tune.runner import run  # imports Ray
 
     definition = sweep.definition
-    for point, seed in itertools.product(
-        definition.known_points(), definition.seeds[: definition.block.seeds]
-    ):
+    for point, seed in itertools.product(definition.known_points(), definition.seeds):
         definition.length_of(point, seed)  # once, and not in every process
-    while True:
-        runner.run(
-            sweep.definition, sweep.folder.path, sweep.runs, sweep.keep, sweep.watch, sweep.digest(), hardware
+    runner.release()
+    # Lengths of further configurations must not wait for resources that the trials hold.
+    with Runner().active():
+        run(
+            definition,
+            sweep.folder.path,
+            sweep.runs,
+            sweep.keep,
+            sweep.watch,
+            sweep.digest(),
+            runner.hardware,
         )
+
+
+def _run_stages(sweep: OpenSweep, runner: Runner) -> None:
+    definition = sweep.definition
+    tried = {run.key for run in sweep.runs if run.status != "failed"}
+    while True:
+        stacks = stacks_of(definition, tried, sweep.watch.once, runner.hardware)
+        runner.each(functools.partial(_run_stack, sweep, runner), stacks)
         if not sweep.add_stage():
-            return
+            for case in sweep.special_cases:
+                runner.wait_for(case.is_over)
+            if not sweep.add_stage():
+                return
+        tried = {run.key for run in sweep.runs}
+
+
+def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
+    definition, watch = sweep.definition, sweep.watch
+    runs = [
+        PlannedRun((i, seed), definition.planned_run(definition.points[i], seed), sweep.identity(i, seed))
+        for i, seed in keys
+    ]
+
+    def keep(outcomes: dict[Key, Outcome], seconds: float) -> None:
+        watch.gone(str(keys))
+        sweep.keep(*(_as_run(definition, key, outcome, seconds) for key, outcome in outcomes.items()))
+
+    # An adaptive search has a stack in every stage, which is no news.
+    usual = population.describe_stack([run.simulation for run in runs]) if definition.search else ""
+    folder = sweep.folder.path if sweep.place or runner.has_workers else None
+    store = Store(keep, folder, lambda line: line != usual and watch.once(line))
+    watch.report_progress(str(keys), 0.0)
+    run_stack(runner, runs, store, lambda share: watch.report_progress(str(keys), share, len(keys)))
+
+
+def _as_run(definition: SweepDefinition, key: Key, outcome: Outcome, seconds: float) -> Run:
+    values = definition.points[key[0]]
+    if isinstance(outcome, Exception):
+        return Run(*key, values, "failed", seconds=seconds, error=error_text(outcome))
+    rows = rows_of(outcome)
+    if status_of(rows) == "finished":
+        definition.require_metric(_columns(rows))
+    return Run(*key, values, status_of(rows), rows, seconds)
+
+
+def try_metric(definition: SweepDefinition) -> None:
+    """Run one round to check an unusual metric before all runs start.
+
+    Raises:
+        ConfigError: the metric is not measured, or its direction is unknown.
+        KeyboardInterrupt: on Ctrl-C.
+    """
+    place = definition.base.placement
+    budget = budget_of(definition.block.at)
+    is_usual = definition.block.metric in _USUAL and (budget is None or budget[0] in (*_USUAL, "round"))
+    if not is_usual and not place.actors and not on_workers(place):
+        point = definition.first_point
+        rows: list[dict[str, Any]] = []
+        try:
+            one = definition.simulation(point).replaced(rounds=1, evaluate_every=1, loggers=())
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore")  # the runs give their own
+                rows = rows_of(one.run(None, progress=False).uninterrupted().metrics)
+        except Exception:  # the runs will fail in the same way, and report it
+            pass
+        if status_of(rows) == "finished":
+            definition.require_metric(_columns(rows))
+    definition.require_direction()
+
+
+def _columns(rows: list[dict[str, Any]]) -> list[str]:
+    return list(dict.fromkeys(name for row in rows for name in row))

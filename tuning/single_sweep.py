@@ -20,6 +20,8 @@ from raysim.files.folder_names import require_folder_name
 from raysim.report import written_table
 from raysim.report.written_table import Format
 from raysim.runtime.folder.run_folder import storable
+from raysim.runtime.jobs.checkpoints import remove_checkpoints
+from raysim.runtime.jobs.searches import run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.stored import origin
@@ -35,7 +37,7 @@ from .results import table as tables
 from .results.best import Best, NoBest, why_no_best
 from .results.progress import Tally, Watch
 from .results.verdict import Verdict
-from .running import run_sweeps
+from .running import search_of
 from .search import stages
 from .sweep_folder import VARIANTS, Folder
 from .sweep_outline import SweepOutline, WithoutExperiment
@@ -133,7 +135,7 @@ class Sweep:
     ) -> Sweep:
         """Run the remaining runs; see ``sweep`` for the arguments."""
         with like_ctrl_c(), self.hold_open(resume, fresh, progress, tell) as opened:
-            run_sweeps([opened])
+            run_searches([search_of(opened)], opened.watch.say)
         return self
 
     @contextlib.contextmanager
@@ -172,6 +174,7 @@ class Sweep:
                 with contextlib.suppress(Exception):  # the first error is the one to show
                     self._write(there)
                 raise
+            remove_checkpoints(there.path)
             self._write(there)
 
     def read_runs(self) -> None:

@@ -12,7 +12,7 @@ from raysim.simulation import Simulation
 from raysim.study.variants import require_few
 
 from .spaces import Listed, Range, Space
-from .sweep_block import SweepConfig
+from .sweep_block import FINALISTS, SweepConfig
 from .tune.schedulers import PBT, Scheduler
 
 _FIXED = {
@@ -46,6 +46,7 @@ class SweepChecks:
         drawn = len(listed) < len(self.spaces) or self.block.is_proposed
         number = math.prod(len(s.values) for s in listed) * (self.block.sample_count if drawn else 1)
         require_few("This sweep", number, self.block.seeds)
+        require_few("The recheck of this sweep", FINALISTS, self.block.rechecks)
 
     @functools.cached_property
     def how(self) -> str:
@@ -101,15 +102,11 @@ class SweepChecks:
     def _require_effect(self) -> None:
         """Refuse options that would change nothing."""
         block = self.block
-        here, listed = self.how == "population", not any(space.drawn for space in self.spaces.values())
-        if block.concurrent is not None and (here or isinstance(self.scheduler, PBT)):
-            why = (
-                "in pbt all trials wait for each other"
-                if isinstance(self.scheduler, PBT)
-                else "this sweep runs in one process"
+        listed = not any(space.drawn for space in self.spaces.values())
+        if block.concurrent is not None and isinstance(self.scheduler, PBT):
+            raise ConfigError(
+                f"sweep.concurrent is {block.concurrent}, but in pbt all trials wait for each other. Leave it out."
             )
-            more = ", or write how: tune." if here else "."
-            raise ConfigError(f"sweep.concurrent is {block.concurrent}, but {why}. Leave it out{more}")
         if block.gpus and self.base.placement.actors:
             raise ConfigError(
                 f"sweep.gpus is {block.gpus:g}, but this sweep has actors: see gpus_per_actor. Leave it out."

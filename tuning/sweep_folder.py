@@ -8,6 +8,7 @@ shorter.jsonl    the runs that were finished before the sweep got more rounds
 best.yaml        the experiment of the best configuration
 sweep.png        the figure
 tune/            Ray Tune's own folder, if it was used
+.checkpoints/    without Ray Tune, the state of unfinished runs
 loggers.json     ids of the sweep in loggers
 lock             locked by the process that runs the sweep; has its pid
 owner.json       behind a URL, in place of the lock: see stored/mirror.py
@@ -28,6 +29,7 @@ from pathlib import Path
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import StorageError
 from raysim.files.folder_names import command
+from raysim.runtime.jobs import checkpoints
 from raysim.runtime.listeners.logged_runs import IDS
 from raysim.stored import owner, storage
 from raysim.stored.manifest import Damaged
@@ -112,7 +114,7 @@ class Folder:
         """
         if isinstance(self.place, str):
             try:
-                with working_folder(self.place, (*_WRITTEN, "tune")) as self._working:
+                with working_folder(self.place, (*_WRITTEN, "tune", checkpoints.FOLDER)) as self._working:
                     yield
             finally:
                 self._working = None
@@ -265,6 +267,7 @@ class Folder:
                 "kept. Choose another --folder."
             )
         shutil.rmtree(self.path / "tune", ignore_errors=True)
+        checkpoints.remove_checkpoints(self.path)
         for name in _WRITTEN:
             (self.path / name).unlink(missing_ok=True)
 
@@ -289,15 +292,15 @@ class Folder:
             return following
         return text(self._source, "sweep.yaml") or ""
 
-    def append(self, run: Run) -> None:
-        """Write a run to the disk.
+    def append(self, *runs: Run) -> None:
+        """Write runs to the disk at once.
 
         Raises:
             ConfigError: the run cannot be written.
         """
         try:
             with open(self._log, "a", encoding="utf-8") as file:
-                file.write(as_line(run, self._sweep()) + "\n")
+                file.write("".join(f"{as_line(run, self._sweep())}\n" for run in runs))
                 file.flush()
                 os.fsync(file.fileno())
         except OSError as error:

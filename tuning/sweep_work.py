@@ -1,26 +1,28 @@
-"""The work of a sweep: its state while it runs, its runs in stacks, and the hardware for them."""
+"""The work of a sweep: its state while it runs, its runs in stacks, and what its job must know of them."""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
+import math
+import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.job_hardware import MOST_KINDS, ManyRuns, choose_hardware
-from raysim.runtime.preparation.device import has_usable_gpu
+from raysim.runtime.jobs.hardware import MOST_KINDS, ManyRuns
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 from raysim.simulation import Simulation
 
 from . import spaces
 from .definition import Key, SweepDefinition
-from .population import stackable_groups
+from .population.limits import divide_stacks, stackable_groups
 from .records import Run
 from .results.progress import Watch
 from .resuming import Records, key_of
 from .search import stages
+from .search.adaptive import STAGE
 from .sweep_folder import Folder
 
 
@@ -35,8 +37,10 @@ class OpenSweep:
         watch: the progress display.
 
     Attributes:
-        keep: to be called with each run that ends: ``store``, and the loggers if there are any.
+        keep: to be called with runs that end together: ``store``, and the loggers if there are any.
         device: what its runs record as their device.
+        special_cases: the variants whose winners it tries.
+        is_over: set when it makes no more runs.
     """
 
     def __init__(
@@ -48,8 +52,10 @@ class OpenSweep:
         watch: Watch,
     ) -> None:
         self.definition, self.runs, self.folder, self.watch = definition, runs, folder, watch
-        self.keep: Callable[[Run], None] = self.store
+        self.keep: Callable[..., None] = self.store
         self.device = ""
+        self.special_cases: list[OpenSweep] = []
+        self.is_over = threading.Event()
         self._records = records
         spare = folder.spare_runs() if records and definition.search else []
         self._spare = {(key_of(run), run.seed): run for run in spare}
@@ -59,23 +65,44 @@ class OpenSweep:
         """The sweep's folder; None if it has none."""
         return self.folder.place if self._records else None
 
+    @property
+    def suits_tune(self) -> bool:
+        """True if one loop of Ray Tune can run the whole job: it has neither stages nor variants."""
+        return self.definition.block.how == "auto" and not (self.definition.search or self.watch.label)
+
+    @property
+    def uses_tune(self) -> bool:
+        """True if it runs through Ray Tune on any hardware."""
+        definition = self.definition
+        is_asked = definition.block.how == "tune" and not definition.search
+        return is_asked or not definition.apart or (definition.how == "tune" and self.suits_tune)
+
     def digest(self) -> str:
-        """Return a digest of the runs that are due, to tell Ray Tune's snapshot of another sweep or stage."""
-        digest = self._records.digest() if self._records else ""
-        return f"{digest} {len(self.definition.due)}" if self.definition.search else digest
+        """Return a digest of its configurations, to tell Ray Tune's snapshot of another sweep."""
+        return self._records.digest() if self._records else ""
 
-    def store(self, run: Run) -> None:
-        """Add a run that has ended, and write it to the folder."""
-        length = None if run.status == "failed" else self.definition.length_of(run.values, run.seed)
-        self._add(replace(run, device=self.device, length=length))
+    def identity(self, trial: int, seed: int) -> str:
+        """Return a text that changes with anything that a run's numbers depend on."""
+        point = self.definition.points[trial]
+        record = self._records and self._records.of_point(point)
+        return f"{trial} {record and record.key} {seed} {self.definition.length_of(point, seed)}"
 
-    def _add(self, run: Run) -> None:
-        self.runs[:] = [other for other in self.runs if other.key != run.key] + [run]
+    def store(self, run: Run, *others: Run) -> None:
+        """Add runs that have ended together, and write them to the folder at once."""
+        length = lambda run: (
+            None if run.status == "failed" else self.definition.length_of(run.values, run.seed)
+        )
+        self._add(*(replace(each, device=self.device, length=length(each)) for each in (run, *others)))
+
+    def _add(self, *runs: Run) -> None:
         if self._records is not None:
-            record = self._records.of_run(run)
-            run.record = record and record.to_json()
-            self.folder.append(run)
-        self.watch.report_end(run)
+            for run in runs:
+                record = self._records.of_run(run)
+                run.record = record and record.to_json()
+            self.folder.append(*runs)
+        for shown, run in enumerate(runs, 1):
+            self.runs[:] = [other for other in self.runs if other.key != run.key] + [run]
+            self.watch.report_end(run, len(runs) - shown)
 
     def add_stage(self) -> bool:
         """Let an adaptive search choose further runs, and take those that the folder has; return whether it goes on."""
@@ -90,17 +117,19 @@ class OpenSweep:
         return True
 
 
-def special_cases_first(sweeps: Sequence[OpenSweep]) -> list[OpenSweep]:
-    """Return sweeps in an order in which none waits for the winner of a later one."""
-    return sorted(sweeps, key=lambda sweep: sweep.definition.course.depth)
-
-
 def stacks_of(
-    definition: SweepDefinition, ended: Collection[Key], tell: Callable[[str], object] | None = None
-) -> Iterator[Sequence[Key]]:
-    """Yield the runs that have not ended, in stacks of at most ``chunk``, so that results are stored between them."""
-    size = definition.block.chunk
-    left = (key for key in definition.due if key not in ended)
+    definition: SweepDefinition,
+    ended: Collection[Key],
+    tell: Callable[[str], object] | None = None,
+    hardware: Hardware = AS_PLACED,
+) -> list[Sequence[Key]]:
+    """Return the runs that have not ended, in stacks of at most ``chunk``, so that results are stored between them.
+
+    Only a grid on several GPUs has stacks that depend on the hardware, as its rounding does anyway.
+    """
+    size, stacks = definition.block.chunk, []
+    is_divided = hardware.share and not definition.search
+    left = (key for key in definition.due if is_divided or key not in ended)
     for seed, of_seed in itertools.groupby(left, lambda key: key[1]):
         keys = list(of_seed)
         for group, reason in stackable_groups(
@@ -108,48 +137,35 @@ def stacks_of(
         ):
             if tell and reason and len(group) == 1:
                 tell(f"Some runs train one at a time, which is slower: {reason}.")
-            yield from ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
+            stacks += ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
+    pieces = divide_stacks(stacks, hardware.most if is_divided else 1)
+    return [keys for piece in pieces if (keys := [key for key in piece if key not in ended])]
 
 
-def hardware_of(sweeps: Sequence[OpenSweep]) -> Hardware:
-    """Return the hardware for the remaining runs of sweeps that are placed alike; say so if there are GPUs."""
-    definition, tell = sweeps[0].definition, sweeps[0].watch.say
-    kept = [run for sweep in sweeps for run in sweep.runs]
-    total = sum(sweep.definition.total for sweep in sweeps)
+def work_of(sweep: OpenSweep) -> ManyRuns:
+    """Return what remains of a sweep, for the choice of hardware."""
+    definition = sweep.definition
     block, place = definition.block, definition.base.placement
-    ended = [run for run in kept if run.status != "failed"]
-    is_asked = bool(block.gpus) or place.device == "cuda"
-    is_complete = bool(definition.points) and len(ended) >= total
-    if is_complete or (is_released(kept) and not is_asked):
-        return AS_PLACED
-    if block.gpus == 0 and not is_asked and not place.actors:
-        if has_usable_gpu():
-            tell("The runs train on the CPU, since sweep.gpus is 0.")
-        return Hardware("cpu")
+    ended = [run for run in sweep.runs if run.status != "failed"]
     route = "either"
-    if definition.how == "tune" or on_workers(place):
+    if sweep.uses_tune:
+        route = "tune"
+    elif block.how == "tune" or on_workers(place):
         route = "ray"
     elif block.how == "population" or block.gpus == 0:
         route = "process"
     seeds = 1 if definition.apart else len(definition.seeds)
-    at_once = (
-        sum(len(sweep.definition.points) * block.seeds for sweep in sweeps) if definition.search else total
-    )
-    runs = min(max(1, (total - len(ended)) // seeds), block.concurrent or at_once)
-    stacks = itertools.chain.from_iterable(_all_stacks(sweep.definition) for sweep in sweeps)
-    began_on = ended[-1].device if ended else ""
-    return choose_hardware(ManyRuns(place, stacks, runs, route, block.gpus, began_on, seeds), tell)
+    runs = math.ceil((definition.total - (0 if block.is_proposed else len(ended))) / seeds)
+    if definition.search:
+        runs = max(min(runs, block.count_runs(STAGE)), int(not definition.course.has_ended))
+    began_on = "any" if has_runs_without_device(ended) else next((run.device for run in reversed(ended)), "")
+    work = ManyRuns(place, _all_stacks(definition), max(0, runs), route, block.gpus, began_on, seeds)
+    return replace(work, concurrent=block.concurrent, asks_at_once=definition.revives)
 
 
-def is_released(kept: list[Run]) -> bool:
+def has_runs_without_device(kept: list[Run]) -> bool:
     """Return whether a release began the sweep in which each run chose its own device. It goes on in that way."""
     return any(not run.device for run in kept if run.status != "failed")
-
-
-def device_of_runs(definition: SweepDefinition, hardware: Hardware) -> str:
-    """Return the kind of device on which the runs of a sweep train."""
-    place = definition.base.placement
-    return "cuda" if place.gpus_per_actor or "cuda" in (hardware.device, place.device) else "cpu"
 
 
 def _all_stacks(definition: SweepDefinition) -> Iterator[list[Simulation]]:

@@ -64,7 +64,8 @@ def submit(
 ) -> None:
     """Submit an experiment, study, sweep or probe to a cluster.
 
-    Prints the id of each job; a tuned study is one job, and any other has one for each run. --resume continues one.
+    Prints the id of each job; a study with tune or concurrent is one job, and any other has one for each run.
+    --resume continues one.
     """
     from raysim.service import job_kinds, submitting
     from raysim.spec.sweep_overrides import read_tree
@@ -104,8 +105,8 @@ def submit(
 
 
 def _of_study(overrides: list[str]) -> list[str]:
-    """The overrides that may decide whether a study is tuned, and so is one job."""
-    return [each for each in overrides if each.startswith("study.tune")]
+    """The overrides that may decide whether a study is one job."""
+    return [each for each in overrides if each.startswith(("study.tune", "study.concurrent"))]
 
 
 def _warn(simulation: Simulation, cluster: Cluster, done: Submitted) -> None:

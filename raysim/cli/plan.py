@@ -5,15 +5,21 @@ from __future__ import annotations
 import json as format
 import math
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raysim.cli.common import config_error, expand_home, read
+from raysim.cli.common import config_error, expand_home, read, text
+
+if TYPE_CHECKING:
+    from raysim.planning.machines import ClusterSpec
+    from raysim.planning.measuring import Calibration
+    from raysim.planning.predicting import Forecast
+    from raysim.simulation import Simulation
 
 
 def plan(
-    experiment: Annotated[Path, typer.Argument(help="Experiment as YAML; `raysim new` writes one.")],
+    experiment: Annotated[Path, typer.Argument(help="Experiment, study, sweep or probe as YAML.")],
     overrides: Annotated[
         list[str] | None,
         typer.Argument(metavar="[PATH=VALUE]...", help="Overrides, such as partition.clients=200."),
@@ -55,14 +61,12 @@ def plan(
     """Predict an experiment's time, memory and traffic on a cluster.
 
     It measures a few rounds on this machine, and scales them up.
+    Of a study, sweep or probe it gives the runs and hours.
     """
-    from rich.console import Console
-    from rich.table import Table
+    from raysim import spec
+    from raysim.planning import machines, measuring, predicting
+    from raysim.spec.reading import SEVERAL
 
-    from raysim.planning import h200, machines, measuring, predicting
-    from raysim.report.units import duration
-
-    simulation = read(experiment, overrides)
     if clients == math.inf:
         raise config_error("--clients is infinite: give a number, such as 1e6.")
     known = {
@@ -80,18 +84,47 @@ def plan(
         )
     else:
         where = predicting.on_this_machine()
+    tell: Any = (lambda _: None) if json else (lambda line: typer.echo(line, err=True))
+    if SEVERAL.keys() & spec.read(text(experiment)).keys():
+        from raysim.planning import many_runs
+
+        if clients or calibration:
+            raise config_error("--clients and --calibration are for single experiments. Leave them out.")
+        parts, concurrent = many_runs.read_parts(text(experiment), overrides or [], expand_home(experiment))
+        per_node = actors or predicting.actors_per_node(parts[0].experiment, where, actors_per_gpu)
+        job = many_runs.predict_job(parts, concurrent, where, per_node, speed, tell)
+        typer.echo(format.dumps(job.as_json(), indent=1) if json else job.table().text())
+        return
+    simulation = read(experiment, overrides)
     per_node = actors or predicting.actors_per_node(simulation, where, actors_per_gpu)
 
     file = calibration and expand_home(calibration)
     if file and file.exists():
         facts = measuring.Calibration.read(file, simulation)
     else:
-        tell: Any = (lambda _: None) if json else (lambda line: typer.echo(line, err=True))
         facts = measuring.calibrate(simulation, ray=ray, tell=tell)
         if file:
             facts.save(file)
     number = None if clients is None else round(clients)
     found = predicting.predict_run(simulation, facts, where, per_node=per_node, clients=number, speed=speed)
+    _show(simulation, facts, found, where, number, json)
+
+
+def _show(
+    simulation: Simulation,
+    facts: Calibration,
+    found: Forecast,
+    where: ClusterSpec,
+    number: int | None,
+    json: bool,
+) -> None:
+    from rich.console import Console
+    from rich.table import Table
+
+    from raysim.planning import h200, predicting
+    from raysim.report.units import duration
+
+    nodes = where.nodes
     rows = predicting.rows(found)
     h200_s = h200.seconds(simulation, facts, number)
     if h200_s is not None:
@@ -106,8 +139,8 @@ def plan(
             f"{facts.device}."
         )
         table = Table(box=None, show_header=False, pad_edge=False)
-        for name, text in rows:
-            table.add_row(name, text)
+        for row in rows:
+            table.add_row(*row)
         Console(highlight=False).print(table)
         for note in found.notes:
             typer.echo(f"- {note}")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raysim.cli.common import STOPPED, config_error, expand_home, read, read_study
+from raysim.cli.common import FAILED, STOPPED, config_error, expand_home, read, read_study
 from raysim.cli.files import Out, figure_file, save, target
 from raysim.cli.reading import tables
 from raysim.report.output import tolerate_closing
@@ -369,6 +369,8 @@ def compare(
         save(fit(study.figure(panels, **options)), file)
         if study.tuning is not None:
             save(fit(study.tuning.figure()), figure_file(file.with_stem(f"{file.stem}-tuning"), study.name))
+    if study.tuning is not None and study.tuning.failed and not ended:
+        raise typer.Exit(FAILED)
 
 
 def _mode(mode: str | None) -> Mode | None:

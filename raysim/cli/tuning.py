@@ -122,6 +122,8 @@ def regimes(
             raise config_error(f"The table cannot be written to {table}: {error}.") from None
         typer.echo(str(table))
     save(probe.figure(), file)
+    if probe.failed:
+        raise typer.Exit(FAILED)
 
 
 def _open_sweep(given: str, overrides: list[str], folder: str | None, resume: bool) -> Sweep | VariantSweep:

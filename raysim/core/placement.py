@@ -14,6 +14,8 @@ IN_JOB = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Environment variable that Ray sets in jobs; their runs use the job's cluster."""
 SUBMITTED = "RAYSIM_GROUP"
 """Environment variable that is set in all processes of a job of ``raysim submit``."""
+IN_WORKER = "RAYSIM_WORKER"
+"""Environment variable that is set in the processes that train for a job of many runs."""
 MOST_ACTORS = 100_000
 
 Seconds = Annotated[float, Field(gt=0, le=1e9)]

@@ -15,6 +15,7 @@ from raysim.core.common.metric_names import BUILT_IN, USUAL, metric_of
 from raysim.core.traits import trait
 from raysim.experiment import Experiment
 from raysim.report.columns import known_column
+from raysim.report.units import unit
 from raysim.rule import Rule, predicts
 
 if TYPE_CHECKING:
@@ -97,7 +98,7 @@ def caution(field: str, column: str, experiments: Collection[Experiment]) -> str
 
 
 def metrics_table(rows: Sequence[Mapping[str, Any]], personal: bool) -> DataFrame:
-    """Return a run's metrics as a table, with ``attrs["personal"]``.
+    """Return a run's metrics as a table, with ``attrs["personal"]`` and ``attrs["units"]``.
 
     A loss that only the first rows have is dropped: an earlier release guessed it, and a gap reads as divergence.
     """
@@ -109,6 +110,7 @@ def metrics_table(rows: Sequence[Mapping[str, Any]], personal: bool) -> DataFram
             columns=[name for name in (*OF_SERVER, *OF_CLIENTS) if name not in rows[-1]], errors="ignore"
         )
     table.attrs["personal"] = personal
+    table.attrs["units"] = {str(c): unit(str(c)) for c in table.columns if unit(str(c))}
     return table
 
 

@@ -5,7 +5,7 @@ conduct.py        the run's process: opens its folder, and drives it; incrementa
 restarts.py       begins again when training changes a buffer or a frozen parameter, or an audit fails
 prepare.py        loads the data, builds and checks the network, chooses form and block; see preparation/
 coordinator.py    round after round, from the start or from a checkpoint; outcome.py is what it returns
-job_hardware.py   chooses the hardware for all runs of a sweep or study; processes.py has the processes that train them
+processes.py      the hardware of a job of many runs, which jobs/ chooses and uses
 timeline.py       the first rounds in simulated time; experiment_pictures.py draws an experiment before it runs
 
 docs/development.md lists the sub-folders.

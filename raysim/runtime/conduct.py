@@ -82,7 +82,7 @@ def conduct(
                 last = folder.open(simulation) if folder else None
                 read = text_to_resume_on(place or "", simulation, last)
                 begun = with_rounds_as_begun(simulation, last)
-            run = Conductor(begun, log, folder, telemetry, reserved, _reuse_memory)
+            run = Conductor(begun, log, folder, telemetry, reserved, reuse_memory)
             stack.callback(run.close)
             run.start(read_choices(last.manifest) if last else None, read)
             return run.advance()
@@ -99,7 +99,7 @@ def conduct(
 
 
 @contextlib.contextmanager
-def _reuse_memory() -> Iterator[None]:
+def reuse_memory() -> Iterator[None]:
     """Keep freed memory and the server's vectors for the next round. Only a run that has its process to itself may."""
     with reusing_memory():
         vectors.reuse(True)

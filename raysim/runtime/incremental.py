@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import shutil
 import tempfile
-from contextlib import ExitStack
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -28,11 +29,18 @@ class IncrementalRun(Conductor):
 
     Args:
         simulation: the experiment. Its data are loaded, its hosts started and the initial model evaluated at once.
+        log, while_running: see ``Conductor``.
     """
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(
+        self,
+        simulation: Simulation,
+        log: EventLog | None = None,
+        while_running: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
         # Without a folder or a result, a record could never be read.
-        super().__init__(simulation.replaced(record=None) if simulation.record else simulation, EventLog())
+        unrecorded = simulation.replaced(record=None) if simulation.record else simulation
+        super().__init__(unrecorded, log or EventLog(), while_running=while_running)
         self.simulation = simulation
         # The experiment that made all rounds so far; "" after a checkpoint of another, whose rounds cannot be repeated.
         self._made_by = re.sub(r" at 0x\w+", "", repr(simulation))

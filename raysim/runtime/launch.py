@@ -14,7 +14,7 @@ from typing import Any
 
 from raysim.core.common.name_hints import hinted
 from raysim.core.interfaces import DataError
-from raysim.core.placement import IN_JOB, Placement
+from raysim.core.placement import IN_JOB, IN_WORKER, Placement
 from raysim.core.plugin import ConfigError
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.rows.personal_layers import whole_model
@@ -252,22 +252,25 @@ def _run(
     simulation: Simulation, place: Path | str | None, again: bool, on_ray: bool | None, listeners: Listeners
 ) -> Result:
     """Run or resume an experiment. Ctrl-C ends it after the round in progress."""
+    log = EventLog(listeners.on_event)
     with listeners:
         if needs_actor(simulation.placement, on_ray):
             from raysim.runtime.on_ray import run as run_in_actor  # imports Ray
 
             outcome = run_in_actor(simulation, place, again, listeners.on_event)
         else:
-            log = EventLog(listeners.on_event)
             with interruptible(log.stop):
                 outcome = conduct(simulation, place, again, log)
-        result = _result(simulation, place, outcome)
+        result = make_result(simulation, place, outcome)
+        result._was_interrupted = log.stopping
         listeners.on_result(result)
     return result
 
 
 def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
     """Return whether a run's coordinator is a Ray actor, and not this process; ``on_ray`` as for ``drive``."""
+    if IN_WORKER in os.environ:
+        return False
     if placement.actors or on_ray is not None:
         return bool(placement.actors or on_ray)
     if placement.address is None and IN_JOB not in os.environ:
@@ -278,7 +281,7 @@ def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
     return not inherited_group()
 
 
-def _result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:
+def make_result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:
     """Return the result of a run, and write its figures."""
     result = Result(
         simulation,

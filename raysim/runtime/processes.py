@@ -1,12 +1,9 @@
-"""Decides where the runs of a sweep, study or probe train: in this process, or on workers of Ray."""
+"""What the runs of a sweep, study or search of regimes train on."""
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING
 
 from raysim.core.placement import Placement
 from raysim.runtime.launch import needs_actor
@@ -17,17 +14,19 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Hardware:
-    """What the runs of a job train on; ``job_hardware.py`` chooses it.
+    """What the runs of a job train on; ``jobs/hardware.py`` chooses it.
 
     Args:
         device: that of all runs; "auto" leaves each its own.
         share: GPUs that Ray reserves for each process; 0 if the job needs no Ray for GPUs.
         cpus: CPUs that Ray reserves beside them, unless the placement has ``threads``.
+        most: the most processes of Ray that train at once; 0 if the runs start from this process.
     """
 
     device: str = "auto"
     share: float = 0.0
     cpus: float = 1.0
+    most: int = 0
 
     def place_run(self, simulation: Simulation) -> Simulation:
         """Return an experiment on this device."""
@@ -40,62 +39,21 @@ class Hardware:
         gpus = self.share or float(placement.device == "cuda")
         return {"CPU": float(placement.threads or self.cpus), **({"GPU": gpus} if gpus else {})}
 
+    def bundles(self, placement: Placement) -> list[dict[str, float]]:
+        """Return what Ray reserves for one run or stack: for its process, or for its client actors."""
+        from raysim.runtime.cluster import placement_groups  # imports Ray
+
+        return placement_groups.bundles(placement) if placement.actors else [self.bundle(placement)]
+
+    def device_of(self, placement: Placement) -> str:
+        """Return the kind of device on which runs with a placement train."""
+        return "cuda" if placement.gpus_per_actor or "cuda" in (self.device, placement.device) else "cpu"
+
 
 AS_PLACED = Hardware()
 """Every run goes by its own placement."""
 
 
-class Processes(Protocol):
-    """Processes that train."""
-
-    room: float
-    """How many calls can run at once."""
-
-    def each(self, calls: Sequence[Callable[[], Any]]) -> Iterator[tuple[int, Any]]:
-        """Make calls, and yield the position and the result of each as it ends."""
-        ...
-
-
-class _Here:
-    room = 1.0
-
-    def each(self, calls: Sequence[Callable[[], Any]]) -> Iterator[tuple[int, Any]]:
-        return enumerate(call() for call in calls)
-
-
-HERE: Processes = _Here()
-"""This process, which makes one call after the other."""
-
-
-def on_workers(placement: Placement, hardware: Hardware = AS_PLACED) -> bool:
-    """Return whether runs train in processes of Ray, each with its own room."""
-    return not placement.actors and (hardware.share > 0 or needs_actor(placement, None))
-
-
-@contextlib.contextmanager
-def processes(
-    placement: Placement,
-    tell: Callable[[str], object] | None,
-    hardware: Hardware = AS_PLACED,
-    folder: Path | str | None = None,
-) -> Iterator[Processes]:
-    """Yield the processes that train. Runs with actors start from this process, and reserve their own room.
-
-    Args:
-        placement: that of the runs.
-        tell: called with progress messages.
-        hardware: what each process needs.
-        folder: where the calls write their runs, if they do. A path binds them to this node.
-    """
-    if not on_workers(placement, hardware):
-        yield HERE
-        return
-    from raysim.runtime.cluster import driver_node, placement_groups, workers  # import Ray
-
-    placement_groups.connect(placement)
-    with driver_node.serve_files() as driver:
-        there = workers.Workers(
-            placement, hardware.bundle(placement), driver, tell or (lambda _: None), folder
-        )
-        with contextlib.closing(there):
-            yield there
+def on_workers(placement: Placement) -> bool:
+    """Return whether runs without client actors train on a cluster."""
+    return not placement.actors and needs_actor(placement, None)

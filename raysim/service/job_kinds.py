@@ -33,9 +33,9 @@ KINDS = (RUN, SWEEP, REGIMES, VARIANTS, STUDY)
 
 
 def of_tree(tree: Mapping[str, Any]) -> JobType:
-    """Return the kind of a file's content. A study that is not tuned is no job of its own."""
+    """Return the kind of a file's content. A study without ``tune`` or ``concurrent`` is no job of its own."""
     sweep, study = tree.get("sweep"), tree.get("study")
-    if isinstance(study, dict) and study.get("tune") not in (None, False):
+    if isinstance(study, dict) and (study.get("tune") not in (None, False) or study.get("concurrent")):
         return STUDY
     if isinstance(sweep, dict) and sweep.get("variants"):
         return VARIANTS

@@ -97,7 +97,7 @@ def is_in_download(name: str, checkpoints: bool) -> bool:
     return (
         not name.endswith(".tmp")
         and ".tmp/" not in name
-        and (checkpoints or not name.startswith(("checkpoints/", "tune/")))
+        and (checkpoints or not (name.startswith(("checkpoints/", "tune/")) or ".checkpoints/" in name))
     )
 
 

@@ -67,6 +67,14 @@ def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
         log("ended", status="stopped")
         return "stopped"
     log("progress", text=f"{probe.printed().text()}\n{probe.text()}")
+    return _end(probe.failed, log)
+
+
+def _end(errors: list[str], log: Log) -> str:
+    """Log and return the status of a job whose failed runs had these errors."""
+    if errors:
+        log("failed", text=f"Incomplete: {len(errors)} of its runs failed. The first error:\n{errors[0]}")
+        return "failed"
     log("ended", status="finished")
     return "finished"
 
@@ -102,8 +110,12 @@ def _study(text: str, folder: str, log: Log) -> str:
     place.remove(STUDY_TABLE)  # until it has ended again
 
     def say(line: str) -> None:
-        assert study.tuning is not None
-        log(_event(line), text=line, progress=f"{len(study.tuning.runs)}/{study.tuning.total} runs of tuning")
+        tuning = study.tuning
+        log(
+            _event(line),
+            text=line,
+            progress=f"{len(tuning.runs)}/{tuning.total} runs of tuning" if tuning else "",
+        )
 
     try:
         study.run(folder, tell=say)
@@ -115,8 +127,7 @@ def _study(text: str, folder: str, log: Log) -> str:
     place.write("study.png", picture.getvalue())
     place.write(STUDY_TABLE, f"{table}\n")
     log("progress", text=table)
-    log("ended", status="finished")
-    return "finished"
+    return _end([run.error for run in study.tuning.failed] if study.tuning else [], log)
 
 
 def _event(line: str) -> str:

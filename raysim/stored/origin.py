@@ -49,7 +49,7 @@ from raysim.engine.round_plan import Shards
 from raysim.evaluation.evaluation import Evaluation
 from raysim.evaluation.test_set import TestSet
 from raysim.files import file_paths
-from raysim.files.file_paths import existing
+from raysim.files.on_driver import drivers_file
 from raysim.network import torch_generator
 from raysim.network.checks.errors import tensors_in
 from raysim.network.copying import deep_copy
@@ -393,7 +393,7 @@ def of_device_files(devices: Devices | None) -> dict[str, Fingerprint]:
     if not files:
         return {}
     advice = "Give the table that the experiment's devices are in."
-    return {"devices": of_arrays(np.fromfile(existing(file, advice), np.uint8) for file in files)}
+    return {"devices": of_arrays(np.fromfile(drivers_file(file, advice), np.uint8) for file in files)}
 
 
 def of_weights(module: nn.Module) -> Fingerprint:

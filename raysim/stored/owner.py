@@ -22,6 +22,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
+from raysim.core.placement import IN_WORKER
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
 from raysim.stored import manifest, storage
@@ -78,6 +79,8 @@ class FolderOwner:
         """
         now = datetime.now(timezone.utc).strftime("%Y-%m-%d %H:%M:%S UTC")
         facts = {"token": self.token, "since": now, "host": os.uname().nodename, "pid": os.getpid()}
+        if IN_WORKER in os.environ:
+            facts["worker"] = True
         self.folder.write(FILE, json.dumps(facts, indent=1))
         self._checked = time.monotonic()
 
@@ -133,6 +136,11 @@ class FolderOwner:
 def has_had_owner(place: Path | str) -> bool:
     """Return whether a process has ever owned the folder."""
     return "token" in _json(place, FILE)
+
+
+def is_worker(place: Path | str) -> bool:
+    """Return whether the owner has trained for a job of many runs, and not for a job of this run alone."""
+    return "worker" in _json(place, FILE)
 
 
 def gone(place: Path | str) -> bool:

@@ -10,6 +10,7 @@ from pathlib import Path
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.report import judging
+from raysim.runtime.jobs.runner import current_runner
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.simulation import Simulation
 from raysim.stored import reading
@@ -77,7 +78,7 @@ class ComparedVariant:
         """Make the pilot runs that so many seeds still need, and return the distinct lengths that they found."""
         open_ = filter(self.needs_pilot, range(self.written.seed, self.written.seed + seeds))
         with Reuse().active():
-            return sorted({self.length(seed) or 0 for seed in open_})
+            return sorted({rounds or 0 for rounds in current_runner().each(self.length, open_)})
 
     def _with_rounds(self, seed: int, rounds: int | None) -> Simulation:
         experiment = self.written.replaced(seed=seed)

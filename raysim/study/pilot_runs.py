@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import warnings
 from typing import Any
@@ -16,6 +17,7 @@ from raysim.report import judging
 from raysim.report.judging import Row
 from raysim.report.units import PRIVACY
 from raysim.rule import Rule
+from raysim.runtime.jobs.runner import current_runner
 from raysim.selection import Uniform
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at
@@ -43,7 +45,7 @@ def rounds_within_budget(
         return experiment.rounds
     pilot = _pilot_of(experiment).replaced(placement=placement or experiment.placement)
     try:
-        rounds = _measure_rounds(pilot, may_estimate)
+        rounds = current_runner().call(functools.partial(_measure_rounds, pilot, may_estimate))
     except Exception as error:  # the run itself will report it, unless the fault is this machine's
         warnings.warn(
             f"Noise and schedules stay planned for {experiment.rounds:,} rounds, since a pilot run could not find the "
@@ -52,6 +54,11 @@ def rounds_within_budget(
         )
         return experiment.rounds
     return rounds or experiment.rounds  # a run without any round has nothing to plan
+
+
+def estimate_rounds(experiment: Simulation) -> int:
+    """Return the rounds within the budgets of any experiment, by the mean cost of a few."""
+    return _measure_rounds(_pilot_of(experiment), True) if binding_budgets(experiment) else experiment.rounds
 
 
 def _pilot_of(experiment: Simulation) -> Simulation:
@@ -90,11 +97,17 @@ def _rows_of(pilot: Simulation) -> list[Row]:
         return list(judging.rows_of(metrics))
 
     rows = run(pilot)
-    if judging.has_diverged(rows):
-        rates = {path: field_at(pilot, path)[1] for path in spec.all_paths(pilot) if path.endswith(_RATES)}
-        with contextlib.suppress(ConfigError):  # the user's own part may have a lower limit
-            return run(pilot.replaced({path: CALM * lr for path, lr in rates.items() if type(lr) is float}))
-    return rows
+    return run(with_tiny_rates(pilot)) if judging.has_diverged(rows) else rows
+
+
+def with_tiny_rates(experiment: Simulation) -> Simulation:
+    """Return an experiment with the same costs that does not diverge."""
+    rates = {
+        path: field_at(experiment, path)[1] for path in spec.all_paths(experiment) if path.endswith(_RATES)
+    }
+    with contextlib.suppress(ConfigError):  # the user's own part may have a lower limit
+        return experiment.replaced({path: CALM * lr for path, lr in rates.items() if type(lr) is float})
+    return experiment
 
 
 def _may_be_steady(pilot: Simulation) -> bool:

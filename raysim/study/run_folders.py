@@ -5,26 +5,24 @@ from __future__ import annotations
 import itertools
 import re
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Any
 
 import pandas as pd
 
-from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError
-from raysim.files import file_paths
 from raysim.files.folder_names import command
 from raysim.report.headline import is_personal, metrics_table
-from raysim.runtime import launch
 from raysim.runtime.earlier.reused_runs import may_be_wrong, ran_as_written, warn_of_reused
 from raysim.runtime.folder import resuming
-from raysim.runtime.listeners.events import Watch
+from raysim.runtime.jobs.folder_runs import run_in_folder
+from raysim.runtime.jobs.runner import Runner
 from raysim.runtime.listeners.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stopping import written
-from raysim.stored import checkpoint, identity, origin, owner, reading, same_experiment, storage
+from raysim.stored import checkpoint, identity, owner, reading, same_experiment, storage
 from raysim.stored.owner import gone
-from raysim.user_code.header import missing_parts
 
 ENDED = ("finished", "diverged")
 TUNING = "tuning"
@@ -71,24 +69,21 @@ def state(place: Path | str) -> str:
     return "running, but its process has died" if status == "running" and gone(place) else status
 
 
-def require_room(root: Path | str, runs: dict[str, Simulation]) -> None:
-    """Refuse a study's folder with other files in the folders of its runs, before the first run starts.
-
-    Args:
-        root: folder of the study, a path or a URL.
-        runs: experiments by the names of their folders.
-
-    Raises:
-        ConfigError: there are other files; the message lists them.
-    """
+def require_room(root: Path | str, places: list[Path | str]) -> None:
+    """Refuse a study's folder with other files in the folders of its runs, before the first run starts."""
     if storage.is_url(root):
         return
-    new = {name: run for name, run in runs.items() if not has_run(inside(root, name))}
-    if len(new) == len(runs):  # notes and figures may be added later
+    new = [place for place in places if not has_run(place)]
+    if len(new) == len(places):  # notes and figures may be added later
         owner.require_root(root)
-    for name, run in new.items():  # a killed start may have left its experiment
-        text = origin.with_versions(origin.experiment_text(launch.with_absolute_paths(run)))
-        owner.require_vacant(inside(root, name), text)
+    for place in new:  # a killed start may have left its experiment, which the run itself compares
+        text = storage.text(place, "experiment.yaml") or ""
+        owner.require_vacant(place, text if text.startswith("# raysim ") else "")
+
+
+def device_of(places: Iterable[Path | str]) -> str:
+    """Return the kind of device that the first of some runs has trained on; "" if none has."""
+    return next(filter(None, (_last_manifest(place).get("device") for place in places)), "")
 
 
 def fits(root: Path | str, experiments: list[tuple[str, str, Simulation]]) -> bool:
@@ -171,59 +166,45 @@ def is_of_release_6(place: Path | str) -> bool:
 
 
 def _format_of(place: Path | str) -> int | None:
+    last = _last_manifest(place)
+    return last.get("format", 1) if last else None
+
+
+def _last_manifest(place: Path | str) -> dict[str, Any]:
     try:
-        last = next(checkpoint.manifests(place), None) if state(place) in ENDED else None
+        return next(checkpoint.manifests(place), {}) if state(place) in ENDED else {}
     except ConfigError:  # damage is reported when the run is read
-        return None
-    return None if last is None else last.get("format", 1)
+        return {}
 
 
 def metrics(
     simulation: Simulation,
     place: Path | str | None,
-    fresh: bool,
     known: resuming.FingerprintCache,
     loggers: Loggers,
-    watch: Watch | None = None,
+    runner: Runner,
 ) -> pd.DataFrame:
     """Return the metrics of a run: read them if it has finished, else resume or start it."""
-    if place is None:
-        return launch.drive(simulation, None, watch=watch, group=loggers).uninterrupted().metrics
-    if fresh and has_run(place):  # other files stay
-        _remove(place)
-    if not has_run(place):
-        result = launch.drive(simulation, place, watch=watch, group=loggers)
-    else:
-        status = reading.read_status(place)["status"]
-        if status in ENDED:
+    if place is not None and has_run(place):
+        if state(place) in ENDED:
             return _reuse_run(simulation, place, known)
         require_same(simulation, place)
-        if status == "running" and isinstance(place, str):
-            raise ConfigError(
-                f"{place} is running or was interrupted. If a cluster runs it, compare the finished runs with --ended; "
-                f"otherwise resume it first: {command('resume', place)}"
-            )
-        result = launch.resume(
-            place, simulation if _needs_experiment(simulation, place) else None, watch=watch, group=loggers
+    return run_in_folder(runner, simulation, place, loggers)
+
+
+def require_reusable(simulation: Simulation, place: Path | str) -> None:
+    """Refuse a stored run of another experiment, or one that a job of its own may be running."""
+    if state(place) not in (*ENDED, "not begun"):  # those that have ended are read first
+        require_same(simulation, place)
+    if isinstance(place, str) and state(place) == "running" and not owner.is_worker(place):
+        raise ConfigError(
+            f"{place} is running or was interrupted. If a cluster runs it, compare the finished runs with --ended; "
+            f"otherwise resume it first: {command('resume', place)}"
         )
-    return result.uninterrupted().metrics
 
 
-def _needs_experiment(simulation: Simulation, place: Path | str) -> bool:
-    """Return True if resuming needs the given experiment, because its file is incomplete or its data have moved.
-
-    So it does if the study had chosen the device, which this machine may lack, or had kept the loggers to itself.
-    """
-    text = reading.read_experiment(place)
-    if missing_parts(text):
-        return True
-    stored = origin.parse_experiment(text, place)
-    if stored.placement.device != simulation.placement.device or not same(stored.loggers, simulation.loggers):
-        return True
-    return file_paths.paths(stored) != file_paths.paths(launch.with_absolute_paths(simulation))
-
-
-def _remove(place: Path | str) -> None:
+def remove(place: Path | str) -> None:
+    """Delete a run; other files in its folder stay."""
     if isinstance(place, str):
         raise ConfigError(
             f"--fresh removes folders on disk only. Remove {place} yourself, or use another URL."

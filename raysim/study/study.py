@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
-import time
 import warnings
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
@@ -16,7 +17,7 @@ from typing_extensions import Unpack
 from raysim import spec
 from raysim.core.common.name_hints import hinted, refuse_member
 from raysim.core.placement import Placement
-from raysim.core.plugin import ConfigError
+from raysim.core.plugin import ConfigError, check_field
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchor_paths
 from raysim.files.folder_names import require_folder_name
@@ -24,9 +25,12 @@ from raysim.report.headline import caution, headline, intended_column
 from raysim.report.notebook import image
 from raysim.report.plots import literal
 from raysim.report.tables import all_tables
-from raysim.report.units import is_cost, time_left
+from raysim.report.units import is_cost
 from raysim.report.view import Options, View
 from raysim.report.written_table import Format, write
+from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.runner import Runner
+from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.logged_runs import open_loggers
 from raysim.runtime.listeners.warning_once import each_warning_once
@@ -35,19 +39,18 @@ from raysim.spec.sweep_overrides import read_tree
 from raysim.stored.storage import as_place, entries
 from raysim.study import (
     budgets,
-    colours,
     comparable,
     earlier_studies,
     remarks,
     run_folders,
     shipped,
-    study_runs,
     summary,
+    validation,
     variants as written,
 )
 from raysim.study.compared_runs import ComparedVariant
 from raysim.study.differences import no_margins
-from raysim.study.study_runs import StudyRun
+from raysim.study.study_runs import StudyRuns
 from raysim.study.study_tables import StudyTables
 from raysim.study.summary import Grid
 from raysim.study.variants import Panel
@@ -90,6 +93,7 @@ class Study:
             ``{"trials": 32, "variants": {LABEL: {"over": {"rule.mu": [0, 1]}}}}``.
         budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. Planned noise and
             schedules end with it. None for whole runs.
+        concurrent: the most runs, or vectorised groups of them, that train at once; None for as many as fit.
 
     Attributes:
         runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
@@ -112,8 +116,11 @@ class Study:
         baseline: str | None = None,
         tune: bool | Mapping[str, Any] | None = None,
         budget: dict[str, float] | None = None,
+        concurrent: int | None = None,
     ) -> None:
         written.require_experiments(variants, seeds)
+        check_field(written.StudyConfig, "concurrent", concurrent, "Study.concurrent")
+        self.concurrent = concurrent
         if cost := next(filter(is_cost, target or ()), None):
             raise ConfigError(
                 f"study.target is {cost}, a cost, which every run is below before it starts. To compare at equal "
@@ -199,7 +206,9 @@ class Study:
             )
         made, tune = _build_variants(tree, changes, written.tuning_fields(block.tune))
         shown = block.plot, block.columns, grid, block.target, block.baseline
-        return cls(str(tree["name"]), made, seeds or block.seeds, *shown, tune, block.budget)
+        return cls(
+            str(tree["name"]), made, seeds or block.seeds, *shown, tune, block.budget, block.concurrent
+        )
 
     def anchored(self, folder: Path) -> Study:
         """Return the study with relative paths resolved against the folder of its file, where those files exist.
@@ -212,7 +221,7 @@ class Study:
         """
         made = {label: anchor_paths(simulation, folder) for label, simulation in self._given.items()}
         shown = self.panels, self.columns, self.grid, self.target, self.baseline
-        return Study(self.name, made, self.seeds, *shown, self.tune, self.budget)
+        return Study(self.name, made, self.seeds, *shown, self.tune, self.budget, self.concurrent)
 
     @classmethod
     def of_rules(cls, overrides: list[str] | None = None, seeds: int | None = None) -> Study:
@@ -252,53 +261,102 @@ class Study:
         Raises:
             ConfigError: a variant cannot run, or a folder holds another experiment or other files.
             KeyboardInterrupt: on Ctrl-C; the next call resumes.
+            Exception: that of the first compared run that has failed, once all others have ended.
         """
         root, say = self._root(folder), tell or (lambda _: None)
         if root is not None:
             self._go_on_as_begun(root, fresh, tell)
         stored = None if fresh else root
         self._begin(stored)
-        if self._tuning is not None:
-            self._tune(root, fresh, tell)
-        self._plan_runs(stored, say)
-        named = {name: self._study_run(root, label, name, each) for label, name, each in self.experiments()}
-        runs = list(named.values())
-        hardware = study_runs.hardware_of(runs, root, fresh, say)
-        if root is not None:
-            run_folders.require_room(
-                root, {name: hardware.place_run(run.simulation) for name, run in named.items()}
-            )
-            if not fresh:
-                run_folders.warn_of_earlier(root, self.experiments())
         self._warn_of_server()
-        is_tuned = self._tuning is not None
-        waiting = {i for i, run in enumerate(runs) if is_tuned and (fresh or not run.has_ended)}
-        began, new = time.monotonic(), len(waiting)
         configuration = {"study.variants": ", ".join(self.variants), "study.seeds": self.seeds}
+        self._require_room(root, fresh)
         with (
             like_ctrl_c(),
             each_warning_once(),
             open_loggers(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers,
-            contextlib.closing(
-                study_runs.run_each(runs, root, fresh, hardware, loggers, say, is_tuned)
-            ) as ending,
         ):
-            tables = {}
-            for i, table in ending:
-                label, simulation, place = runs[i]
-                table.attrs["seed"], tables[i] = simulation.seed, table
-                if place:
-                    colours.record(place, self.name, list(self.variants).index(label), label)
-                waiting.discard(i)
-                left = time_left(time.monotonic() - began, new - len(waiting), len(waiting))
-                say(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}{left}")
-            self.runs = {
-                label: [tables[i] for i, run in enumerate(runs) if run.label == label]
-                for label in self.variants
-            }
+            runs = StudyRuns(
+                self.name, list(self.variants), root, loggers, lambda line: say(line + self._count_run())
+            )
+            try:
+                self._run_job(root, fresh, tell, runs)
+            except KeyboardInterrupt as stop:
+                kept = " Its finished runs are kept; run the study again to continue." if root else ""
+                raise KeyboardInterrupt(f"{stop} The study was stopped.{kept}".lstrip()) from None
+            self.runs = runs.by_label()
             self._review(stored)
             loggers.draw(self.name, self.figure)
         return self
+
+    def _places(self, root: Path | str | None, label: str) -> list[Path | str]:
+        first = self.variants[label].seed
+        names = (f"{self._slugs[label]}-{seed}" for seed in range(first, first + self.seeds))
+        return [run_folders.inside(root, name) for name in names] if root else []
+
+    def _require_room(self, root: Path | str | None, fresh: bool) -> None:
+        """Refuse what would end the study after its runs, and with ``fresh`` remove earlier ones."""
+        drawn = [column for panel in self.panels for column in (panel.metric, *panel.against) if column]
+        if self._tuning is not None:
+            summary.require_possible([*drawn, *self.columns], self.variants.values(), self.target)
+        places = [place for label in self.variants for place in self._places(root, label)]
+        if root is not None:
+            run_folders.require_room(root, places)
+        for place in filter(run_folders.has_run, places if fresh else ()):
+            run_folders.remove(place)
+
+    def _count_run(self) -> str:
+        """Count a compared run, and return the time left of a tuned study."""
+        if self._tuning is None:
+            return ""
+        self._tuning.tally.further_ended += 1
+        return self._tuning.tally.left()
+
+    def _run_job(
+        self, root: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None, runs: StudyRuns
+    ) -> None:
+        """Each variant is a search: its tuning, if it has one, and then its compared runs."""
+        tuning, labels = self._tuning, list(self.variants)
+        plan = functools.partial(self._plan_runs, None if fresh else root, tell or (lambda _: None))
+
+        def compare(label: str, tuned: Search | None, runner: Runner) -> None:
+            if tuned and not (tuning and tuning.varies_loss):
+                with validation.trials_without_guarantee():
+                    tuned.run(runner)
+                plan([label])
+            runner.each(lambda run: runs.make(runner, *run), self._experiments_of(label))
+
+        def search_of(label: str, tuned: Search | None = None) -> Search:
+            first, places = self.variants[label], self._places(root, label)
+            left = self.seeds - sum(run_folders.state(place) in run_folders.ENDED for place in places)
+            for logger in first.loggers if left else ():
+                logger.require()
+            work = ManyRuns(
+                first.placement,
+                [[first]] * self.seeds,
+                left,
+                began_on=run_folders.device_of(places),
+                concurrent=self.concurrent,
+            )
+            work = ManyRuns.of_all([tuned.work, work]) if tuned else work
+            return Search(work, functools.partial(compare, label, tuned), bool(tuned and tuned.is_alone))
+
+        if tuning is None:
+            plan(labels)
+            runs.read_stored(self.experiments())
+            run_searches(map(search_of, labels), tell)
+            return
+        folder = root and run_folders.inside(root, run_folders.TUNING)
+        with tuning.hold_open(folder, fresh, tell, len(labels) * self.seeds) as searches:
+            if tuning.varies_loss:
+                with validation.trials_without_guarantee():
+                    run_searches(
+                        [replace(search_of(k, each), run=each.run) for k, each in searches.items()], tell
+                    )
+            # The folders of variants that are tuned already show whether any hardware is needed.
+            tuned = [label for label in labels if tuning.varies_loss or not searches[label].work.runs]
+            plan(tuned)
+            run_searches(itertools.starmap(search_of, searches.items()), tell)
 
     def _new_tuning(self, tune: dict[str, Any]) -> for_study.StudyTuning:
         from raysim.tuning import for_study
@@ -319,6 +377,7 @@ class Study:
         self._compared = {
             label: ComparedVariant(each, label not in (earlier or ())) for label, each in variants.items()
         }
+        self._winners: dict[str, Simulation] = {}
         self._offer(variants)
 
     def _offer(self, variants: dict[str, Simulation]) -> None:
@@ -357,25 +416,16 @@ class Study:
             faults += itertools.chain.from_iterable(self._tuning.faults.values())
         earlier_studies.warn_of_faults(f"study in {root}", faults)
 
-    def _tune(self, root: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None) -> None:
-        assert self._tuning is not None
-        try:
-            folder = root and run_folders.inside(root, run_folders.TUNING)
-            self._tuning.run(folder, fresh, tell, len(self.variants) * self.seeds)
-        except KeyboardInterrupt:
-            kept = " Its finished runs are kept; run the study again to continue." if root else ""
-            raise KeyboardInterrupt(f"The tuning was stopped.{kept}") from None
-
-    def _plan_runs(self, root: Path | str | None, tell: Callable[[str], Any]) -> None:
-        """Give the variants their chosen values, their lengths, and folders that hold no runs with other values."""
-        if self._tuning is not None:
-            winners = self._tuning.winners()
-            measured = comparable.with_shared_metric(winners)
-            for label, variant in self._compared.items():
-                variant.written = measured[label] if variant.fits_length else winners[label]
-            for label, end in self._tuning.endings().items():
-                self._compared[label].end = end
-        for label, variant in self._compared.items():
+    def _plan_runs(self, root: Path | str | None, tell: Callable[[str], Any], labels: list[str]) -> None:
+        """Give variants their chosen values, their lengths, and folders that hold no runs with other values."""
+        variants = {label: self._compared[label] for label in labels if label not in self._winners}
+        if self._tuning is not None and variants:
+            self._winners |= {label: self._tuning.winner(label) for label in variants}
+            measured = comparable.with_shared_metric(self._given | self._winners)
+            for label, variant in variants.items():
+                variant.written = measured[label] if variant.fits_length else self._winners[label]
+                variant.end = self._tuning.ending(label) or variant.end
+        for label, variant in variants.items():
             if root is not None:
                 may_move = self._tuning is not None
                 self._slugs[label] = variant.find_runs(root, self._slugs[label], self.seeds, may_move)
@@ -383,7 +433,8 @@ class Study:
                 said = " or ".join(f"{each:,}" for each in rounds)
                 planned = " Noise and schedules are planned for them." if variant.was_fitted else ""
                 tell(f'"{label}" has {said} rounds within its budget.{planned}')
-        self._offer({label: each.experiment(each.written.seed) for label, each in self._compared.items()})
+            first = variant.experiment(variant.written.seed)
+            self._offer(self.variants | {label: first})
 
     def _review(self, root: Path | str | None) -> None:
         """Note what qualifies the runs, once they are known; ``root`` may hold those of an earlier release."""
@@ -392,6 +443,7 @@ class Study:
         is_cut = self._tuning is not None and self._tuning.at == "best"
         self._remarks = list(remarks.on_study(self.runs, variants, self.target, is_cut))
         if root is not None:
+            run_folders.warn_of_earlier(root, self.experiments())
             names = [f"{self._slugs[label]}-{tables[0].attrs['seed']}" for label, tables in self.runs.items()]
             earlier_studies.warn_of_verdict(root, names, self._tables().corrections)
 
@@ -399,12 +451,6 @@ class Study:
     def tuning(self) -> VariantSweep | None:
         """The sweep that chose the values, with every trial and the figure of results against trials; or None."""
         return self._tuning and self._tuning.sweep
-
-    @staticmethod
-    def _study_run(root: Path | str | None, label: str, name: str, simulation: Simulation) -> StudyRun:
-        if root is None:
-            return StudyRun(label, simulation.replaced(name=name), None)
-        return StudyRun(label, simulation, run_folders.inside(root, name))
 
     def read(self, folder: str | Path = "auto", *, tell: Callable[[str], Any] | None = None) -> Study:
         """Read the finished runs, and start none but the pilot runs that a length under a budget may need.
@@ -425,8 +471,7 @@ class Study:
         self._begin(root)
         if self._tuning is not None:
             self._tuning.read(run_folders.inside(root, run_folders.TUNING))
-        self._plan_runs(root, tell or (lambda _: None))
-        run_folders.warn_of_earlier(root, self.experiments())
+        self._plan_runs(root, tell or (lambda _: None), list(self.variants))
         self._warn_of_server()
         for label, name, simulation in self.experiments():
             state = run_folders.state(place := run_folders.inside(root, name))
@@ -487,12 +532,17 @@ class Study:
                 study has not run; None for the variants' own placements.
         """
         self._slugs = run_folders.slugs(list(self.variants)) | self._slugs
-        runs = []
-        for label, first in self.variants.items():
-            variant = self._compared[label] if self._is_offered(label) else ComparedVariant(first)
-            for seed in range(first.seed, first.seed + self.seeds):
-                runs.append((label, f"{self._slugs[label]}-{seed}", variant.experiment(seed, pilots_on)))
-        return runs
+        return [run for label in self.variants for run in self._experiments_of(label, pilots_on)]
+
+    def _experiments_of(
+        self, label: str, pilots_on: Placement | None = None
+    ) -> list[tuple[str, str, Simulation]]:
+        first = self.variants[label]
+        variant = self._compared[label] if self._is_offered(label) else ComparedVariant(first)
+        seeds = range(first.seed, first.seed + self.seeds)
+        return [
+            (label, f"{self._slugs[label]}-{seed}", variant.experiment(seed, pilots_on)) for seed in seeds
+        ]
 
     def _root(self, folder: str | Path | None) -> Path | str | None:
         return Path("runs") / self.name if folder == "auto" else None if folder is None else as_place(folder)

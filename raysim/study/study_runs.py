@@ -1,136 +1,84 @@
-"""Makes the runs of a study: one after the other, or side by side on several GPUs."""
+"""Makes the compared runs of a study."""
 
 from __future__ import annotations
 
-import functools
-import warnings
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple
 
 import pandas as pd
 
+from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.loggers.logger import RunInfo
-from raysim.report.events import STOP, Event, Warned
-from raysim.report.tables import has_diverged
-from raysim.result import run_name
 from raysim.runtime.folder import resuming
-from raysim.runtime.job_hardware import ManyRuns, choose_hardware
-from raysim.runtime.listeners.events import Watch
-from raysim.runtime.listeners.logged_runs import Loggers, configuration
-from raysim.runtime.processes import AS_PLACED, Hardware, on_workers, processes
+from raysim.runtime.jobs.calls import error_text
+from raysim.runtime.jobs.runner import Runner
+from raysim.runtime.listeners.logged_runs import Loggers
 from raysim.simulation import Simulation
-from raysim.stored import origin
-from raysim.study import run_folders
-
-Tell = Callable[[str], object]
-
-
-class StudyRun(NamedTuple):
-    """A variant with one seed, and its folder; None if the study has none."""
-
-    label: str
-    simulation: Simulation
-    place: Path | str | None
-
-    @property
-    def has_ended(self) -> bool:
-        """True if the folder has its result."""
-        return self.place is not None and run_folders.state(self.place) in run_folders.ENDED
+from raysim.stored.manifest import CheckpointError
+from raysim.study import colours, run_folders, summary
+from raysim.study.variants import naming_variant
 
 
-def hardware_of(runs: Sequence[StudyRun], root: Path | str | None, fresh: bool, tell: Tell) -> Hardware:
-    """Return the hardware of all runs, unless variants have placements of their own."""
-    place = runs[0].simulation.placement
-    left = sum(fresh or not run.has_ended for run in runs)
-    if not left or any(run.simulation.placement != place for run in runs):
-        return AS_PLACED
-    return choose_hardware(ManyRuns(place, [[run.simulation] for run in runs], left, folder=root), tell)
+class StudyRuns:
+    """Reads, resumes or starts the runs of a study.
 
-
-def run_each(
-    runs: Sequence[StudyRun],
-    root: Path | str | None,
-    fresh: bool,
-    hardware: Hardware,
-    loggers: Loggers,
-    tell: Tell,
-    shares_cluster: bool = False,
-) -> Generator[tuple[int, pd.DataFrame], None, None]:
-    """Yield the position and the metrics of each run as it ends; those that had ended are only read.
-
-    With ``shares_cluster``, runs on a cluster train side by side on CPUs too.
-
-    Raises:
-        ConfigError: the message names the variant.
+    Args:
+        name: the study's.
+        labels: those of its variants.
+        root: its folder; None if it has none.
+        loggers: its loggers.
+        tell: called with a line for each run.
     """
-    known: resuming.FingerprintCache = {}
-    elsewhere, place = [], runs[0].simulation.placement
-    is_alike = all(run.simulation.placement == place for run in runs)
-    is_spread = hardware.share or (shares_cluster and is_alike and on_workers(place))
-    for i, run in enumerate(runs):
-        if is_spread and (fresh or not run.has_ended):
-            elsewhere.append(i)
-        else:
-            yield i, _metrics(run, fresh, known, loggers, hardware)
-    if not elsewhere:
-        return
-    for i in elsewhere:
-        loggers.start(runs[i].simulation.loggers)  # a missing package shows before the work
-    calls = [functools.partial(_metrics_on_worker, runs[i], fresh, hardware) for i in elsewhere]
-    with processes(place, tell, hardware, root) as there:
-        for k, table in there.each(calls):
-            _log(runs[elsewhere[k]], table, loggers)
-            yield elsewhere[k], table
 
+    def __init__(
+        self,
+        name: str,
+        labels: list[str],
+        root: Path | str | None,
+        loggers: Loggers,
+        tell: Callable[[str], object],
+    ) -> None:
+        self._name, self._labels, self._root, self._loggers, self._tell = name, labels, root, loggers, tell
+        self._known: resuming.FingerprintCache = {}
+        self._tables: dict[str, dict[int, pd.DataFrame]] = {label: {} for label in labels}
+        self._errors: list[Exception] = []
 
-def _metrics(
-    run: StudyRun,
-    fresh: bool,
-    known: resuming.FingerprintCache,
-    loggers: Loggers,
-    hardware: Hardware,
-    watch: Watch | None = None,
-) -> pd.DataFrame:
-    # An interrupted run stays on the kind of device that it began on.
-    is_new = fresh or run.place is None or not run_folders.has_run(run.place)
-    simulation = hardware.place_run(run.simulation) if is_new else run.simulation
-    try:
-        return run_folders.metrics(simulation, run.place, fresh, known, loggers, watch)
-    except ConfigError as error:
-        raise ConfigError(f"Variant {run.label!r}: {error}") from None
+    def by_label(self) -> dict[str, list[pd.DataFrame]]:
+        """Return the metrics of all runs in the order of their seeds, or raise the first error of one."""
+        if self._errors:
+            raise self._errors[0]
+        return {label: [tables[seed] for seed in sorted(tables)] for label, tables in self._tables.items()}
 
+    def make(self, runner: Runner, label: str, name: str, simulation: Simulation) -> None:
+        """Make the run with the folder ``name``. If it fails, the others go on.
 
-def _metrics_on_worker(run: StudyRun, fresh: bool, hardware: Hardware) -> pd.DataFrame:
-    """Make a run without its loggers, which belong to the study's process."""
-    from raysim.runtime.cluster.workers import STOPPING  # imports Ray
+        Raises:
+            ConfigError: the run is refused; the message names the variant.
+        """
+        if simulation.seed in self._tables[label]:
+            return
+        place = self._root and run_folders.inside(self._root, name)
+        named = simulation if place else simulation.replaced(name=name)
+        try:
+            with naming_variant(label):
+                table = run_folders.metrics(named, place, self._known, self._loggers, runner)
+        except (ConfigError, DataError, CheckpointError):
+            raise
+        except Exception as error:
+            self._errors.append(error)
+            self._tell(f"{label}, seed {simulation.seed}: failed\n{error_text(error).rstrip()}")
+            return
+        table.attrs["seed"] = simulation.seed
+        if place:
+            colours.record(place, self._name, self._labels.index(label), label)
+        self._tell(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
+        self._tables[label][simulation.seed] = table
 
-    warned = []
-
-    def watch(event: Event) -> object:
-        if isinstance(event, Warned):
-            warned.append(event.text)
-        return STOP if STOPPING.is_set() else None
-
-    unlogged = StudyRun(run.label, run.simulation.replaced(loggers=()), run.place)
-    try:
-        table = _metrics(unlogged, fresh, {}, Loggers(), hardware, watch)
-    except KeyboardInterrupt as stop:  # Ray would end the process before the call has returned
-        raise RuntimeError(str(stop)) from None
-    for text in warned:
-        warnings.warn(text, stacklevel=2)
-    return table
-
-
-def _log(run: StudyRun, table: pd.DataFrame, loggers: Loggers) -> None:
-    """Send a run that has ended elsewhere to its loggers."""
-    simulation = run.simulation
-    if not simulation.loggers:
-        return
-    info = RunInfo(run_name(run.place, simulation), configuration(origin.experiment_text(simulation)))
-    logged = loggers.run(simulation.loggers, info, run.place)
-    logged.log(
-        [{name: value for name, value in row.items() if pd.notna(value)} for row in table.to_dict("records")]
-    )
-    logged.end("diverged" if has_diverged(table) else "finished")
+    def read_stored(self, experiments: list[tuple[str, str, Simulation]]) -> None:
+        """Read the runs that have ended, and refuse folders that do not fit, before any run starts."""
+        for label, name, simulation in experiments if self._root else ():
+            place = run_folders.inside(self._root or "", name)
+            with naming_variant(label):
+                run_folders.require_reusable(simulation, place)
+            if run_folders.state(place) in run_folders.ENDED:
+                self.make(Runner(), label, name, simulation)

@@ -12,9 +12,11 @@ import numpy as np
 import pandas as pd
 from typing_extensions import Unpack
 
+from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.report import plots
 from raysim.report.bandwidth import BANDWIDTH, draw_times
+from raysim.report.columns import KNOWN, descriptions_of
 from raysim.report.figures.good_range import ON_AN_AXIS, GoodRange, ink_on
 from raysim.report.headline import headlines
 from raysim.report.paired import equal
@@ -24,6 +26,7 @@ from raysim.report.units import Mode, axis_label, direction, duration, scale, wi
 from raysim.report.view import Options, View
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
+from raysim.spec.registry import suggestion
 from raysim.stopping import why_over
 
 if TYPE_CHECKING:
@@ -38,6 +41,30 @@ def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
     rows: list[Any] = table.to_dict("records")
     why = why_over(simulation, rows) if simulation and not has_diverged(table) else ""
     return f"{outcome}, {duration(float(last['seconds']))}" + (f" ({why})" if why else "")
+
+
+def _require_target(columns: list[str], target: dict[str, float] | None) -> None:
+    if BANDWIDTH in columns and not target:
+        raise ConfigError(
+            "Against bandwidth, a study draws the time to its target. Give it one, such as study.target={loss: 2.0}."
+        )
+
+
+def require_possible(
+    columns: list[str], experiments: Collection[Simulation], target: dict[str, float] | None
+) -> None:
+    """Refuse columns that no run can have, before any has begun. The user's own code may measure anything."""
+    _require_target(columns, target)
+    if any(
+        list(spec.own_parts(each)) or each.evaluation.metrics or each.evaluation.test_sets
+        for each in experiments
+    ):
+        return
+    for column in columns:
+        if column != BANDWIDTH and not descriptions_of(column):
+            raise ConfigError(
+                f"No run of the study has a column {column!r}. {suggestion(column, list(KNOWN))}"
+            )
 
 
 def figure(
@@ -65,10 +92,7 @@ def figure(
         ConfigError: no run has such a column, or an option does not fit.
     """
     curves = [pair for pair in pairs if pair[1] != BANDWIDTH]
-    if len(curves) < len(pairs) and not target:
-        raise ConfigError(
-            "Against bandwidth, a study draws the time to its target. Give it one, such as study.target={loss: 2.0}."
-        )
+    _require_target([against for _, against in pairs], target)
     for column in {c for pair in curves for c in pair}:
         require_column(runs, column)
     view = View.of(options)

@@ -73,6 +73,7 @@ def require_experiments(variants: Any, seeds: Any) -> None:
         )
     if not isinstance(seeds, int) or seeds < 1:
         raise ConfigError(f"Study.seeds must be a positive integer, got {shown(seeds)}.")
+    require_few("This study", len(variants), seeds)
 
 
 @dataclass(frozen=True)
@@ -106,6 +107,7 @@ class StudyConfig(Plugin):
             ``sweep`` for that, such as ``{trials: 32}``. A variant or condition may add spaces under ``over``.
         budget: a cost and its limit, such as ``{bits_up: 1e9}``, at which every run ends: rounds, bits_up, sim_seconds,
             epsilon, or another budget of ``Stop``.
+        concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
     """
 
     variants: dict[str, Any]
@@ -117,6 +119,7 @@ class StudyConfig(Plugin):
     baseline: str | None = None
     tune: bool | dict[str, Any] | None = None
     budget: dict[str, float] | None = None
+    concurrent: Count | None = None
 
     def check(self) -> None:
         """Refuse a study without variants, and variants or conditions that are not mappings."""

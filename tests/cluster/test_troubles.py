@@ -29,7 +29,7 @@ pytestmark = [
 ROOT = Path(__file__).parents[2]
 LIMIT = 500  # seconds for a command
 NODE = aws_types()["cpu-spot"]["resources"]["CPU"]
-ON_ONE_WORKER = ("run", "study")  # their coordinator trains, and writes their folder
+ON_ONE_WORKER = ("run",)  # their coordinator trains, and writes their folder
 
 
 @contextlib.contextmanager

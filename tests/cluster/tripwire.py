@@ -17,7 +17,8 @@ STEPS = itertools.count(1)
 @dataclass(frozen=True)
 class Tripwire(SGD):
     """SGD. If the folder RAYSIM_TEST_WIRE has a file ``armed`` with a number of steps, the first process that makes
-    so many writes its id into ``held``, and waits until that is deleted. With ``faulty``, a step size of 0.1 raises."""
+    so many writes its id into ``held``, and waits until that is deleted. With ``faulty``, a step size of 0.1 raises.
+    With ``steps``, all processes count together, in that file's size."""
 
     def update(self, x_CP, grad_CP, state, lr):
         if "RAYSIM_TEST_WIRE" in os.environ:
@@ -33,8 +34,12 @@ def _trip(folder, lr):
         with open(folder / "faulty", "a") as file:
             file.write(f"{os.getpid()}\n")
         raise ValueError("a fault of its own")
+    if (folder / "steps").exists():
+        with open(folder / "steps", "a") as file:
+            file.write(".")
     with contextlib.suppress(FileNotFoundError):
-        if int((folder / "armed").read_text()) <= next(STEPS):
+        steps = (folder / "steps").stat().st_size if (folder / "steps").exists() else None
+        if int((folder / "armed").read_text()) <= (steps or next(STEPS)):
             (folder / "armed").unlink()  # which only one process can
             (folder / "pid").write_text(str(os.getpid()))
             held = (folder / "pid").rename(folder / "held")

@@ -4,18 +4,24 @@ import os
 import sys
 import threading
 import time
+import traceback
 from pathlib import Path
 
 from torch import nn
 
 
 def wait_for_both(started, gpu):
-    """These trials end sooner than a process starts, and Ray Tune would give all of them to the first."""
+    """These trials end sooner than a process starts, and a job would give all of them to the first."""
     started.mkdir(exist_ok=True)
     (started / gpu).touch()
     deadline = time.monotonic() + 240
     while len(os.listdir(started)) < 2 and time.monotonic() < deadline:
         time.sleep(0.1)
+
+
+def is_examined():
+    """Before a job starts, one process alone tries its runs."""
+    return any(frame.name == "_examine" for frame in traceback.extract_stack())
 
 
 def network(folder=""):
@@ -30,7 +36,7 @@ def network(folder=""):
 
     if folder and (gpu := os.getenv("CUDA_VISIBLE_DEVICES")):
         threading.Thread(target=watch, args=(launches(),), daemon=True).start()
-        if "raysim.tuning.tune.trainable" in sys.modules:
+        if not is_examined():
             wait_for_both(Path(f"{folder}.started"), gpu)
     layers = nn.Linear(64, 256), nn.ReLU(), nn.Linear(256, 256), nn.ReLU(), nn.Linear(256, 10)
     return nn.Sequential(nn.Flatten(), *layers)

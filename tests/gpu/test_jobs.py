@@ -11,7 +11,7 @@ from raysim.tuning.regimes.regimes_config import read
 from raysim.tuning.sweep_folder import Folder
 
 import raysim as rs
-from raysim.runtime.job_hardware import ManyRuns, choose_hardware
+from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
 from tests import rehearsal
 from tests.gpu.both import CPU, run
 from tests.gpu.counted_network import network
@@ -152,7 +152,7 @@ class TestOnTwoGpusAndOneCore:
     @pytest.mark.sample(1, of="jobs on several GPUs")
     def test_regimes_use_all(self, counted):
         (experiment, worked), lines = counted, []
-        block = {"values": [120, 128], "target": 2.25, "seeds": 1, "max_rounds": 4, "noise": False}
+        block = {"values": [120, 128], "target": 2.25, "seeds": 2, "max_rounds": 4, "noise": False}
         probe = lambda each: rs.tuning.Regimes(
             read(block | {"steps": {"log_grid": [0.5, 2, 3]}}), {"it": each}
         )
@@ -190,10 +190,10 @@ def test_trials_share_a_gpu_as_far_as_memory_cores_and_work_allow(
     gpu, monkeypatch, gigabytes, cores, runs, share
 ):
     """On two GPUs. The runs are tried in this process instead of a worker."""
-    from raysim.runtime import job_hardware, processes
+    from raysim.runtime.jobs import hardware as job_hardware, runner
 
     gpu.count, gpu.memory, torch.cuda._cached_device_count = 2, int(gigabytes * (1 << 30)), None
     monkeypatch.setattr(job_hardware, "cores", lambda: cores)
-    monkeypatch.setattr(job_hardware, "processes", lambda place, *_: processes.processes(place, None))
+    monkeypatch.setattr(job_hardware, "RayRunner", lambda *_: runner.Runner())
     hardware = choose_hardware(ManyRuns(rs.Placement(), [[modest()]] * runs, runs), lambda _: None)
     assert (hardware.device, hardware.share, hardware.cpus) == ("cuda", share, 1)

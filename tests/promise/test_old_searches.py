@@ -7,7 +7,6 @@ import pytest
 
 import raysim as rs
 from tests.promise.test_wrong_studies import assert_as_then, study
-from tuning import run_cache
 from tuning.population import population
 
 pytestmark = [
@@ -26,7 +25,6 @@ def old(tmp_path, monkeypatch):
 @pytest.fixture
 def nothing_runs(monkeypatch):
     monkeypatch.setattr(population, "run_group", None)
-    monkeypatch.setattr(run_cache, "metrics_of_group", None)
 
 
 @pytest.mark.usefixtures("nothing_runs")

@@ -14,7 +14,7 @@ from raysim.runtime.rounds.rounds import Rounds
 from tests import laws
 from tests.experiments import digits, same, stop_after
 from tests.selection.small import clients, cohorts
-from tuning.population.population import run_all
+from tuning.population import run_all
 
 pytestmark = pytest.mark.filterwarnings("ignore:A round is skipped")
 

@@ -277,7 +277,7 @@ def test_it_resumes_and_grows_and_repeats_nothing(tmp_path):
     with refused("has 5 of its 8 runs"):
         rs.Study.from_yaml(TEXT, name="s").read(tmp_path / "s")
     resumed, lines = run()
-    assert len(lines) == 6
+    assert len(lines) == 3  # the stack with the tenth run was stored whole
     pd.testing.assert_frame_equal(numbers(resumed), numbers(whole))
     pd.testing.assert_frame_equal(
         numbers(rs.Study.from_yaml(TEXT, name="s").read(tmp_path / "s")), numbers(whole)

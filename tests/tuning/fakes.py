@@ -5,7 +5,7 @@ import math
 import numpy as np
 import pandas as pd
 
-from tuning import run_cache
+from tuning.population import population
 
 EXPERIMENT = """
 name: law
@@ -37,9 +37,9 @@ def laws(monkeypatch, needed):
     """Replace runs by curves that reach the target after ``needed(simulation)`` rounds; what was asked for."""
     asked = []
 
-    def run_all(simulations, tell=None):
+    def run_all(simulations, *_):
         asked.append([s.local.optimizer.lr for s in simulations])
         return [curve(needed(s), s.rounds) for s in simulations]
 
-    monkeypatch.setattr(run_cache, "metrics_of_group", run_all)
+    monkeypatch.setattr(population, "run_group", run_all)
     return asked

@@ -66,11 +66,11 @@ def interrupt(monkeypatch, call):
     """Let Ctrl-C come in this call for a stack of runs; the stacks that were called for."""
     run_group, stacks = population.run_group, []
 
-    def interrupted(simulations, tell=None, watch=None):
+    def interrupted(simulations, *given):
         stacks.append(simulations)
         if len(stacks) == call:
             raise KeyboardInterrupt
-        return run_group(simulations, tell)
+        return run_group(simulations, *given)
 
     monkeypatch.setattr(population, "run_group", interrupted)
     return stacks

@@ -7,10 +7,11 @@ import pytest
 
 import tuning
 from raysim.runtime.coordinator import Coordinator
+from raysim.runtime.jobs.runner import Runner
 from raysim.study.run_folders import metrics
 from tests.tuning.parts import LR, tiny
 from tuning import run_cache
-from tuning.population.population import run_all
+from tuning.population import run_all
 from tuning.regimes import noise
 from tuning.sweep_folder import Folder
 
@@ -44,7 +45,7 @@ def test_half_a_run_is_not_kept(several, tmp_path):
 
 def test_a_study_without_a_folder_ends(several):
     with pytest.raises(KeyboardInterrupt):
-        metrics(several[0], None, False, {}, None)
+        metrics(several[0], None, {}, None, Runner())
 
 
 def test_noise_is_not_measured_on_half_a_run(several):

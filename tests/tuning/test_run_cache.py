@@ -48,15 +48,15 @@ def test_nothing_is_run_twice_and_the_findings_are_the_same(asked, tmp_path):
 @pytest.mark.parametrize("after", [1, 2, 4])
 def test_cut_off_anywhere_it_takes_the_same_way(asked, monkeypatch, tmp_path, after):
     whole = probe(tmp_path / "whole")
-    number, ran = len(asked), run_cache.metrics_of_group
+    number, ran = len(asked), population.run_group
 
-    def interrupted(simulations):
+    def interrupted(simulations, *_):
         if len(asked) == number + after:
             raise KeyboardInterrupt
         return ran(simulations)
 
     with monkeypatch.context() as patch:
-        patch.setattr(run_cache, "metrics_of_group", interrupted)
+        patch.setattr(population, "run_group", interrupted)
         with pytest.raises(KeyboardInterrupt):
             probe(tmp_path / "cut")
     pd.testing.assert_frame_equal(probe(tmp_path / "cut").table(), whole.table())
@@ -90,11 +90,11 @@ def ran(monkeypatch):
     """Every experiment that runs for real."""
     ran = []
 
-    def run_all(simulations):
+    def run_all(simulations, *given, run_group=population.run_group):
         ran.extend(simulations)
-        return population.run_all(simulations)
+        return run_group(simulations, *given)
 
-    monkeypatch.setattr(run_cache, "metrics_of_group", run_all)
+    monkeypatch.setattr(population, "run_group", run_all)
     return ran
 
 
@@ -165,12 +165,12 @@ from tests.experiments import digits
 from tuning.population import population
 from tuning import run_cache
 
-def run_all(simulations, left=[2]):
+def run_all(simulations, *given, left=[2], run_group=population.run_group):
     left[0] -= 1
     os.kill(os.getpid(), signal.SIGKILL) if left[0] < 0 else None
-    return population.run_all(simulations)
+    return run_group(simulations, *given)
 
-run_cache.metrics_of_group = run_all
+population.run_group = run_all
 local = rs.Local(optimizer=rs.optimizers.SGD(lr=0.1), steps=2, batch_size=8)
 run_cache.RunCache(Path(sys.argv[1])).run_all([digits(local=local, rounds=2, seed=seed) for seed in range(4)])
 """

@@ -155,7 +155,6 @@ MISTAKES = [
     ({LR: [1]}, {"scheduler": "ahsa"}, "sweep.scheduler: there is no 'ahsa'. Known: none, asha, median, pbt"),
     ({LR: [1]}, {"scheduler": {"name": "asha", "grce": 1}}, "Did you mean 'grace'?"),
     ({LR: [1]}, {"scheduler": "asha", "how": "population"}, "the scheduler asha needs Ray Tune"),
-    ({LR: [1]}, {"concurrent": 2}, "this sweep runs in one process"),
     ({LR: [1]}, {"samples": 4}, "sweep.samples is 4, but nothing is drawn"),
     ({LR: [1, 2]}, {"scheduler": "pbt", "concurrent": 1}, "but in pbt all trials wait for each other"),
     ({"rounds": [4, 12], LR: [1]}, {"scheduler": "asha"}, "sweep.over.rounds cannot be varied with a sched"),

@@ -28,7 +28,7 @@ def test_time_is_shared_by_seeds_and_so_is_a_short_folder(ray_session, tmp_path)
 
 @pytest.mark.sample(2, of="early ends of sweeps")
 def test_a_metric_that_no_run_measures_leaves_nothing_to_go_on_with(ray_session, tmp_path, monkeypatch):
-    monkeypatch.setattr("tuning.in_process.try_metric", lambda definition: None)
+    monkeypatch.setattr("tuning.running.try_metric", lambda definition: None)
     with refused(r"^sweep.metric .*'acuracy'.*loss"):
         tuning.sweep(tiny(), {LR: [0.1]}, metric="acuracy", how="tune", folder=tmp_path / "s")
     assert Folder(tmp_path / "s").empty
@@ -41,7 +41,7 @@ def test_missing_data_takes_a_line_and_a_full_disk_stops_the_sweep(ray_session, 
     assert "nowhere.npz" in run.error
     assert len(run.error.splitlines()) == 1
 
-    def full(self, run):
+    def full(self, *runs):
         raise rs.ConfigError("the disk is full")
 
     monkeypatch.setattr(Folder, "append", full)

@@ -150,7 +150,7 @@ def test_only_where_there_is_no_best_its_file_goes(s, once, monkeypatch):
 
 def test_a_refused_metric_is_noticed_first_and_blocks_nothing(s, monkeypatch):
     stacks = []
-    monkeypatch.setattr(population, "run_group", lambda simulations, tell: stacks.append(simulations))
+    monkeypatch.setattr(population, "run_group", lambda simulations, *_: stacks.append(simulations))
     with refused(r"sweep.metric .*'acuracy'.*loss, accuracy"):
         swept(s, metric="acuracy")
     assert stacks == []
@@ -161,11 +161,11 @@ def test_a_refused_metric_is_noticed_first_and_blocks_nothing(s, monkeypatch):
 def test_a_full_disk_is_named_with_the_way_on(s, monkeypatch):
     run_group, full = population.run_group, []
 
-    def fill(simulations, tell=None, watch=None):
+    def fill(simulations, *given):
         if len(full) == 1:
             monkeypatch.setattr("os.fsync", refuse)
         full.append(1)
-        return run_group(simulations, tell)
+        return run_group(simulations, *given)
 
     def refuse(*_):
         raise OSError(28, "No space left on device")

@@ -10,7 +10,7 @@ import tuning
 from tests.tuning.parts import LR, defined, refused, shown, tiny
 from tests.tuning.stacks import RATES, every, held, rates
 from tests.tuning.tune.test_trainable import trial_of
-from tuning.population import population
+from tuning.population import run_all
 from tuning.records import rows_of
 from tuning.regimes import regimes
 
@@ -31,7 +31,7 @@ def test_a_budget_ends_them_between_two_evaluations_too():
 
 def test_trials_that_a_clock_ends_run_one_by_one():
     told = []
-    population.run_all(every(rates(), stop=[rs.Stop(seconds=60.0)]), told.append)
+    run_all(every(rates(), stop=[rs.Stop(seconds=60.0)]), told.append)
     assert "1 experiment runs by itself: stop.seconds is the time that an experiment takes by itself." in told
 
 

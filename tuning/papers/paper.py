@@ -13,6 +13,7 @@ from raysim.core.plugin import ConfigError
 from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.study import summary
+from raysim.study.variants import require_few
 
 from ..population.population import stackable_groups
 from ..run_cache import RunCache
@@ -86,6 +87,7 @@ class Paper:
         begin = time.monotonic()
         first, cache = self.experiments(size), cache or RunCache(None)
         labels, numbers = list(first), range(seeds or self.seeds_at(size))
+        require_few("This paper", len(labels), len(numbers))
         if self.studies:
             by_label = _join([study.run(size, cache, len(numbers)) for study in self.studies])
             tables, stacks = [by_label[label][i] for i in numbers for label in labels], 0

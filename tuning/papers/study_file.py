@@ -13,7 +13,6 @@ from raysim import spec
 from raysim.core.plugin import ConfigError
 from raysim.report.tables import Runs
 from raysim.report.units import is_total
-from raysim.runtime.preparation.reuse import Reuse
 from raysim.simulation import Simulation
 from raysim.spec.sweep_overrides import read_tree
 from raysim.study.study import Study
@@ -112,8 +111,7 @@ class StudyFile:
         job = self.read(size, seeds)
         if isinstance(job, Regimes):
             job.run(cache.tell, folder, cache.fresh)
-            with Reuse(seeds).active():
-                return _runs_of_winners(job, cache, seeds)
+            return _runs_of_winners(job, cache, seeds)
         job.run(folder, fresh=cache.fresh, tell=cache.tell)
         if cache.tell:
             cache.tell(job.table("text"))
@@ -160,12 +158,9 @@ def _with_tuning(study: Study) -> Runs:
 
 def _runs_of_winners(probe: Regimes, cache: RunCache, seeds: int) -> Runs:
     """Run the best settings at each value again, since their own seeds flatter them."""
-    runs = {}
-    for variant, found in probe.findings.items():
-        for value in probe.block.values:
-            winner = probe.best_at(value, variant)
-            tables = cache.run_all([winner.replaced(seed=winner.seed + i) for i in range(seeds)])
-            for table in tables:
-                table.attrs |= {"chosen": found.settings(value), "target": probe.block.target}
-            runs[_label(variant, value)] = tables
-    return runs
+    cells = [(variant, value) for variant in probe.findings for value in probe.block.values]
+    winners = [probe.best_at(value, variant) for variant, value in cells]
+    tables = cache.run_all([each.replaced(seed=each.seed + i) for i in range(seeds) for each in winners])
+    for table, (variant, value) in zip(tables, cells * seeds, strict=True):
+        table.attrs |= {"chosen": probe.findings[variant].settings(value), "target": probe.block.target}
+    return {_label(*cell): tables[i :: len(cells)] for i, cell in enumerate(cells)}

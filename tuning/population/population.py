@@ -7,13 +7,17 @@ work of its clients is stacked. Results are those of separate runs, up to roundi
 
 from __future__ import annotations
 
+import contextlib
 import functools
-import itertools
-from collections.abc import Callable, Iterator, Sequence
+import json
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
 import pandas as pd
 
+from raysim import old_names
 from raysim.engine.execution import suits_a_stack, usual_batch
 from raysim.engine.forms import FORMS
 from raysim.engine.forms.blocks import largest_block
@@ -21,13 +25,16 @@ from raysim.engine.machine.gpu_memory import emptying_cache
 from raysim.engine.machine.threads import threads
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.round_plan import RoundPlan
+from raysim.report.headline import is_personal, metrics_table
 from raysim.result import Result
-from raysim.runtime.job_hardware import advice_in
+from raysim.runtime.jobs.checkpoints import FACTS, SingleRun, read_facts, train_to_end
+from raysim.runtime.jobs.hardware import advice_in
+from raysim.runtime.launch import needs_actor
 from raysim.runtime.preparation.sizes import state_width
 from raysim.runtime.prepare import Prepared, prepare
 from raysim.simulation import Simulation
 
-from .limits import differences, stackable, stackable_groups
+from .limits import differences, stackable, stackable_groups as stackable_groups
 from .lockstep import Lockstep
 from .merging import NotStackable
 
@@ -37,84 +44,28 @@ TRIAL_MODELS = 8
 """Rows allowed for a trial's server and its step, as with Adam. Another number would change stacks, and so rounding."""
 
 Tell = Callable[[str], object]
+Progress = Callable[[float], object]
+"""Is called with the share of some work that is done, from 0 to 1."""
 
-# ---- many experiments ------------------------------------------------------------------------------------------
-
-
-def run_all(
-    simulations: Sequence[Simulation],
-    tell: Tell | None = None,
-    watch: Callable[[float], object] | None = None,
-) -> list[pd.DataFrame]:
-    """Run experiments, those that differ only in numbers as one stack, and return their metrics in order.
-
-    The last loss of a run that diverged is not a number. Different seeds form different stacks.
-
-    Args:
-        simulations: the experiments to run.
-        tell: called with a message that says which experiments train together, and why others do not.
-        watch: called with the share of the work that is done, from 0 to 1.
-    """
-    tell = tell or (lambda line: None)
-    metrics: dict[int, pd.DataFrame] = {}
-    for group, reason in stackable_groups(simulations):
-        if reason and len(group) == 1:
-            tell(f"1 experiment runs by itself: {reason}.")
-        part = part_of(watch, len(metrics), len(group), len(simulations))
-        metrics |= zip(group, metrics_of_group([simulations[i] for i in group], tell, part), strict=True)
-    return [metrics[i] for i in range(len(simulations))]
+__getattr__ = old_names.names(__name__)
 
 
-def metrics_of_group(
-    simulations: Sequence[Simulation],
-    tell: Tell | None = None,
-    watch: Callable[[float], object] | None = None,
-) -> list[pd.DataFrame]:
-    """Return the metrics of ``run_group``, or raise the first error."""
-    tables = []
-    for outcome in itertools.chain.from_iterable(run_group(simulations, tell, watch)):
-        if isinstance(outcome, Exception):
-            raise outcome
-        tables.append(outcome)
-    return tables
-
-
+@emptying_cache()
 def run_group(
-    simulations: Sequence[Simulation],
-    tell: Tell | None = None,
-    watch: Callable[[float], object] | None = None,
-) -> Iterator[list[pd.DataFrame | Exception]]:
-    """Run a group of ``stackable_groups`` as one stack, or one by one if that fails; arguments as for ``run_all``.
-
-    Yields:
-        The metrics or the error of each experiment, in order, in a list for those that end together.
-    """
-    tell, number = tell or (lambda line: None), len(simulations)
-    if number > 1:
-        try:
-            population = Population(simulations)
-            results = population.run(watch)
-        except Exception as error:  # run alone, an experiment's error does not affect the others
-            tell(describe_failure(number, error))
-        else:
-            for line in filter(None, (population.ready.unused, describe_stack(simulations))):
-                tell(line)
-            yield [result.metrics for result in results]
-            return
+    simulations: Sequence[Simulation], tell: Tell, watch: Progress | None = None, folder: Path | None = None
+) -> list[pd.DataFrame]:
+    """Return the metrics of one experiment, or of several that train as a stack, with checkpoints in a folder."""
+    first = simulations[0].replaced(loggers=())
     advise = lambda event: [tell(line) for line in advice_in(event)]
-    for done, simulation in enumerate(simulations, 1):
-        try:
-            outcome = (
-                simulation.replaced(loggers=())
-                .run(None, progress=False, on_event=advise)
-                .uninterrupted()
-                .metrics
-            )
-        except Exception as error:
-            outcome = error
-        if watch:
-            watch(done / number)
-        yield [outcome]
+    if len(simulations) == 1 and needs_actor(first.placement, None):
+        return [first.run(None, progress=False, on_event=advise).uninterrupted().metrics]
+    work = SingleRun(first, advise) if len(simulations) == 1 else StackRun(simulations, watch)
+    with contextlib.closing(work):
+        train_to_end(work, first, folder)
+        if isinstance(work, StackRun):
+            for line in filter(None, (work.population.ready.unused, describe_stack(simulations))):
+                tell(line)
+        return [metrics_table(rows, is_personal(first)) for rows in work.curves]
 
 
 def describe_stack(simulations: Sequence[Simulation]) -> str:
@@ -178,9 +129,7 @@ class Population:
         with threads(self.simulations[0].placement.threads):
             while len(results) < number:
                 stack = self.begin(len(results))
-                stack.advance(
-                    self.simulations[0].rounds, part_of(watch, len(results), len(stack.trials), number)
-                )
+                stack.advance(lambda: False, part_of(watch, len(results), len(stack.trials), number))
                 results += [trial.result() for trial in stack.trials]
                 stack.release()
         return results
@@ -244,3 +193,59 @@ class Population:
         if self._planned is None or self._planned.round != round:
             self._planned = replace(self.ready, block=self.ready.cohort).plan(round)
         return self._planned
+
+
+class StackRun:
+    """A stack as a ``Resumable``. Trials that do not fit into memory together train in parts, one after the other."""
+
+    def __init__(self, simulations: Sequence[Simulation], watch: Progress | None = None) -> None:
+        self.population = Population(simulations)
+        self._watch = watch
+        self._ended: list[list[dict[str, Any]]] = []  # the rows of the trials in earlier parts
+        self._part: Lockstep | None = None
+
+    @property
+    def curves(self) -> list[list[dict[str, Any]]]:
+        """The rows of metrics of each trial that has begun."""
+        return self._ended + [trial.coordinator.rows for trial in (self._part.trials if self._part else ())]
+
+    @property
+    def round(self) -> int:
+        """The mean rounds of all trials so far."""
+        simulations = self.population.simulations
+        in_part = self._part.round * len(self._part.trials) if self._part else 0
+        return (len(self._ended) * simulations[0].rounds + in_part) // len(simulations)
+
+    def advance(self, pauses: Callable[[], bool]) -> bool:
+        """Train until ``pauses()`` after a round, or to the end; return whether all trials have ended."""
+        number = len(self.population.simulations)
+        while len(self._ended) < number:
+            part = self._part = self._part or self.population.begin(len(self._ended))
+            part.advance(pauses, part_of(self._watch, len(self._ended), len(part.trials), number))
+            if not part.over:
+                return False
+            for trial in part.trials:
+                trial.result()  # a stop rule may ask for a last evaluation
+            self._ended = self.curves
+            self._part = None
+            part.release()
+        return True
+
+    def save(self, root: Path) -> None:
+        """Write the metrics of the parts that have ended, and the state of the one in progress."""
+        facts = {"ended": json.dumps(self._ended), "round": self._part.round if self._part else 0}
+        (root / FACTS).write_text(json.dumps(facts))
+        if self._part:
+            self._part.save(root)
+
+    def load(self, root: Path) -> None:
+        """Continue from what ``save`` wrote."""
+        facts = read_facts(root, ended=str, round=int)
+        self._ended = json.loads(facts["ended"])
+        if facts["round"]:
+            self._part = self.population.begin(len(self._ended))
+            self._part.load(root, facts["round"])
+
+    def close(self) -> None:
+        """Free the stack's memory, and forget its progress."""
+        self._ended, self._part = [], None

@@ -14,6 +14,8 @@ from typing import Any, NamedTuple
 import numpy as np
 from scipy.special import stdtrit
 
+from raysim.runtime.jobs.runner import current_runner
+
 from ..search.coordinates import is_learning_rate
 from ..spaces import Listed, Space
 from .axis import LIKE_A_BATCH
@@ -179,20 +181,19 @@ class Laws:
         without = fit_settings(
             block, spaces, {value: each for value, each in tried.items() if value != self.largest}, by_mean
         )
-        self.tested: dict[float, tuple[Trial, Trial]] = {}
-        self._expected: dict[float, Trial] = {}
-        for value, (best, *_) in tried.items():
-            points = [
-                self.point(value),
-                best.point,
-                *[self._valid_point(without, value)] * (value == self.largest),
-            ]
+
+        def test(value: float) -> list[Trial]:
+            best = tried[value][0]
+            points = [self.point(value), best.point]
+            points += [self._valid_point(without, value)] if value == self.largest else []
             rounds = min(block.max_rounds, math.ceil(PATIENCE * best.rounds.max()))
-            by_law, tuned, *others = runner.trials(value, points, seeds, rounds)
-            self.tested[value] = by_law, tuned
-            [self._expected[value]] = tester.trials(value, points[:1], seeds, rounds) if tester else [by_law]
-            if others:
-                [self.left_out] = others
+            trials = runner.trials(value, points, seeds, rounds)
+            return trials + (tester.trials(value, points[:1], seeds, rounds) if tester else trials[:1])
+
+        tests = dict(zip(tried, current_runner().each(test, tried), strict=True))
+        self.tested = {value: (trials[0], trials[1]) for value, trials in tests.items()}
+        self._expected = {value: trials[-1] for value, trials in tests.items()}
+        self.left_out = tests[self.largest][2]
 
     def _valid_point(self, settings: Mapping[str, Setting], value: float) -> Point:
         """The settings for a value. One that a law has led beyond its field's limits stays where it last was best."""

@@ -31,6 +31,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
 import pandas as pd
 
 from raysim import old_names, spec
@@ -41,11 +42,11 @@ from raysim.files.file_paths import absolute, anchor_paths
 from raysim.files.folder_names import require_folder_name
 from raysim.report.headline import caution
 from raysim.report.written_table import WrittenTable
-from raysim.runtime.job_hardware import ManyRuns, choose_hardware
+from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.runner import Runner
+from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.warning_once import each_warning_once
-from raysim.runtime.preparation.reuse import Reuse
-from raysim.runtime.processes import AS_PLACED, Hardware, Processes, processes
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
 from raysim.spec.fields import field_at
@@ -81,7 +82,7 @@ from .regimes_config import (
 from .result import Finding, RegimesResult
 from .theory import Theory, theory
 from .trials import Measure
-from .value_search import spaces_of
+from .value_search import COLD, spaces_of
 from .variant_search import VariantSearch, hold_out, reads_test_set
 
 if TYPE_CHECKING:
@@ -89,6 +90,7 @@ if TYPE_CHECKING:
 
 
 ROOM = 1.5  # a predicted experiment has so many times the rounds that it should need at most, on average
+TESTS = 4  # trials at each value that test its winner and the laws
 FINE = 100  # the fit of regimes needs sizes from 1 on; the smallest share becomes this
 NOISE_BATCH = 64  # examples in a batch of the noise scale, unless all values are smaller
 
@@ -110,6 +112,8 @@ class Regimes:
     def __init__(
         self, block: RegimesConfig, variants: Mapping[str, Simulation], name: str = "regimes"
     ) -> None:
+        trials = len(block.values) * (block.trials or block.steps.log_grid[2])
+        require_few("This probe", trials * len(variants), block.seeds)
         metric = in_common(block.metric, [s.evaluation for s in variants.values()])
         if text := caution("regimes.metric", metric, variants.values()):
             warnings.warn(text, stacklevel=2)
@@ -159,8 +163,7 @@ class Regimes:
                 "batch_size, values: [1, 2, 4, 8], target: 0.1}), or run it alone with: raysim run"
             )
         built = read(block)
-        rates = len(built.values) * (built.trials or built.steps.log_grid[2])
-        require_few("This probe", rates * max(1, len(built.variants)), built.seeds)
+        require_few("This probe", len(built.variants), built.seeds)
         if (
             built.axis == "clients"
             and isinstance(tree.get("partition"), dict)
@@ -207,14 +210,14 @@ class Regimes:
         Raises:
             ConfigError: the experiment's data do not fit the block, or the folder cannot be written.
         """
-        with like_ctrl_c(), each_warning_once(), Reuse(self.block.seeds).active():
+        with like_ctrl_c(), each_warning_once():
             if folder is None:
                 self._run(RunCache(None), tell)
                 return self
             place = storage.as_place(folder)
             files.require_room(place)
             with working_folder(place, ("tried", files.PREDICTED, *owner.PROBE)) as working:
-                self._run(RunCache(working.path, fresh, tell, place), tell)
+                self._run(RunCache(working.path, fresh, tell, place, working.store), tell)
                 warn_of_earlier_costs(working.path, self.table(), place)
                 files.write_results(working.path, self.result, self.predicted_files())
         return self
@@ -232,19 +235,22 @@ class Regimes:
                 hold_out(self.block, found)
         self.result = RegimesResult(self.name, self.block, on_grid=self._on_grid)
         earlier = EarlierTrials(cache) if is_earlier else None
-        hardware = self._choose_hardware(list(findings.values()), tell)
-        for label, found in findings.items():
-            self.findings[label] = found
-            with processes(found.simulation.placement, tell, hardware) as there:
-                run_all = functools.partial(cache.run_all, there=there, hardware=hardware)
-                say = lambda value, line, name=label: (
-                    tell and tell(f"{name}, {self.block.along} {value}: {line}")
-                )
-                search = VariantSearch(found, self._experiments, run_all, earlier)
-                search.run(say)
-                self._judge(found, there, hardware)
-                if self.block.predict or not self._on_grid:
-                    search.fit_laws()
+
+        def search(label: str, runner: Runner) -> None:
+            found = self.findings[label] = findings[label]
+            variant = VariantSearch(
+                found, self._experiments, functools.partial(cache.outcomes, runner=runner), earlier
+            )
+            variant.run(lambda value, line: tell and tell(f"{label}, {self.block.along} {value}: {line}"))
+            steps: list[Callable[[], None]] = [functools.partial(self._judge, found, runner)]
+            steps += [variant.fit_laws] if self.block.predict or not self._on_grid else []
+            runner.each(lambda step: step(), steps)
+
+        works = {label: self._work_of(found, cache) for label, found in findings.items()}
+        run_searches([Search(work, functools.partial(search, label)) for label, work in works.items()], tell)
+        for label in findings:  # in the order in which they were given
+            self.findings[label] = self.findings.pop(label)
+        cache.tidy()
 
     def _earlier_faults(self, findings: Iterable[Finding]) -> Iterator[str]:
         for found in findings:
@@ -254,29 +260,37 @@ class Regimes:
             if self.block.budget and (planned_privacy(simulation) or has_decay(simulation)):
                 yield CUT
 
-    def _choose_hardware(self, findings: list[Finding], tell: Callable[[str], object] | None) -> Hardware:
-        """Return the hardware of all runs, unless variants have placements of their own."""
-        place = findings[0].simulation.placement
-        if any(found.simulation.placement != place for found in findings):
-            return AS_PLACED
-        runs = self.block.steps.log_grid[2] * self.block.seeds
-        return choose_hardware(ManyRuns(place, self._first_stacks(findings), runs), tell or (lambda _: None))
+    def _work_of(self, found: Finding, cache: RunCache) -> ManyRuns:
+        block, place = self.block, found.simulation.placement
+        work = ManyRuns(place, self._first_stacks(found), block.steps.log_grid[2] * block.seeds)
+        return dataclasses.replace(
+            work, began_on=cache.device(), concurrent=block.concurrent, reused=block.seeds
+        )
 
-    def _first_stacks(self, findings: list[Finding]) -> Iterator[list[Simulation]]:
+    def _first_stacks(self, found: Finding) -> Iterator[list[Simulation]]:
         """Yield the stacks with which the search begins at each value, but for their settings."""
-        for found in findings:
-            own = {
-                path: space.encode_value(field_at(found.simulation, path)[1])
-                for path, space in found.spaces.items()
-            }
-            for value in self.block.values:
-                first = self._experiments.unplanned(
-                    found, value, own, found.simulation.seed, self.block.max_rounds
-                )
-                runs = [first] * self.block.steps.log_grid[2]
-                yield from [
-                    [runs[i] for i in group] for group, _ in stackable_groups(runs)
-                ] * self.block.seeds
+        for value in self.block.values:
+            runs = [self._first_run(found, value)] * self.block.steps.log_grid[2]
+            yield from [[runs[i] for i in group] for group, _ in stackable_groups(runs)] * self.block.seeds
+
+    def _first_run(self, found: Finding, value: float) -> Simulation:
+        own = {p: space.encode_value(field_at(found.simulation, p)[1]) for p, space in found.spaces.items()}
+        return self._experiments.unplanned(found, value, own, found.simulation.seed, self.block.max_rounds)
+
+    def planned_trials(self) -> Iterator[tuple[str, float, Simulation, int]]:
+        """Yield each variant's label with each value, its longest experiment there, and the usual number of trials."""
+        block = self.block
+        for label, simulation in self.variants.items():
+            found = Finding(simulation, np.empty(0), spaces=self._spaces[label])
+            for value in block.values:
+                more = COLD * len(found.spaces) if value == block.values[0] else 0
+                trials = block.steps.log_grid[2] if self._on_grid else block.trial_count + more
+                yield label, value, self._first_run(found, value), trials + TESTS
+
+    @property
+    def failed(self) -> list[str]:
+        """The errors of the runs that have failed."""
+        return [error for found in self.findings.values() for error in found.errors]
 
     def table(self) -> pd.DataFrame:
         """Return a row per variant and value: best settings, and their costs as mean and ``_sd`` over seeds."""
@@ -404,7 +418,7 @@ class Regimes:
             simulation, shares_N, theory=known, length=length, spaces=spaces, has_optimum=has_optimum
         )
 
-    def _judge(self, found: Finding, there: Processes, hardware: Hardware) -> None:
+    def _judge(self, found: Finding, runner: Runner) -> None:
         """Fit the regimes, and measure the noise."""
         block, sizes, values = self.block, self.result.sizes(found), sorted(found.best)
         if block.target is None:
@@ -416,12 +430,12 @@ class Regimes:
         if block.noise and values and block.axis in LIKE_A_BATCH:
             best, seed = found.tried[values[0]][0], found.simulation.seed
             rounds = math.ceil(best.rounds[0])
-            run = hardware.place_run(
+            run = runner.hardware.place_run(
                 self._experiments.make(found, values[0], best.point, seed, rounds).replaced(rounds=rounds)
             )
             try:
                 largest = min(int(block.values[-1]), NOISE_BATCH) if block.axis == "batch_size" else None
-                [(_, found.noise)] = there.each([functools.partial(noise.along, run, batch_size=largest)])
+                found.noise = runner.call(functools.partial(noise.along, run, batch_size=largest))
             except ConfigError as error:
                 found.no_noise = str(error)
 

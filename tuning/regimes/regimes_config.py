@@ -79,6 +79,7 @@ class RegimesConfig(Plugin):
             else "power", unless the other form fits far better.
         tolerance: the share of the cost, loss or error that the settings of a law may lose against tuned ones; trials
             that lose less enter the law. None is 0.1 for a cost, and 0.02 for a metric.
+        concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
     """
 
     values: tuple[Count | Positive, ...]
@@ -102,6 +103,7 @@ class RegimesConfig(Plugin):
     predict: tuple[Count | Positive, ...] = ()
     law: Literal["auto", "saturating", "power"] = "auto"
     tolerance: Positive | None = None
+    concurrent: Count | None = None
 
     def check(self) -> None:
         """Refuse values that do not increase, metrics that cannot be targets, and fields that do not go together."""

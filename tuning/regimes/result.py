@@ -47,6 +47,7 @@ class Finding:
         tuning: the search on validation examples that chose the settings; None if it is this one. The first of
             ``tried`` is then the new run, and the others are that search's.
         remarks: sentences on what the results depend on.
+        errors: those of the runs that have failed, which count as runs without a result.
     """
 
     simulation: Simulation
@@ -68,6 +69,7 @@ class Finding:
     has_optimum: bool = False
     tuning: Finding | None = None
     remarks: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
 
     @property
     def chosen(self) -> Finding:

@@ -14,12 +14,15 @@ import pandas as pd
 
 from raysim.core.plugin import ConfigError
 from raysim.report.units import better
+from raysim.runtime.jobs.calls import error_text
+from raysim.runtime.jobs.runner import current_runner
 from raysim.simulation import Simulation
 from raysim.study import validation
 from raysim.study.remarks import on_stop_rules
 from raysim.study.run_length import describe_misfits
 
 from ..earlier.probes import EarlierTrials
+from ..population.stack_runs import Outcome
 from ..search.coordinates import is_learning_rate
 from .axis import at_value
 from .experiments import Experiments
@@ -32,7 +35,7 @@ from .stepsize import HOW
 from .trials import Measure, Trial
 from .value_search import Runner, ValueSearch, fields_at_edge
 
-RunAll = Callable[[Sequence[Simulation]], list[pd.DataFrame]]
+RunAll = Callable[[Sequence[Simulation]], Sequence[Outcome]]
 RESERVES = 3  # settings that are tried on the new seeds at most, while they diverge there
 GAP = 2.0  # factor between the rounds on validation and test examples, from which it is worth a remark
 
@@ -84,7 +87,7 @@ class VariantSearch:
     Args:
         found: the finding.
         experiments: makes the runs that are reported.
-        run_all: returns the metrics of experiments, in order.
+        run_all: returns the metrics or the errors of experiments, in order.
         earlier: see ``Runner``.
     """
 
@@ -92,6 +95,7 @@ class VariantSearch:
         self, found: Finding, experiments: Experiments, run_all: RunAll, earlier: EarlierTrials | None = None
     ) -> None:
         self._earlier = earlier
+        self._first_rows: dict[bool, pd.DataFrame] = {}
         self._found, self._run_all, self._experiments = found, run_all, experiments
         self._for_tuning = experiments
         if found.tuning is not None:
@@ -104,12 +108,32 @@ class VariantSearch:
         def run_and_count(simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
             is_held = block is not self._experiments.block
             with validation.trials_without_guarantee() if is_held else contextlib.nullcontext():
-                tables = self._run_all(simulations)
+                outcomes = self._run_all(simulations)
+            for table in (each for each in outcomes if isinstance(each, pd.DataFrame)):
+                self._first_rows.setdefault(is_held, table.iloc[:1])
+            tables = [
+                self._without_result(each, is_held) if isinstance(each, Exception) else each
+                for each in outcomes
+            ]
             self._found.trials += len(tables)
             self._found.client_updates += sum(int(table["client_updates"].max()) for table in tables)
             return tables
 
         return Runner(make, run_and_count, Measure(block), self._earlier)
+
+    def _without_result(self, error: Exception, is_held: bool) -> pd.DataFrame:
+        """Note a failed run, and return metrics that end at once without a loss. If all have failed, raise."""
+        if is_held not in self._first_rows or isinstance(error, ConfigError):
+            raise error
+        if not self._found.errors:
+            text = "Incomplete: some runs have failed, and may be better. The same command repeats them."
+            self._found.remarks.append(f"{text} The first error:\n{error_text(error).rstrip()}")
+        self._found.errors.append(error_text(error))
+        return (
+            self._first_rows[is_held]
+            .reindex([0, 1])
+            .assign(round=[0, 1], loss=lambda rows: rows.get("loss", math.nan))
+        )
 
     @property
     def _tuner(self) -> Runner:
@@ -162,8 +186,9 @@ class VariantSearch:
         if found.tuning is None:
             return
         found.edges, found.partly = found.tuning.edges, dict(found.tuning.partly)
-        for value, ranked in found.tuning.tried.items():
-            tested = self._first_sound(value, ranked)
+        tried = found.tuning.tried
+        winners = current_runner().each(lambda value: self._first_sound(value, tried[value]), tried)
+        for (value, ranked), tested in zip(tried.items(), winners, strict=True):
             found.tried[value] = [tested, *(trial for trial in ranked if trial.point != tested.point)]
             if math.isfinite(tested.score):
                 found.best[value] = self._rate_of(tested), tested.rounds, tested.tables

@@ -38,6 +38,7 @@ class Tally:
 
     def __init__(self, further: int = 0) -> None:
         self.further, self.begun = further, time.monotonic()
+        self.further_ended = 0
         self.watches: list[Watch] = []
         self.said: set[str] = set()
 
@@ -49,12 +50,15 @@ class Tally:
     @property
     def ended(self) -> int:
         """The number of runs with a result."""
-        return sum(run.status != "failed" for watch in self.watches for run in watch.runs)
+        return self.further_ended + sum(
+            run.status != "failed" for watch in self.watches for run in watch.runs
+        )
 
-    def left(self) -> str:
-        """Return the remaining time at the speed so far: ", 40 s left"."""
+    def left(self, more: int = 0) -> str:
+        """Return the remaining time at the speed so far: ", 40 s left"; ``more`` runs are done besides."""
         before = sum(watch.before for watch in self.watches)
         done = sum(len(watch.runs) + sum(watch.under_way.values()) for watch in self.watches) - before
+        done += more + self.further_ended
         return time_left(time.monotonic() - self.begun, done, self.total - before - done)
 
 
@@ -155,15 +159,15 @@ class Watch:
         """Report the end of a trial."""
         self.under_way.pop(name, None)
 
-    def report_end(self, run: Run) -> None:
-        """Report a run that has ended. It must already be in ``runs``."""
+    def report_end(self, run: Run, more: int = 0) -> None:
+        """Report a run that has ended. It must already be in ``runs``; ``more`` of its stack follow."""
         text = ", ".join(filter(None, (self.label, tables.line(run, self.definition))))
         if run.status == "failed":
             self.say(f"{text}\n{run.error.rstrip()}")
         elif self._output is not None:
             self._redraw()
         elif self._live is None:
-            self.say(f"{self.tally.ended}/{self.tally.total}  {text}{self.tally.left()}")
+            self.say(f"{self.tally.ended}/{self.tally.total}  {text}{self.tally.left(more)}")
 
     # ---- drawing -----------------------------------------------------------------------------------------------
 
@@ -209,8 +213,8 @@ class Watch:
 
 @contextmanager
 def log_runs(
-    watch: Watch, folder: Path | str | None, keep: Callable[[Run], None]
-) -> Iterator[Callable[[Run], None]]:
+    watch: Watch, folder: Path | str | None, keep: Callable[..., None]
+) -> Iterator[Callable[..., None]]:
     """Also send runs to the sweep's loggers: a parent run for the sweep, and a child run for each trial.
 
     A trial's metrics are sent when it has ended, since trials may train together or on other machines.
@@ -234,13 +238,14 @@ def log_runs(
         loggers.start(chosen)
         ended = []
 
-        def keep_and_log(run: Run) -> None:
-            keep(run)
-            facts = {"trial": run.trial, "seed": run.seed, **run.values}
-            one = loggers.run(chosen, RunInfo(f"trial-{run.trial}-seed-{run.seed}", facts))
-            one.log(run.rows)
-            one.end(run.status)
-            ended.append(run)
+        def keep_and_log(*runs: Run) -> None:
+            keep(*runs)
+            for run in runs:
+                facts = {"trial": run.trial, "seed": run.seed, **run.values}
+                one = loggers.run(chosen, RunInfo(f"trial-{run.trial}-seed-{run.seed}", facts))
+                one.log(run.rows)
+                one.end(run.status)
+            ended.extend(runs)
             for text in loggers.problems():
                 watch.warn(text)
 

@@ -120,6 +120,8 @@ def _next_finalists(definition: SweepDefinition, order: list[int]) -> list[int]:
         return []
     if order[0] not in finalists and len(finalists) < MOST_FINALISTS:
         return [trial for trial in order if trial not in finalists][:FINALISTS]
+    if course.is_waiting:  # which of them ends first must not change the stacks
+        return []
     winners = _winners_of_special_cases(definition)
     special = [trial for trial, point in enumerate(definition.points) if point in winners]
     return [trial for trial in dict.fromkeys([*course.rechecked, *special]) if trial not in finalists]

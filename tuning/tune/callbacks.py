@@ -24,7 +24,8 @@ from .judging import JUDGED
 from .supervision import Supervisor
 from .trial_work import identity, members_of, values_of
 
-Keep = Callable[[Run], None]
+Keep = Callable[..., None]
+"""Is called with runs that have ended together."""
 
 _sinks: list[Sink] = []  # outside of the callbacks, which Ray Tune pickles
 
@@ -152,27 +153,20 @@ class Sink:
             )
         history = json.loads(result["history"])
         values = history[-1][1]
-        for seed, rows in self.curves.get(trial.trial_id, {}).items():
-            self._keep(
-                Run(
-                    self._number(trial),
-                    seed,
-                    values,
-                    _status(rows, result),
-                    rows,
-                    self._seconds(trial),
-                    "",
-                    history,
-                )
-            )
+        number, seconds = self._number(trial), self._seconds(trial)
+        curves = self.curves.get(trial.trial_id, {}).items()
+        self._keep(
+            *(Run(number, s, values, _status(rows, result), rows, seconds, "", history) for s, rows in curves)
+        )
         self._close(trial)
 
     def _end_stack(self, trial: Any, curves: dict[str, list[dict[str, Any]]]) -> None:
         self._close(trial)
         seed, seconds = int(self._point(trial)["seeds"]), self._seconds(trial)
-        for number, rows in curves.items():
-            values = self.definition.points[int(number)]
-            self._keep(Run(int(number), seed, values, status_of(rows), rows, seconds / len(curves)))
+        points, each = self.definition.points, seconds / max(1, len(curves))
+        self._keep(
+            *(Run(int(i), seed, points[int(i)], status_of(rows), rows, each) for i, rows in curves.items())
+        )
 
     def continues(self, trial: Any, lost: str) -> None:
         """Say that a trial starts again."""
@@ -201,13 +195,13 @@ class Sink:
             self._keep(Run(number, seed, values, "failed", rows, self._seconds(trial), error))
         self._close(trial)
 
-    def _keep(self, run: Run) -> None:
+    def _keep(self, *runs: Run) -> None:
         # A finished run gives way if the scheduler stops its configuration, now that there are more seeds.
-        if run.key in self.known and run.status != "stopped" and not self.definition.revives:
-            return
+        new = [r for r in runs if r.key not in self.known or r.status == "stopped" or self.definition.revives]
         try:
-            self.keep(run)
-            self.known.add(run.key)
+            if new:
+                self.keep(*new)
+            self.known.update(run.key for run in new)
         except (ConfigError, Superseded) as error:  # the disk is full, or another process owns the folder
             self.supervisor.fail(error)
 

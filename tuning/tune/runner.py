@@ -27,8 +27,6 @@ from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.stored import storage
 
 from ..definition import Key, SweepDefinition
-from ..earlier.runs import warn_of_earlier
-from ..population.limits import divide_stacks
 from ..records import Run, group_by_trial
 from ..results.progress import Watch
 from ..spaces import Range, share
@@ -138,7 +136,6 @@ def run(
         ConfigError: the cluster cannot place a trial, or no run measures the metric.
         KeyboardInterrupt: on Ctrl-C.
     """
-    warn_of_earlier(definition, kept)
     if _is_complete(definition, kept):
         return
     join_cluster(definition, hardware)
@@ -147,9 +144,9 @@ def run(
         shutil.rmtree(root / NAME)
     tried = {run.key for run in kept if run.status != "failed"}
 
-    def keep_as_tried(run: Run) -> None:
-        tried.add(run.key)
-        keep(run)
+    def keep_as_tried(*runs: Run) -> None:
+        tried.update(run.key for run in runs)
+        keep(*runs)
 
     with driver_node.serve_files() as driver:
         fit = functools.partial(_fit, definition, root, kept, keep_as_tried, watch, driver, hardware)
@@ -184,10 +181,7 @@ def _passes(
         return
     alone = lambda i, seed: {"trial": i, "seeds": str(seed)} | definition.points[i]
     if not definition.base.placement.actors:
-        room = capacity.room_for(hardware.bundle(definition.base.placement))
-        stacks = divide_stacks(
-            stacks_of(definition, tried, watch.once), min(room, definition.block.concurrent or room)
-        )
+        stacks = stacks_of(definition, tried, watch.once, hardware)
         if any(len(keys) > 1 for keys in stacks):
             yield [_stack_unit(keys) if len(keys) > 1 else alone(*keys[0]) for keys in stacks]
     if left := [alone(*key) for key in definition.due if key not in tried]:
@@ -202,8 +196,6 @@ def _stack_unit(keys: Sequence[Key]) -> dict[str, Any]:
 
 def _is_complete(definition: SweepDefinition, kept: list[Run]) -> bool:
     """Return whether all runs have ended. A search may hold more configurations than it is asked for."""
-    if definition.search:
-        return set(definition.due) <= {run.key for run in kept if run.status != "failed"}
     groups = group_by_trial(kept).values()
     ended = [sum(run.status != "failed" for run in runs) for runs in groups]
     return sum(ended) >= definition.total and all(count == len(definition.seeds) for count in ended)
@@ -242,7 +234,7 @@ def _fit(
             if restored:
                 tune.Tuner.restore(path, made, resume_unfinished=True, restart_errored=True).fit()
             else:
-                _tuner(definition, root, kept, made, units).fit()
+                _tuner(definition, root, kept, made, units, hardware).fit()
     except Exception as error:
         if supervisor.is_stopping:  # the signal has ended Ray too
             raise KeyboardInterrupt from error
@@ -316,6 +308,7 @@ def _tuner(
     kept: list[Run],
     made: type[tune.Trainable],
     units: list[dict[str, Any]],
+    hardware: Hardware,
 ) -> tune.Tuner:
     """A new tuner of a trainable."""
     if definition.points:
@@ -324,13 +317,15 @@ def _tuner(
     else:
         search, samples = _search(definition, kept)
         point = {"trial": -1, "seeds": ",".join(map(str, definition.seeds))}
+    # The autoscaler serves every trial that waits.
+    most = hardware.most if capacity.growth() else definition.block.concurrent
     config = tune.TuneConfig(
         metric="objective",
         mode=definition.mode,
         num_samples=samples,
         scheduler=_scheduler(definition),
         search_alg=search,
-        max_concurrent_trials=None if definition.revives else definition.block.concurrent,
+        max_concurrent_trials=None if definition.revives else most,
         reuse_actors=True,
         trial_dirname_creator=folder_name,
     )

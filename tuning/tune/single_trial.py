@@ -6,20 +6,18 @@ import contextlib
 import json
 import math
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raysim.report.events import Warned
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.incremental import IncrementalRun
-from raysim.runtime.job_hardware import advice_in
+from raysim.runtime.jobs.checkpoints import FACTS, read_facts
+from raysim.runtime.jobs.hardware import advice_in
 from raysim.stored.manifest import CheckpointError
 
 from ..records import status_of
 from .judging import JUDGED, judged_values, objective, rounds_per_report, rows_until, scheduler_values, worst
-from .trial_work import FACTS, Worker, read_facts, values_of
-
-if TYPE_CHECKING:
-    pass
+from .trial_work import Worker, values_of
 
 
 class SingleTrial:
@@ -64,7 +62,11 @@ class SingleTrial:
         )
         for i, seed in enumerate(self.seeds):
             simulation = self.worker.simulation(self.values, seed)
-            room = placement_groups.lent(i * size) if size else contextlib.nullcontext()
+            room = (
+                placement_groups.lent(i * size, again=self.definition.apart)
+                if size
+                else contextlib.nullcontext()
+            )
             with self.worker.driver.read_data_there(), self.worker.reuse.active(), room:
                 self.runs.append(IncrementalRun(simulation))
 

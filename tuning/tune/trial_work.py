@@ -1,26 +1,21 @@
-"""What the two kinds of trial have in common: their point, their process, and the file beside their checkpoints."""
+"""What the two kinds of trial have in common: their point and their process."""
 
 from __future__ import annotations
 
 import json
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raysim.core.placement import Placement
-from raysim.core.plugin import ConfigError
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.processes import Hardware
 from raysim.simulation import Simulation
-from raysim.stored import storage
-from raysim.stored.manifest import CheckpointError, Damaged, parse_json
 
 if TYPE_CHECKING:
     from ..definition import SweepDefinition
 
 NOT_VALUES = ("trial", "seeds", "stack")
-FACTS = "trial.json"
 
 
 @dataclass(frozen=True)
@@ -60,18 +55,3 @@ def identity(point: dict[str, Any]) -> str:
     """Return a trial's identity, which is stable across restarts."""
     trial = point.get("trial", -1)
     return f"{trial}/{point['seeds']}" if trial >= 0 else json.dumps(values_of(point))
-
-
-def read_facts(root: Path, **kinds: type) -> dict[str, Any]:
-    """Read the metadata that a trial wrote beside its checkpoints, which must have entries of these types.
-
-    Raises:
-        CheckpointError: the file is damaged.
-    """
-    try:
-        facts = parse_json(storage.text(root, FACTS) or "")
-    except (Damaged, ConfigError) as error:
-        raise CheckpointError(f"{root}/{FACTS} cannot be read: {error}.") from None
-    if not all(isinstance(facts.get(name), kind) for name, kind in kinds.items()):
-        raise CheckpointError(f"{root}/{FACTS} does not hold what a trial writes.")
-    return facts

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -16,6 +17,7 @@ from raysim.report import judging, units
 from raysim.report.columns import may_be_of_probe
 from raysim.report.headline import intended_column, validates
 from raysim.report.written_table import WrittenTable
+from raysim.runtime.jobs.searches import Search
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
 from raysim.spec.fields import field_at, value_text
@@ -30,6 +32,7 @@ from ..definition import base_experiment
 from ..earlier.studies import earlier_spaces, keep_trials, wrong_fields
 from ..results import ranking
 from ..results.best import Best, NoBest, end_at, why_no_best
+from ..results.progress import Tally
 from ..single_sweep import Sweep
 from ..sweep_block import SweepConfig, read_block
 from . import definitions, tuned_fields
@@ -69,7 +72,7 @@ class StudyTuning:
     Attributes:
         target, budget: the study's, or those in ``tune["at"]``: tuning and comparison use one measure.
         at: "last", "best" or a number of last evaluations, as in ``tune``.
-        sweep: the sweep; it has no folder and no runs before ``run`` or ``read``.
+        sweep: the sweep; it has no folder and no runs before ``hold_open`` or ``read``.
         fixed: by label, the fields that are not tuned since a condition sets them, or they tell variants apart.
         faults: by label, what an earlier release that began the variant has tuned wrongly.
 
@@ -190,23 +193,26 @@ class StudyTuning:
         watched = [column for rule in stop for column in (*(rule.target or ()), rule.metric) if column]
         return any(map(may_be_of_probe, (self._block.metric, *self._block.columns, *watched)))
 
-    def run(
+    @contextlib.contextmanager
+    def hold_open(
         self, folder: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None, further: int
-    ) -> None:
-        """Run or resume the sweep; ``further`` is the number of runs that follow it."""
+    ) -> Iterator[dict[str, Search]]:
+        """Yield each variant's search, as ``VariantSweep.hold_open`` does; ``further`` runs follow them."""
+        self.tally = Tally(further)
         self.sweep = self._new_sweep(folder, resumes=not fresh)
         if tell:
             for line in filter(
                 None, (*self._describe_fields(), *self._describe_twins(), self._describe_held_out())
             ):
                 tell(line)
-        with validation.trials_without_guarantee():
-            self.sweep.run(resume=self.sweep.exists and not fresh, fresh=fresh, tell=tell, further=further)
-        for label, found in self.sweep.variants.items():
-            if len(found.failed) == len(found.runs):
-                raise ConfigError(
-                    f"Variant {label!r}: every run of its tuning failed. {found.failed[0].error}"
-                )
+        with self.sweep.hold_open(self.sweep.exists and not fresh, fresh, tell, self.tally) as searches:
+            yield searches
+
+    @property
+    def varies_loss(self) -> bool:
+        """True if the metric that all compared runs share may depend on the chosen values."""
+        paths = (path for found in self.sweep.variants.values() for path in found.definition.spaces)
+        return any(path.partition(".")[0] in ("loss", "data", "evaluation") for path in paths)
 
     def read(self, folder: Path | str) -> None:
         """Read the sweep, and run nothing.
@@ -235,23 +241,23 @@ class StudyTuning:
         definition = next(iter(self.sweep.variants.values())).definition
         return (definition.block.metric.removeprefix("val_"), definition.mode) if self._has_metric else None
 
-    def winners(self) -> dict[str, Simulation]:
-        """Return the study's experiments with the values that were chosen, and with stop rules on validation."""
-        winners = {}
-        for label, found in self.sweep.variants.items():
-            winner = found.definition.with_point(self._given[label], self.sweep.winner_runs(label)[0].values)
-            is_earlier = label in self._earlier
-            winners[label] = winner if is_earlier else validation.stopping_on_validation(winner, self.target)
-        return winners
+    def winner(self, label: str) -> Simulation:
+        """Return a variant's experiment with the values that were chosen, and with stop rules on validation."""
+        found = self.sweep.variants[label]
+        if len(found.failed) == len(found.runs):
+            raise ConfigError(f"Variant {label!r}: every run of its tuning failed. {found.failed[0].error}")
+        winner = found.definition.with_point(self._given[label], self.sweep.winner_runs(label)[0].values)
+        return winner if label in self._earlier else validation.stopping_on_validation(winner, self.target)
 
-    def endings(self) -> dict[str, Callable[[Simulation], Simulation]]:
-        """Return by label what ends a compared run at the chosen round, if tuning has chosen one before the last."""
-        endings = {}
-        for label, found in self.sweep.variants.items():
-            if self.at == "best" and self._has_best(found):
-                row = Best(found.runs, found.definition).early_end()
-                endings |= {} if row is None else {label: functools.partial(end_at, row=row)}
-        return endings
+    def ending(self, label: str) -> Callable[[Simulation], Simulation] | None:
+        """Return what ends a compared run at the chosen round, if tuning has chosen one before the last."""
+        found = self.sweep.variants[label]
+        row = (
+            Best(found.runs, found.definition).early_end()
+            if self.at == "best" and self._has_best(found)
+            else None
+        )
+        return None if row is None else functools.partial(end_at, row=row)
 
     @staticmethod
     def _has_best(found: Sweep) -> bool:

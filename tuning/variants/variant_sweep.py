@@ -12,7 +12,7 @@ import contextlib
 import io
 import json
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
@@ -26,6 +26,7 @@ from raysim.report import units
 from raysim.report.output import console
 from raysim.report.paired import equal
 from raysim.report.written_table import Format, WrittenTable, write
+from raysim.runtime.jobs.searches import Search, run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.spec.fields import names, value_text
@@ -40,10 +41,11 @@ from ..records import Run, group_by_trial
 from ..results import ranking, table as tables
 from ..results.best import NoBest
 from ..results.progress import Tally
-from ..running import run_sweeps
+from ..running import search_of
 from ..single_sweep import ROOT, Sweep
 from ..sweep_folder import VARIANTS, Folder
 from ..sweep_outline import WithoutExperiment
+from ..sweep_work import OpenSweep
 from .possible_gains import PossibleGains
 from .special_cases import link_special_cases
 
@@ -117,24 +119,34 @@ class VariantSweep:
         further: int = 0,
     ) -> VariantSweep:
         """Run the remaining runs; see ``sweep`` for the arguments. ``further`` runs follow, for the time left."""
-        self._require_room(resume, fresh)
-        link_special_cases(each.definition for each in self.variants.values())
         if progress and tell is None:
             tell = lambda line: console().print(line, markup=False, soft_wrap=True)
-        tally, opened = Tally(further), []
+        with self.hold_open(resume, fresh, tell, Tally(further)) as searches:
+            run_searches(searches.values(), tell)
+        return self
+
+    @contextlib.contextmanager
+    def hold_open(
+        self, resume: bool, fresh: bool, tell: Callable[[str], Any] | None, tally: Tally
+    ) -> Iterator[dict[str, Search]]:
+        """Lock the folders, and yield the variants' searches, special cases first; at the end write the results."""
+        self._require_room(resume, fresh)
+        link_special_cases(each.definition for each in self.variants.values())
+        opened: dict[str, OpenSweep] = {}
         with like_ctrl_c(), contextlib.ExitStack() as stack:
             if not self.exists:  # so that a start that fails leaves a folder which can be resumed
                 self._write_variants()
-            for label, each in self.variants.items():
-                goes_on = resume and each.exists
+            for label, each in sorted(
+                self.variants.items(), key=lambda item: item[1].definition.course.depth
+            ):
                 with naming_variant(label):
-                    opened.append(
-                        stack.enter_context(each.hold_open(goes_on, fresh, False, tell, tally, label))
-                    )
+                    held = each.hold_open(resume and each.exists, fresh, False, tell, tally, label)
+                    opened[label] = stack.enter_context(held)
+                cases = each.definition.course.special_cases
+                opened[label].special_cases = [s for s in opened.values() if s.definition.course in cases]
             self._write_variants()
-            run_sweeps(opened)
+            yield {label: search_of(each) for label, each in opened.items()}
         self._write_results()
-        return self
 
     def _require_room(self, resume: bool, fresh: bool) -> None:
         if self.folder is None:

@@ -8,7 +8,7 @@ import math
 import os
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -142,10 +142,18 @@ def each(bundle: Bundle, node: dict[str, float]) -> int:
     return min(math.floor(max(0, node.get(k, 0)) / v + 1e-6) for k, v in bundle.items() if v > 0)
 
 
-def room_for(bundle: Bundle) -> float:
-    """Return how many such bundles the cluster holds, with the machines that it may add."""
-    most = growth()
-    return max(sum(each(bundle, node) for node in nodes()), most.room_for(bundle) if most else 0)
+def room_for(bundles: list[Bundle], may_grow: bool = True) -> float:
+    """Return how often the cluster holds these bundles, which begin with the largest.
+
+    Of the machines that it may add, those with GPUs count for work on CPUs only if no others can hold it.
+    """
+    largest = bundles[0]
+    room = float(sum(each(largest, node) for node in nodes()))
+    most = growth() if may_grow else None
+    if most:
+        plain = replace(most, kinds=[kind for kind in most.kinds if not kind[0].get("GPU")])
+        room = max(room, (plain if plain.kinds and plain.holds(bundles) else most).room_for(largest))
+    return room / len(bundles)
 
 
 def holds(nodes: list[dict[str, float]], bundles: list[Bundle]) -> bool:
@@ -170,6 +178,11 @@ def describe_bundles(bundles: list[Bundle]) -> str:
     return " and ".join(
         f"{len(list(alike))} x ({words(bundle)})" for bundle, alike in itertools.groupby(bundles)
     )
+
+
+def free_gpus() -> int:
+    """Return the number of GPUs that no work has reserved."""
+    return int(ray.available_resources().get("GPU", 0) + 1e-6)
 
 
 def describe_free() -> str:

@@ -118,14 +118,24 @@ class DriverNode:
     def send(self, folder: Path, target: Path) -> None:
         """Replace a folder on that node by a copy of one on this node. It never appears in part."""
         partial = storage.temporary(target.with_name("sending"))
-        for name, offset in _pieces(folder):
-            self.call(_append, partial / name, _piece(folder / name, offset))
+        for name in _files(folder):
+            self.send_file(folder / name, partial / name)
         self.call(_replace, partial, target)
 
     def receive(self, source: Path, folder: Path) -> None:
         """Copy a folder of that node into an empty one on this node."""
-        for name, offset in self.call(_pieces, source):
-            _append(folder / name, self.call(_piece, source / name, offset))
+        for name in self.call(_files, source):
+            self.receive_file(source / name, folder / name)
+
+    def send_file(self, file: Path, target: Path) -> None:
+        """Copy a file to that node."""
+        for offset in _offsets(file):
+            self.call(_write_piece, target, offset, _piece(file, offset))
+
+    def receive_file(self, source: Path, file: Path) -> None:
+        """Copy a file from that node."""
+        for offset in self.call(_offsets, source):
+            _write_piece(file, offset, self.call(_piece, source, offset))
 
 
 @contextlib.contextmanager
@@ -146,9 +156,12 @@ def serve_files() -> Iterator[DriverNode]:
             ray.kill(actor)
 
 
-def _pieces(folder: Path) -> list[tuple[Path, int]]:
-    files = [path for path in sorted(folder.rglob("*")) if path.is_file()]
-    return [(f.relative_to(folder), at) for f in files for at in range(0, f.stat().st_size or 1, PIECE)]
+def _files(folder: Path) -> list[Path]:
+    return [path.relative_to(folder) for path in sorted(folder.rglob("*")) if path.is_file()]
+
+
+def _offsets(file: Path) -> range:
+    return range(0, file.stat().st_size or 1, PIECE)
 
 
 def _piece(file: Path, offset: int) -> bytes:
@@ -157,9 +170,9 @@ def _piece(file: Path, offset: int) -> bytes:
         return content.read(PIECE)
 
 
-def _append(file: Path, piece: bytes) -> None:
+def _write_piece(file: Path, offset: int, piece: bytes) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    with open(file, "ab") as content:
+    with open(file, "ab" if offset else "wb") as content:
         content.write(piece)
 
 

@@ -194,11 +194,14 @@ _lent: list[Reserved] = []
 
 
 @contextmanager
-def lent(first: int) -> Iterator[None]:
-    """Within this context, client actors use this process's own placement group, from bundle ``first`` on."""
+def lent(first: int, again: bool = False) -> Iterator[None]:
+    """Within this context, client actors use this process's own placement group, from bundle ``first`` on.
+
+    With ``again`` they stay for the next run.
+    """
     group = ray.util.get_current_placement_group()
     assert group is not None, "this process is in no placement group"
-    _lent.append(Reserved(group, first, own=False))
+    _lent.append(Reserved(group, first, own=False, again=again))
     try:
         yield
     finally:
@@ -227,9 +230,8 @@ def reserve(placement: Placement, tell: reserving.Tell) -> Reserved:
     if local_ray.started_here() and not placement.gpus_per_actor and len(capacity.nodes()) == 1:
         _require_memory(placement)
         return Reserved(None, seats=seats.beside_this_process(placement.actors))
-    refuse = lambda growth: _too_few(placement, growth)
     try:
-        return Reserved(reserving.reserve(bundles(placement), placement.wait, tell, refuse))
+        return Reserved(reserve_actors(placement, tell))
     except ConfigError as error:
         if not group:
             raise
@@ -238,6 +240,21 @@ def reserve(placement: Placement, tell: reserving.Tell) -> Reserved:
             f"small for the actors: add {capacity.describe_bundles(bundles(placement))} to it, in Ray Tune by "
             "tune.with_resources."
         ) from None
+
+
+def reserve_actors(placement: Placement, tell: reserving.Tell) -> PlacementGroup:
+    """Return a new placement group for the client actors; see ``reserve``."""
+    return reserving.reserve(
+        bundles(placement), placement.wait, tell, lambda growth: _too_few(placement, growth)
+    )
+
+
+def require_room(placement: Placement, needs: list[capacity.Bundle]) -> None:
+    """Refuse a run whose client actors, or whose one process, the cluster can never hold."""
+    if placement.actors:
+        reserving.require_possible(needs, lambda growth: _too_few(placement, growth))
+    else:
+        reserving.require_possible(needs, lambda growth: _no_node(needs[0], None, growth))
 
 
 def process_bundle(placement: Placement) -> capacity.Bundle:
@@ -267,19 +284,21 @@ def reserve_process(
     Raises:
         ConfigError: the cluster can never provide it, or nothing became free in time.
     """
-    needs, here = bundle or process_bundle(placement), node_for(place)
+    needs = bundle or process_bundle(placement)
+    refuse = lambda growth: _no_node(needs, place, growth)
+    return reserving.reserve([needs], placement.wait, tell, refuse, node_for(place))
 
-    def refuse(growth: str) -> str:
-        nodes = capacity.nodes(here)
-        most = {kind: max((n.get(kind, 0) for n in nodes), default=0) for kind in needs}
-        where = f"this node, which has the folder {place}," if here else "the largest node of the cluster"
-        advice = "Use fewer threads" + (", give the folder as a URL," if here else "")
-        return (
-            f"The run needs {capacity.describe_bundles([needs])} on one node, but {where} has "
-            f"{capacity.describe_bundles([most])}{growth}. {advice} or set placement.actors to 1 or more."
-        )
 
-    return reserving.reserve([needs], placement.wait, tell, refuse, here)
+def _no_node(needs: capacity.Bundle, place: Path | str | None, growth: str) -> str:
+    here = node_for(place)
+    nodes = capacity.nodes(here)
+    most = {kind: max((n.get(kind, 0) for n in nodes), default=0) for kind in needs}
+    where = f"this node, which has the folder {place}," if here else "the largest node of the cluster"
+    advice = "Use fewer threads" + (", give the folder as a URL," if here else "")
+    return (
+        f"The run needs {capacity.describe_bundles([needs])} on one node, but {where} has "
+        f"{capacity.describe_bundles([most])}{growth}. {advice} or set placement.actors to 1 or more."
+    )
 
 
 def _too_few(placement: Placement, growth: str) -> str:

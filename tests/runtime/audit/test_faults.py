@@ -18,7 +18,7 @@ from raysim.runtime.incremental import IncrementalRun
 from tests.experiments import digits
 from tests.runtime.audit.test_plain_copies import PLAIN, Net, assert_as_by_hand, by_hand
 from tests.runtime.audit.test_unusual_networks import SGD, experiment, perceptron
-from tuning.population.population import run_all
+from tuning.population import run_all
 
 
 def altered(monkeypatch, owner, name, change):

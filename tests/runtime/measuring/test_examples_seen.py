@@ -7,7 +7,7 @@ import torch
 import raysim as rs
 from raysim.tuning import sweep
 from tests.experiments import same, stop_after
-from tuning.population.population import run_all, stackable_groups
+from tuning.population import run_all, stackable_groups
 
 SIZES, LENGTH, ALL = (5, 8, 13), 6, 26
 SGD = rs.optimizers.SGD(lr=0.05)

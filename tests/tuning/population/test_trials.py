@@ -8,7 +8,7 @@ from raysim.optimizers import SGD
 from raysim.rules import FedProx
 from tests.tuning.population.test_population_limits import Guarded, Unknown
 from tests.tuning.stacks import every, experiment, rates, rules
-from tuning.population.population import run_all, stackable_groups
+from tuning.population import run_all, stackable_groups
 
 
 def test_order_is_kept_and_everybody_is_told():

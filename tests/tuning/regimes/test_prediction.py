@@ -14,7 +14,7 @@ import raysim as rs
 from tests.commands import call
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import LR, refused, tiny
-from tuning import run_cache
+from tuning.population import population
 from tuning.regimes import Regimes, fits
 from tuning.regimes.laws import fit_law
 
@@ -126,7 +126,7 @@ def test_intervals_cover_the_truth(monkeypatch, real):
     """At a true 95 %, fewer than 17 of 20 happen once in 60 times."""
     if not real:
         monkeypatch.setattr(
-            run_cache, "metrics_of_group", lambda simulations: list(map(plain_sgd, simulations))
+            population, "run_group", lambda simulations, *_: list(map(plain_sgd, simulations))
         )
         monkeypatch.setattr(
             rs.data.GaussianRegression, "load", functools.cache(rs.data.GaussianRegression.load)

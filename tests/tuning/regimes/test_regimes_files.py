@@ -14,7 +14,7 @@ from raysim.study.study import Study
 from tests.experiments import digits
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import refused
-from tuning import run_cache
+from tuning.population import population
 from tuning.regimes import Regimes, regimes
 
 FEW = "regimes.values=[1,4,16]"
@@ -190,7 +190,7 @@ def test_another_probe_in_that_folder_takes_its_place_and_a_cut_off_one_does_not
     probe(folder, fresh=True)
     assert left(folder).keys() == before.keys()
     with monkeypatch.context() as patch:
-        patch.setattr(run_cache, "metrics_of_group", lambda _: (_ for _ in ()).throw(KeyboardInterrupt))
+        patch.setattr(population, "run_group", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             probe(folder, "regimes.seeds=3")
     assert json.loads((folder / "regimes.json").read_text())["regimes"]["seeds"] == 2

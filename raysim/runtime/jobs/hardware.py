@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import math
+import os
 import sys
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from pathlib import Path
+from dataclasses import dataclass, replace
 from typing import Any, Literal, NamedTuple
 
 import torch
@@ -21,7 +22,7 @@ from raysim import spec
 from raysim.core.common.equality import same
 from raysim.core.machine import portable
 from raysim.core.machine.cores import cores
-from raysim.core.placement import Placement
+from raysim.core.placement import IN_JOB, Placement
 from raysim.engine.machine import gpu_memory
 from raysim.engine.machine.gpu_choice import CORES, worth_gpu
 from raysim.engine.machine.stack_sizes import ROOM
@@ -29,15 +30,19 @@ from raysim.engine.machine.threads import threads
 from raysim.files.file_systems import reason
 from raysim.report.events import Event, Ready
 from raysim.report.units import count_text
-from raysim.runtime.preparation.device import find_obstacle, gpus_around, has_usable_gpu, written_for_gpu
+from raysim.runtime.jobs.runner import RayRunner
+from raysim.runtime.preparation.device import find_obstacle, has_usable_gpu, written_for_gpu
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.prepare import Prepared, prepare
-from raysim.runtime.processes import AS_PLACED, Hardware, on_workers, processes
+from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 from raysim.simulation import Simulation
 
+MOST_PROCESSES = 200  # that a job asks for unless ``concurrent`` says more, as in Ray Tune
 MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only while it waits for their launches
 MOST_KINDS = 32  # kinds of runs that are looked at
 MEASURED = 4096  # examples whose activations a process must have room for, to evaluate
+
+_WORDS = {"cpu": "CPUs", "cuda": "GPUs"}
 
 Tell = Callable[[str], object]
 
@@ -49,29 +54,52 @@ class ManyRuns:
     Args:
         placement: that of every run.
         stacks: all runs, in the groups that train together. They are read only if there is a GPU.
-        runs: the most runs that can train at once.
-        route: "ray" if the runs need Ray, "process" if they must stay in this process, else "either".
-        share: GPUs that the user gives each process; None to choose.
-        began_on: the device of runs that have ended, "cpu" or "cuda"; "" if there are none.
+        runs: the most runs that can train at once; 0 if all have ended.
+        route: "ray" if the runs need Ray, "tune" if Ray Tune places them, "process" if they must stay in this process,
+            else "either".
+        share: GPUs that the user gives each process; 0 for CPUs, None to choose.
+        began_on: the device of runs that have ended, "cpu" or "cuda"; "" if there are none; "any" if each chose its
+            own, as in sweeps of earlier releases.
         seeds: how many stacks a process holds at once.
-        folder: where the runs write themselves, if they do. A path binds them to this node.
+        concurrent: the user's limit of processes, or of runs with client actors; None for as many as fit.
+        reused: how many prepared experiments a process keeps for later runs.
+        asks_at_once: no limit can hold its runs back, as in population-based training.
     """
 
     placement: Placement
     stacks: Iterable[Sequence[Simulation]]
     runs: int
-    route: Literal["either", "ray", "process"] = "either"
+    route: Literal["either", "ray", "tune", "process"] = "either"
     share: float | None = None
     began_on: str = ""
     seeds: int = 1
-    folder: Path | str | None = None
+    concurrent: int | None = None
+    reused: int = 1
+    asks_at_once: bool = False
+
+    @staticmethod
+    def of_all(works: Sequence[ManyRuns]) -> ManyRuns:
+        """Return the work of several searches with one placement. Other settings are the first one's."""
+        return replace(
+            works[0],
+            stacks=itertools.chain.from_iterable(work.stacks for work in works),
+            runs=sum(work.runs for work in works),
+            began_on=next((work.began_on for work in works if work.began_on), ""),
+            concurrent=min((work.concurrent for work in works if work.concurrent), default=None),
+        )
+
+    @property
+    def asks_for_gpus(self) -> bool:
+        """True if the user has asked for GPUs, so that machines may be started for them."""
+        return self.placement.device == "cuda" or bool(self.share or self.placement.gpus_per_actor)
 
 
 class _Gpus(NamedTuple):
-    """The GPUs that a job can use, and the fewest cores for each on any node."""
+    """The GPUs that a job can use, the fewest cores for each on any node, and how many a cluster can grow to."""
 
     number: int
     cores_each: float = 1.0
+    possible: float = 0
 
 
 class _Sample(NamedTuple):
@@ -89,16 +117,40 @@ class _Fit(NamedTuple):
 
 
 def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
-    """Return the hardware for all runs of a job, and say what it is if there are GPUs."""
-    place = job.placement
-    is_asked = place.device == "cuda" or bool(job.share)
-    if place.actors or place.device == "cpu" or (portable.ACTIVE and not is_asked):
+    """Return the hardware for all runs of a job. With GPUs or on a cluster, say what it is and the most of it.
+
+    Raises:
+        ConfigError: the cluster can never hold a run.
+    """
+    if not job.runs:
         return AS_PLACED
+    job = replace(job, runs=min(job.runs, job.concurrent or MOST_PROCESSES))
+    hardware = _with_limit(job, _choose_device(job, tell), tell)
+    device = hardware.device_of(job.placement)
+    if job.began_on in _WORDS and job.began_on != device:
+        text = (
+            f"Earlier runs trained on {_WORDS[job.began_on]}, and the others train on {_WORDS[device]}, which round "
+            "differently."
+        )
+        if job.asks_for_gpus or job.placement.device == "cpu" or job.share == 0:
+            tell(text)
+        else:
+            warnings.warn(f"{text} To insist on GPUs, set placement.device=cuda.", stacklevel=2)
+    return hardware
+
+
+def _choose_device(job: ManyRuns, tell: Tell) -> Hardware:
+    place = job.placement
+    is_asked = job.asks_for_gpus
+    if place.actors or place.device == "cpu" or (not is_asked and (portable.ACTIVE or job.began_on == "any")):
+        return AS_PLACED
+    if job.share == 0 and not is_asked:
+        if has_usable_gpu():
+            tell("The runs train on the CPU, since sweep.gpus is 0.")
+        return Hardware("cpu")
     gpus = _find_gpus(job)
-    if isinstance(job.folder, Path) and on_workers(place) and gpus_around() > gpus.number:
-        tell("The runs cannot use the GPUs of other machines. For that, give the folder as a URL.")
     if job.share or not gpus.number:  # Ray may start machines for it, or refuses it
-        return _as_asked(job, gpus, tell) if is_asked else AS_PLACED
+        return _as_asked(job, gpus, tell) if is_asked else _without_gpus(job, gpus, tell)
     stacks = list(job.stacks)
     kinds, total = _sample_stacks(stacks), sum(map(len, stacks))
     with Reuse().active():
@@ -134,15 +186,29 @@ def _find_gpus(job: ManyRuns) -> _Gpus:
     from raysim.runtime.cluster import capacity, placement_groups  # import Ray
 
     placement_groups.connect(job.placement)
-    nodes = capacity.nodes(placement_groups.node_for(job.folder))
-    nodes = [node for node in nodes if node.get("GPU") and node.get("CPU")]
+    nodes = [node for node in capacity.nodes() if node.get("GPU") and node.get("CPU")]
+    possible = capacity.room_for([{"GPU": 1}])
     if not nodes:
-        return _Gpus(int(not _needs_ray(job)))
-    return _Gpus(int(sum(node["GPU"] for node in nodes)), min(node["CPU"] / node["GPU"] for node in nodes))
+        return _Gpus(int(not _needs_ray(job)), possible=possible)
+    number = int(sum(node["GPU"] for node in nodes))
+    if possible > number and not job.asks_for_gpus:  # to wait for a busy GPU would start another machine
+        number = capacity.free_gpus()
+        number = 0 if job.asks_at_once and number < job.runs else number
+    return _Gpus(number, min(node["CPU"] / node["GPU"] for node in nodes), possible)
 
 
 def _needs_ray(job: ManyRuns) -> bool:
-    return job.route == "ray" or on_workers(job.placement)
+    return job.route in ("ray", "tune") or on_workers(job.placement)
+
+
+def _without_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
+    """Return the hardware of a job that has not asked for GPUs, and finds none."""
+    if not gpus.possible:
+        return AS_PLACED
+    if job.began_on != "cuda":
+        return _on_cpus("too few machines with free GPUs are running", tell)
+    tell("Earlier runs trained on GPUs, so the job asks for one. For more, set placement.device=cuda.")
+    return _on_ray(job, _Gpus(1), 1.0, tell)
 
 
 def _as_asked(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
@@ -160,8 +226,9 @@ def _on_gpus(job: ManyRuns, gpus: _Gpus, kinds: list[_Sample], stacks: int, tell
     examine = functools.partial(_examine, kinds, job.seeds)
     if _needs_ray(job) or min(gpus.number, job.runs) > 1:
         try:
-            with processes(job.placement, tell, _gpu_share(gpus, 1.0), job.folder) as there:
-                [(_, fit)] = there.each([examine])
+            runner = RayRunner(job.placement, _gpu_share(gpus, 1.0, 1), tell)
+            with runner.active():
+                fit = runner.call(examine)
         except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
             if not _needs_ray(job):
                 tell(f"The runs cannot train in other processes: {reason(error)}.")
@@ -180,19 +247,24 @@ def _on_gpus(job: ManyRuns, gpus: _Gpus, kinds: list[_Sample], stacks: int, tell
     return _on_cpus(obstacle, tell) if obstacle else _in_this_process(tell)
 
 
-def _gpu_share(gpus: _Gpus, share: float) -> Hardware:
+def _gpu_share(gpus: _Gpus, share: float, most: int) -> Hardware:
     """Return a share of a GPU with so few CPUs that no GPU is idle for lack of them. Ray counts four decimals."""
     cut = lambda amount: max(1, math.floor(amount * 10_000)) / 10_000
-    return Hardware("cuda", cut(share), cut(min(1.0, gpus.cores_each * share)))
+    return Hardware("cuda", cut(share), cut(min(1.0, gpus.cores_each * share)), most)
 
 
 def _on_ray(job: ManyRuns, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
     sharing = max(1, math.floor(1 / share + 1e-3))
-    used = min(gpus.number, math.ceil(job.runs * max(1.0, share) / sharing))
-    where = count_text(used, "GPU") if used else "GPUs"
-    where += f" of {gpus.number}" if used < gpus.number else ""
+    allowed = max(gpus.number, gpus.possible) if job.asks_for_gpus else gpus.number
+    most = max(1, int(min(job.runs, allowed * sharing / max(1.0, share))))
+    used = math.ceil(most * max(1.0, share) / sharing)
+    where = count_text(used, "GPU")
+    if used < gpus.number:
+        where += f" of {gpus.number}"
+    elif used > gpus.number:
+        where = f"up to {where}"
     tell(f"The runs train on {where}, in processes with {share:.2g} GPU each.")
-    return _gpu_share(gpus, share)
+    return _gpu_share(gpus, share, most)
 
 
 def _in_this_process(tell: Tell) -> Hardware:
@@ -207,6 +279,38 @@ def _on_cpus(why: str, tell: Tell) -> Hardware:
         f"The runs train on the CPU, and no GPU is used: {why.rstrip('.')}. Set placement.device=cuda to use GPUs."
     )
     return Hardware("cpu")
+
+
+# ---- the number of processes -------------------------------------------------------------------------------------
+
+
+def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
+    """Return the hardware with the most processes that the job may use, and say that on a cluster."""
+    place = job.placement
+    is_cluster = place.address is not None or IN_JOB in os.environ
+    if not (place.actors or hardware.share or _needs_ray(job)):
+        return hardware
+    if not is_cluster and (
+        hardware.share or job.route == "tune"
+    ):  # Ray Tune checks the machine before Ray starts
+        return replace(hardware, most=hardware.most or job.runs)
+    from raysim.runtime.cluster import capacity, local_ray, placement_groups, seats  # import Ray
+
+    placement_groups.connect(place)
+    bundles = hardware.bundles(place) * (job.seeds if place.actors else 1)
+    room = capacity.room_for(bundles)
+    # Such runs find seats for their actors without reserving any; see ``placement_groups.reserve``.
+    is_crowded = room < 1 and local_ray.started_here() and not place.gpus_per_actor
+    if place.actors and job.route != "tune" and (is_crowded or seats.inherited_group()):
+        return hardware
+    if job.route != "tune":
+        placement_groups.require_room(place, bundles)
+    most = max(1, int(min(hardware.most or job.runs, room)))
+    if is_cluster or most > 1:
+        total = {kind: most * sum(bundle.get(kind, 0) for bundle in bundles) for kind in bundles[0]}
+        limit = "" if job.concurrent or most == 1 else " The field concurrent sets a lower limit."
+        tell(f"The job uses at most {capacity.describe_bundles([total])}.{limit}")
+    return replace(hardware, most=most)
 
 
 # ---- the work ----------------------------------------------------------------------------------------------------

@@ -1,0 +1,41 @@
+"""What a call of a job knows of its surroundings, whether it runs in the job's own process or on a worker."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import traceback
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from raysim.core.interfaces import DataError
+from raysim.core.plugin import ConfigError
+from raysim.runtime.listeners.events import interruptible
+
+if TYPE_CHECKING:
+    from raysim.runtime.cluster.driver_node import DriverNode
+
+STOPPING = threading.Event()
+"""Set when this process's call is to end after the round in progress, with a checkpoint."""
+
+driver: DriverNode | None = None
+"""In a worker, the node that has the job's data and folder."""
+
+
+@contextlib.contextmanager
+def defer_signals() -> Iterator[None]:
+    """Let Ctrl-C set ``STOPPING``, and raise only at the end, so that a run in its last round is still stored."""
+    try:
+        with interruptible(STOPPING.set):
+            yield
+        if STOPPING.is_set():
+            raise KeyboardInterrupt
+    finally:
+        STOPPING.clear()
+
+
+def error_text(error: Exception) -> str:
+    """Return an error's traceback, or only its message if that is written for users."""
+    if isinstance(error, (ConfigError, DataError)):
+        return str(error)
+    return "".join(traceback.format_exception(error))

@@ -1,0 +1,116 @@
+"""Runs with a folder of their own, such as the compared runs of a study."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from pathlib import Path
+
+import pandas as pd
+
+from raysim.core.common.equality import same
+from raysim.files import file_paths
+from raysim.loggers.logger import RunInfo
+from raysim.report.events import STOP, Event
+from raysim.report.headline import is_personal, metrics_table
+from raysim.report.judging import rows_of
+from raysim.report.progress import RunProgress
+from raysim.report.tables import has_diverged
+from raysim.result import run_name
+from raysim.runtime import launch
+from raysim.runtime.conduct import conduct
+from raysim.runtime.folder import abandoned, run_folder
+from raysim.runtime.jobs import calls
+from raysim.runtime.jobs.runner import Runner
+from raysim.runtime.listeners.events import EventLog, Listeners
+from raysim.runtime.listeners.logged_runs import Loggers, configuration
+from raysim.runtime.listeners.telemetry import Telemetry, name_of
+from raysim.simulation import Simulation
+from raysim.stored import origin, owner, reading, storage
+from raysim.stored.manifest import STATUS
+from raysim.user_code.header import missing_parts
+
+
+def run_in_folder(
+    runner: Runner, simulation: Simulation, place: Path | str | None, loggers: Loggers
+) -> pd.DataFrame:
+    """Start a run, or resume the one in its folder, which must be of this experiment; return its metrics."""
+    is_new = place is None or storage.content(place, STATUS) is None
+    if is_new:  # an interrupted run stays on the kind of device that it began on
+        simulation = runner.hardware.place_run(simulation)
+    if runner.has_workers and not str(place).startswith("memory://"):
+        return _run_on_worker(runner, simulation, place, loggers)
+    if place is None or is_new:
+        return launch.drive(simulation, place, group=loggers).uninterrupted().metrics
+    given = simulation if _needs_experiment(simulation, place) else None
+    return launch.resume(place, given, group=loggers).uninterrupted().metrics
+
+
+def _needs_experiment(simulation: Simulation, place: Path | str) -> bool:
+    """Return True if resuming needs the given experiment, because its file is incomplete or its data have moved.
+
+    So it does if the run had other hardware, which this machine may lack, or the study had kept the loggers to itself.
+    """
+    text = reading.read_experiment(place)
+    if missing_parts(text):
+        return True
+    stored = origin.parse_experiment(text, place)
+    if stored.placement != simulation.placement or not same(stored.loggers, simulation.loggers):
+        return True
+    return file_paths.paths(stored) != file_paths.paths(launch.with_absolute_paths(simulation))
+
+
+def _run_on_worker(
+    runner: Runner, simulation: Simulation, place: Path | str | None, loggers: Loggers
+) -> pd.DataFrame:
+    """The loggers belong to this process, and get the metrics at the end."""
+    simulation = launch.with_absolute_paths(simulation)
+    text = origin.experiment_text(simulation)  # only this process is sure to know where the user's code is
+    absolute = place.resolve() if isinstance(place, Path) else place
+    try:
+        table = runner.call(functools.partial(_train, simulation, text, absolute), can_wait=True)
+    except owner.Superseded:
+        raise
+    except BaseException as error:
+        abandoned.record_end(
+            place, "failed" if isinstance(error, Exception) else "stopped", "Its job has ended."
+        )
+        if isinstance(place, Path):  # what a failed start has left
+            owner.withdraw(place, experiment=True)
+            with contextlib.suppress(OSError):
+                place.rmdir()
+        raise
+    if simulation.loggers:
+        logged = loggers.run(
+            simulation.loggers, RunInfo(run_name(place, simulation), configuration(text)), place
+        )
+        logged.log(rows_of(table))
+        logged.end("diverged" if has_diverged(table) else "finished")
+    return table
+
+
+def _train(simulation: Simulation, text: str, place: Path | str | None) -> pd.DataFrame:
+    """The folder shows how far an earlier attempt has come."""
+    from raysim.runtime.cluster.driver_disk import place_from_here  # imports Ray
+
+    if place is not None and calls.driver:
+        place = place_from_here(place, calls.driver)
+    has_begun = place is not None and storage.content(place, STATUS) is not None
+    if place is not None and not has_begun:
+        run_folder.begin(place, text)
+    elif place is not None and reading.read_status(place)["status"] in ("finished", "diverged"):
+        return metrics_table(reading.read_metrics(place), is_personal(simulation))
+
+    def watch(event: Event) -> object:
+        listeners.on_event(event)
+        return STOP if calls.STOPPING.is_set() else None
+
+    with Listeners() as listeners:
+        listeners.add(RunProgress(simulation.rounds, False))  # for its warnings
+        telemetry = calls.driver and Telemetry(name_of(place, simulation.name))
+        outcome = conduct(simulation, place, has_begun, EventLog(watch), telemetry)
+        result = launch.make_result(simulation, place, outcome)
+        listeners.on_result(result)
+    if result.status == "stopped":
+        raise KeyboardInterrupt
+    return result.metrics

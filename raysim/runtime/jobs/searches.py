@@ -1,0 +1,51 @@
+"""Runs a job of many runs. Sweeps, studies, regimes and papers all come here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from raysim.core.placement import Placement
+from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
+from raysim.runtime.jobs.runner import RayRunner, Runner
+from raysim.runtime.listeners.events import like_ctrl_c
+from raysim.runtime.listeners.warning_once import each_warning_once
+from raysim.runtime.preparation.reuse import Reuse
+
+
+@dataclass(frozen=True)
+class Search:
+    """A part of a job that proposes runs and stores their results, such as one method of a study.
+
+    Args:
+        work: what is known of its runs beforehand.
+        run: makes them, through the runner.
+        is_alone: no other search may run beside it, as with Ray Tune's loop.
+    """
+
+    work: ManyRuns
+    run: Callable[[Runner], object]
+    is_alone: bool = False
+
+
+def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | None) -> None:
+    """Run searches to their end. Those with the same placement share their hardware, and go on side by side.
+
+    Raises:
+        ConfigError: the cluster has no room for them.
+        KeyboardInterrupt: on Ctrl-C or SIGTERM, after the runs in progress have written checkpoints.
+    """
+    tell = tell or (lambda _: None)
+    groups: dict[Placement, list[Search]] = {}
+    for search in searches:
+        groups.setdefault(search.work.placement, []).append(search)
+    works = [ManyRuns.of_all([search.work for search in group]) for group in groups.values()]
+    with like_ctrl_c(), each_warning_once():
+        chosen = [choose_hardware(work, tell) for work in works]  # any refusal comes before the first run
+        for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
+            runner = (
+                RayRunner(work.placement, hardware, tell, work.reused) if hardware.most else Runner(hardware)
+            )
+            order = Runner() if any(search.is_alone for search in group) else runner
+            with runner.active(), Reuse(work.reused).active():
+                order.each(lambda search, runner=runner: search.run(runner), group)

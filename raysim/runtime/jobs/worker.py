@@ -1,0 +1,97 @@
+"""One process of a job on Ray. It keeps its data, and its client actors, from call to call."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import traceback
+import warnings
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any
+
+import ray
+import ray.cloudpickle
+import torch
+from ray.exceptions import RayError
+
+from raysim.core.placement import IN_WORKER
+from raysim.engine.machine import gpu_memory
+from raysim.files.file_systems import reason
+from raysim.runtime.actors.local_fleet import HostLost
+from raysim.runtime.cluster import placement_groups
+from raysim.runtime.cluster.driver_node import DriverNode
+from raysim.runtime.jobs import calls
+from raysim.runtime.preparation.reuse import Reuse
+
+
+@dataclass(frozen=True)
+class Answer:
+    """A call's result, or its error with the traceback; and its warnings."""
+
+    result: Any = None
+    error: BaseException | None = None
+    trace: str = ""
+    warnings: tuple[str, ...] = ()
+
+    def unpack(self) -> Any:
+        """Give the warnings again, and return the result or raise the error."""
+        for text in self.warnings:
+            warnings.warn(text, stacklevel=2)
+        if self.error is not None:
+            raise self.error from (RuntimeError(f"on a worker:\n{self.trace}") if self.trace else None)
+        return self.result
+
+
+class Worker:
+    """An actor, since a process keeps the first GPU that it has used, and Ray may give its next task another.
+
+    Args:
+        driver: the node with the job's data and folder.
+        gpus: its share of a GPU.
+        working_folder: the driver's.
+        reused: how many prepared experiments it keeps.
+    """
+
+    def __init__(self, driver: DriverNode, gpus: float, working_folder: str, reused: int) -> None:
+        if os.path.isdir(working_folder):  # for relative paths in the user's code; another node may lack it
+            os.chdir(working_folder)
+        if 0 < gpus < 1 and torch.cuda.is_available():
+            gpu_memory.limit(gpus)
+        os.environ[IN_WORKER] = "1"
+        self._driver = calls.driver = driver
+        self._reuse = Reuse(reused)
+
+    def node(self) -> str:
+        """Return the id of its node."""
+        return ray.get_runtime_context().get_node_id()
+
+    def call(self, pickled: bytes) -> Answer:
+        """Make a call. Only the loss of another process is raised, so that the call is repeated."""
+        with (
+            self._driver.read_data_there(),
+            self._reuse.active(),
+            placement_groups.lent(0, again=True),
+            warnings.catch_warnings(record=True) as caught,
+        ):
+            warnings.simplefilter("default")
+            try:
+                function: Callable[[], Any] = ray.cloudpickle.loads(pickled)
+                answer = Answer(function())
+            except (RayError, HostLost):
+                raise
+            except (Exception, KeyboardInterrupt) as error:
+                answer = Answer(error=_portable(error), trace=traceback.format_exc())
+        texts = (str(w.message) for w in caught if issubclass(w.category, UserWarning))
+        return replace(answer, warnings=tuple(dict.fromkeys(texts)))
+
+    def stop(self) -> None:
+        """Ask the call in progress to end."""
+        calls.STOPPING.set()
+
+
+def _portable(error: BaseException) -> BaseException:
+    """The user's own error may not survive pickling."""
+    with contextlib.suppress(Exception):
+        return ray.cloudpickle.loads(ray.cloudpickle.dumps(error))
+    return RuntimeError(reason(error))
