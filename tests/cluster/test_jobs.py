@@ -156,7 +156,7 @@ def stopped(job):
         job.laptop.until(id, states.STOPPED)
         job.note_ended()
         job.laptop("submit", "--resume", id, "--code", job.code)
-        job.laptop.until(id, states.FINISHED)
+        job.laptop.until(f"{id}.2", states.FINISHED)
 
 
 def other_cluster(job):

@@ -84,6 +84,7 @@ class ActorPool:
         reserved: placement_groups.Reserved | None,
     ) -> ActorPool:
         """Return the pool of the previous run if its actors are waiting in the same place, else a new one."""
+        reserved = reserved or placement_groups.lent_room()
         while _idle:
             pool = _idle.pop()
             if reserved and pool.reserved.is_place_of(reserved) and not pool.dead_actors():

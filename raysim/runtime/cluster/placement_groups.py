@@ -208,6 +208,11 @@ def lent(first: int, again: bool = False) -> Iterator[None]:
         _lent.pop()
 
 
+def lent_room() -> Reserved | None:
+    """Return the room of ``lent``; None outside that context."""
+    return _lent[-1] if _lent else None
+
+
 def reserve(placement: Placement, tell: reserving.Tell) -> Reserved:
     """Reserve room for the client actors, or return room that this process has already.
 
