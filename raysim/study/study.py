@@ -435,6 +435,10 @@ class Study:
                 tell(f'"{label}" has {said} rounds within its budget.{planned}')
             first = variant.experiment(variant.written.seed)
             self._offer(self.variants | {label: first})
+        if root is not None:
+            run_folders.warn_of_earlier(
+                root, [run for label in variants for run in self._experiments_of(label)]
+            )
 
     def _review(self, root: Path | str | None) -> None:
         """Note what qualifies the runs, once they are known; ``root`` may hold those of an earlier release."""
@@ -443,7 +447,6 @@ class Study:
         is_cut = self._tuning is not None and self._tuning.at == "best"
         self._remarks = list(remarks.on_study(self.runs, variants, self.target, is_cut))
         if root is not None:
-            run_folders.warn_of_earlier(root, self.experiments())
             names = [f"{self._slugs[label]}-{tables[0].attrs['seed']}" for label, tables in self.runs.items()]
             earlier_studies.warn_of_verdict(root, names, self._tables().corrections)
 

@@ -43,7 +43,7 @@ def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
     return f"{outcome}, {duration(float(last['seconds']))}" + (f" ({why})" if why else "")
 
 
-def _require_target(columns: list[str], target: dict[str, float] | None) -> None:
+def _require_target(columns: list[str], target: Mapping[str, float] | None) -> None:
     if BANDWIDTH in columns and not target:
         raise ConfigError(
             "Against bandwidth, a study draws the time to its target. Give it one, such as study.target={loss: 2.0}."
@@ -51,7 +51,7 @@ def _require_target(columns: list[str], target: dict[str, float] | None) -> None
 
 
 def require_possible(
-    columns: list[str], experiments: Collection[Simulation], target: dict[str, float] | None
+    columns: list[str], experiments: Collection[Simulation], target: Mapping[str, float] | None
 ) -> None:
     """Refuse columns that no run can have, before any has begun. The user's own code may measure anything."""
     _require_target(columns, target)

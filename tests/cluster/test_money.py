@@ -31,6 +31,7 @@ BASE = {
     "rounds": 1,
 }
 RULES = {name: {"rule": f"tests.cluster.sleepy:{name}"} for name in ("Averaging", "FedProx", "Scaffold")}
+RULES["FedProx"]["rule"] = {"name": "tests.cluster.sleepy:FedProx", "mu": 0.1}
 PROBE = {"values": [4, 16], "over": [LR], "trials": 7, "seeds": 2, "budget": {"rounds": 1}}
 JOBS = {
     "compare": {"study": {"variants": RULES, "seeds": 3, "tune": {"trials": 10}}},

@@ -65,6 +65,8 @@ def run_group(
         if isinstance(work, StackRun):
             for line in filter(None, (work.population.ready.unused, describe_stack(simulations))):
                 tell(line)
+        elif watch:
+            watch(1.0)
         return [metrics_table(rows, is_personal(first)) for rows in work.curves]
 
 

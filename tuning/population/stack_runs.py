@@ -106,7 +106,6 @@ def run_all(
             store.tell(f"1 experiment runs by itself: {reason}.")
         part = population.part_of(watch, len(outcomes), len(group), len(simulations))
         run_stack(Runner(), [PlannedRun(i, simulations[i]) for i in group], store, part)
-        part(1.0)
     return [metrics_of(outcomes[i]) for i in range(len(simulations))]
 
 
