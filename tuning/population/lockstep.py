@@ -73,13 +73,18 @@ class Lockstep:
         return self.round >= self._ready.simulation.rounds or all(trial.over for trial in self.trials)
 
     @torch_defaults()
-    def advance(self, pauses: Callable[[], bool], watch: Callable[[float], object] | None = None) -> None:
-        """Run to the end, or until ``pauses()`` after a round; ``watch`` gets the share of rounds that are done."""
-        undrawn = global_generators.state()
+    def advance(
+        self,
+        rounds: int,
+        watch: Callable[[float], object] | None = None,
+        pauses: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """Run at most so many rounds, or until ``pauses()`` after one; ``watch`` gets the share that is done."""
+        until, undrawn = self.round + rounds, global_generators.state()
         torch_threads = torch.get_num_threads()  # a per-thread setting
         with ThreadPoolExecutor(len(self.trials), "trial", torch.set_num_threads, (torch_threads,)) as pool:
             try:
-                while not self.over:
+                while self.round < until and not self.over:
                     live, begin = [t for t in self.trials if not t.over], time.perf_counter()
                     _run_round(self._host, live, pool)
                     if self._has_own_code and global_generators.state() != undrawn:

@@ -131,7 +131,9 @@ class Population:
         with threads(self.simulations[0].placement.threads):
             while len(results) < number:
                 stack = self.begin(len(results))
-                stack.advance(lambda: False, part_of(watch, len(results), len(stack.trials), number))
+                stack.advance(
+                    self.simulations[0].rounds, part_of(watch, len(results), len(stack.trials), number)
+                )
                 results += [trial.result() for trial in stack.trials]
                 stack.release()
         return results
@@ -223,7 +225,8 @@ class StackRun:
         number = len(self.population.simulations)
         while len(self._ended) < number:
             part = self._part = self._part or self.population.begin(len(self._ended))
-            part.advance(pauses, part_of(self._watch, len(self._ended), len(part.trials), number))
+            watch = part_of(self._watch, len(self._ended), len(part.trials), number)
+            part.advance(self.population.simulations[0].rounds, watch, pauses)
             if not part.over:
                 return False
             for trial in part.trials:

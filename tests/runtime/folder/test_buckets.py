@@ -132,7 +132,7 @@ def test_a_sweep_that_another_process_takes_over_writes_no_more(bucket):
             owner.FolderOwner(bucket).take()
 
     with pytest.raises(owner.Superseded):
-        rs.tuning.sweep(tiny(), {LR: [0.01, 0.1, 0.3]}, folder=bucket, tell=take_over)
+        rs.tuning.sweep(tiny(), {LR: [0.01, 0.1, 0.3]}, chunk=1, folder=bucket, tell=take_over)
     left = rs.tuning.Sweep.read(bucket)
     assert "no result for 2 of 3 runs (2 not ended)" in left.best_yaml()
     assert left.missing() in left.printed().title
