@@ -53,7 +53,7 @@ class _Call:
     function: Callable[[], Any] = field(compare=False)
     done: threading.Event = field(default_factory=threading.Event, compare=False)
     answer: Answer | None = field(default=None, compare=False)
-    deaths: int = field(default=0, compare=False)
+    lost_on: list[str] = field(default_factory=list, compare=False)
 
     def end(self, answer: Answer) -> None:
         self.answer = answer
@@ -248,12 +248,14 @@ class Workers:
         for other in self._slots:  # they may be lost too, and must not use up the call's retries
             if other.is_free:
                 other.task = other.actor.node.remote()
-        has_node = any(node["Alive"] and node["NodeID"] == slot.node for node in ray.nodes())
-        call.deaths += has_node
-        if call.deaths > RETRIES:
-            call.end(Answer(error=HostLost(f"Its process died {call.deaths} times: {reason(error)}.")))
+        # Ray may learn only later that a node is gone, so earlier losses are judged again.
+        alive = {node["NodeID"] for node in ray.nodes() if node["Alive"]}
+        call.lost_on.append(slot.node)
+        deaths = sum(node in alive for node in call.lost_on)
+        if deaths > RETRIES:
+            call.end(Answer(error=HostLost(f"Its process died {deaths} times: {reason(error)}.")))
             slot.call = None
-        self._repeat(slot, "its process" if has_node else "its node")
+        self._repeat(slot, "its process" if slot.node in alive else "its node")
 
     def _repeat(self, slot: _Slot, lost: str) -> None:
         if slot.call and self._deadline == math.inf:
