@@ -122,7 +122,7 @@ def regimes(
             raise config_error(f"The table cannot be written to {table}: {error}.") from None
         typer.echo(str(table))
     save(probe.figure(), file)
-    if probe.failed:
+    if probe.errors:
         raise typer.Exit(FAILED)
 
 

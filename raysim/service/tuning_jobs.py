@@ -67,7 +67,7 @@ def run(text: str, overrides: list[str], folder: str, log: Log) -> str:
         log("ended", status="stopped")
         return "stopped"
     log("progress", text=f"{probe.printed().text()}\n{probe.text()}")
-    return _end(probe.failed, log)
+    return _end(probe.errors, log)
 
 
 def _end(errors: list[str], log: Log) -> str:

@@ -424,7 +424,7 @@ class Study:
             measured = comparable.with_shared_metric(self._given | self._winners)
             for label, variant in variants.items():
                 variant.written = measured[label] if variant.fits_length else self._winners[label]
-                variant.end = self._tuning.ending(label) or variant.end
+                variant.end = self._tuning.end_at_best_round(label) or variant.end
         for label, variant in variants.items():
             if root is not None:
                 may_move = self._tuning is not None

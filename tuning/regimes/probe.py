@@ -288,7 +288,7 @@ class Regimes:
                 yield label, value, self._first_run(found, value), trials + TESTS
 
     @property
-    def failed(self) -> list[str]:
+    def errors(self) -> list[str]:
         """The errors of the runs that have failed."""
         return [error for found in self.findings.values() for error in found.errors]
 

@@ -249,7 +249,7 @@ class StudyTuning:
         winner = found.definition.with_point(self._given[label], self.sweep.winner_runs(label)[0].values)
         return winner if label in self._earlier else validation.stopping_on_validation(winner, self.target)
 
-    def ending(self, label: str) -> Callable[[Simulation], Simulation] | None:
+    def end_at_best_round(self, label: str) -> Callable[[Simulation], Simulation] | None:
         """Return what ends a compared run at the chosen round, if tuning has chosen one before the last."""
         found = self.sweep.variants[label]
         row = (

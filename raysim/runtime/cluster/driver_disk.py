@@ -28,7 +28,7 @@ def _on_disk(method: str, *arguments: Any, **named: Any) -> Any:
     return getattr(fsspec.filesystem("file"), method)(*arguments, **named)
 
 
-def _forwarded(method: str) -> Callable[..., Any]:
+def _forward_method(method: str) -> Callable[..., Any]:
     return lambda self, *given, **named: self.driver.call(
         functools.partial(_on_disk, method, *given, **named)
     )
@@ -41,14 +41,14 @@ class DriverDisk(fsspec.AbstractFileSystem):
     root_marker = "/"
     driver: DriverNode
 
-    cat_file = _forwarded("cat_file")
-    find = _forwarded("find")
-    ls = _forwarded("ls")
-    makedirs = _forwarded("makedirs")
-    mv = _forwarded("mv")
-    pipe_file = _forwarded("pipe_file")
-    rm_file = _forwarded("rm_file")
-    rmdir = _forwarded("rmdir")
+    cat_file = _forward_method("cat_file")
+    find = _forward_method("find")
+    ls = _forward_method("ls")
+    makedirs = _forward_method("makedirs")
+    mv = _forward_method("mv")
+    pipe_file = _forward_method("pipe_file")
+    rm_file = _forward_method("rm_file")
+    rmdir = _forward_method("rmdir")
 
     def put_file(self, lpath: str, rpath: str, *_: Any, **__: Any) -> None:
         """Copy a file to the driver's node."""

@@ -168,7 +168,7 @@ def test_a_failed_run_stops_no_other_in_any_tool(has_workers, monkeypatch, tmp_p
     for measure in ({}, {"budget": None, "target": 2.0, "max_rounds": 32}):
         probe = find_regimes(broken, **PROBE | {"values": [4, 8]} | measure)
         assert "Incomplete" in probe.text()
-        assert "broken at 0.1" in probe.failed[0]
+        assert "broken at 0.1" in probe.errors[0]
         assert probe.table()["lr"].notna().all()
 
 
