@@ -1,9 +1,10 @@
-"""Signals for processes that a test has started but is not the parent of."""
+"""Waits, limits of time, and signals for processes that a test has started but is not the parent of."""
 
 import contextlib
 import os
 import signal
 import time
+import timeit
 
 import psutil
 
@@ -21,6 +22,11 @@ def until(true, seconds=500):
         assert time.monotonic() < deadline, "it has not come"
         time.sleep(0.05)
     return found
+
+
+def can_end_within(seconds, work):
+    """Whether one of three calls takes less CPU time, without garbage collection: the first may import modules."""
+    return any(timeit.timeit(work, timer=time.process_time, number=1) < seconds for _ in range(3))
 
 
 def alive(pid):

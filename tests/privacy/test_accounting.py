@@ -2,7 +2,6 @@
 
 import math
 import sys
-import time
 
 import dp_accounting as dp
 import numpy as np
@@ -149,12 +148,13 @@ def test_without_the_package_there_is_no_number(monkeypatch):
     assert accounting.epsilon(state, DELTA) is None
 
 
-def test_accounting_for_a_round_takes_less_than_a_millisecond():
-    state, seconds = {}, []
+def test_accounting_for_a_round_computes_no_divergence_again(monkeypatch):
+    """Those of a hidden cohort take a thousand times as long as the rest."""
+    state = {}
+    accounting.spend_hidden(state, 0.7, 10, 1000)
+    first = accounting.epsilon(state, DELTA)
+    monkeypatch.setattr(accounting, "_divergences", lambda *_: pytest.fail("computed again"))
     for _ in range(30):
-        begin = time.perf_counter()
         accounting.spend_hidden(state, 0.7, 10, 1000)
         accounting.spend(state, 0.7, np.arange(10), 10_000)
-        accounting.epsilon(state, DELTA)
-        seconds.append(time.perf_counter() - begin)
-    assert min(seconds) < 1e-3
+        assert accounting.epsilon(state, DELTA) > first

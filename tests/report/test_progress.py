@@ -2,7 +2,6 @@
 
 import io
 import math
-import time
 import warnings
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from raysim.report.events import Ended, Evaluated, Ready, Resumed, RoundDone, Sa
 from raysim.report.progress import RunProgress
 from raysim.result import Result
 from tests.experiments import digits
+from tests.processes import can_end_within
 
 
 def events(rounds):
@@ -63,9 +63,7 @@ def test_a_terminal_gets_a_bar_that_ends_at_the_last_round():
 
 
 def test_a_thousand_short_rounds_take_less_than_a_second():
-    begin = time.process_time()
-    printed(events(1000), 1000, force_terminal=True, width=120)
-    assert time.process_time() - begin < 1.0
+    assert can_end_within(1.0, lambda: printed(events(1000), 1000, force_terminal=True, width=120))
 
 
 def test_a_warning_is_shown_once_and_unchanged(capsys):

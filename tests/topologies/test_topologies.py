@@ -1,7 +1,6 @@
 """Mixing matrices are doubly stochastic and connected, and have the papers' weights."""
 
 import re
-import time
 
 import networkx as nx
 import numpy as np
@@ -15,6 +14,7 @@ from raysim.core.plugin import ConfigError
 from raysim.engine.rows.mixing import Mixing
 from raysim.topologies import random_graphs, random_push
 from raysim.topologies.random_graphs import _independent_edges
+from tests.processes import can_end_within
 
 PLAIN = [T.Ring(), T.OneSidedRing(), T.Grid(), T.Torus(), T.StaticExponential(), T.OnePeerExponential(), T.Star(),
          T.Complete()]  # fmt: skip
@@ -224,10 +224,11 @@ def test_links_do_not_depend_on_the_size_of_draws(monkeypatch):
     ids=repr,
 )
 def test_graphs_that_are_too_large_are_refused_at_once(topology, clients):
-    began = time.thread_time()
-    with pytest.raises(ConfigError, match="clients"):
-        (topology.fit(clients), topology.mixing(clients, 0))
-    assert time.thread_time() - began < 2
+    def refuse():
+        with pytest.raises(ConfigError, match="clients"):
+            (topology.fit(clients), topology.mixing(clients, 0))
+
+    assert can_end_within(2, refuse)
 
 
 def test_the_advised_probability_is_possible():

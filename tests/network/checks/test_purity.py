@@ -1,7 +1,6 @@
 """Networks must be a function of parameters, inputs and key; others train in plain copies, and say why."""
 
 import random
-import time
 
 import numpy as np
 import pytest
@@ -19,6 +18,7 @@ from raysim.network.checks import proof
 from raysim.network.function import NetworkFunction
 from tests.experiments import same
 from tests.plain import Calling, X, Y, data, with_batches
+from tests.processes import can_end_within
 
 MIXES = "mixes the examples of a batch"
 
@@ -399,6 +399,4 @@ def test_the_proof_is_cheap(model, digits, seconds):
     dataset = (digits or rs.data.Arrays(x, np.arange(12) % 10, x, np.arange(12) % 10)).load()
     with torch_generator.seeded(torch.tensor(0)):
         net = model.build(dataset)
-    begin = time.process_time()
-    proof.prove_network(net, dataset)
-    assert time.process_time() - begin < seconds
+    assert can_end_within(seconds, lambda: proof.prove_network(net, dataset))

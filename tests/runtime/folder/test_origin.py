@@ -3,7 +3,6 @@
 import json
 import shutil
 import sys
-import time
 import types
 
 import numpy as np
@@ -15,6 +14,7 @@ import raysim as rs
 from raysim.stored import manifest, origin
 from raysim.stored.identity import ManifestRecord
 from tests.experiments import same
+from tests.processes import can_end_within
 from tests.runtime.folder.own_parts import X, Y, arrays, experiment, net
 from tests.runtime.folder.runs import edit, refused, without
 
@@ -263,9 +263,7 @@ def test_networks_with_unusual_parts_have_digests():
 def test_digests_are_cheap():
     """100 MB take some 0.1 s on an idle core."""
     array = np.ones((25_000_000,), np.float32)
-    begin = time.process_time()
-    origin.of_arrays([array])
-    assert time.process_time() - begin < 3
+    assert can_end_within(3, lambda: origin.of_arrays([array]))
 
 
 def test_a_field_of_a_later_version_is_no_difference():
