@@ -138,8 +138,8 @@ def corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor, option: str) -> t
         steps_C1 = torch.from_numpy(cohort.steps_C).to(delta_CP).unsqueeze(1)
         divisor_C1 = -cohort.lr * steps_C1
         renewed_CP = (delta_CP / divisor_C1).sub_(c_P)
-        # A learning rate of 0 gives no information about the gradient.
-        renewed_CP.masked_fill_(divisor_C1 == 0, 0)
+        if not (delta_CP.is_cpu and divisor_C1.all()):  # a learning rate of 0 shows no gradient
+            renewed_CP.masked_fill_(divisor_C1 == 0, 0)
     # add the change as the server receives it, so that c stays the mean of the c_i
     cohort.on_delivery(lambda parts: own_CP.add_(parts[1]))
     return delta_CP, renewed_CP

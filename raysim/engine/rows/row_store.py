@@ -26,6 +26,8 @@ from raysim.engine.machine.alignment import padded
 
 Kept = dict[str, tuple[np.ndarray, np.ndarray]]
 """Rows of some clients for another host or a file, by name: which clients have such a row (bool), and the rows."""
+LONG = 1 << 14
+"""Numbers from which a call for each row is faster than ``index_copy_``, which copies number by number."""
 
 
 class RowStore:
@@ -99,6 +101,9 @@ class RowStore:
         store, width = self.tensors[name], rows_CP.shape[1]
         if isinstance(slots, slice):
             store[slots, :width].copy_(rows_CP)
+        elif rows_CP.is_cpu and store.is_cpu and width >= LONG:
+            for slot, row_P in zip(slots.tolist(), rows_CP, strict=True):
+                store[slot, :width].copy_(row_P)
         elif self.home.type == "cpu":
             store[:, :width].index_copy_(0, slots.cpu(), rows_CP.cpu())
         else:  # CUDA's deterministic kernel would copy the whole store there and back if it got a view of it
@@ -243,7 +248,12 @@ class RowStore:
         if fill.dim() == 1 and (np.diff(mine) == 1).all():
             self.tensors[name][mine[0] : mine[0] + len(mine), : self.widths[name]] = rows_CP[: len(mine)]
         else:
-            self.write(name, rows_CP[self._mask(new_C)], torch.from_numpy(mine))
+            is_shared = fill.dim() == 1 and rows_CP.is_cpu
+            self.write(
+                name,
+                rows_CP[: len(mine)] if is_shared else rows_CP[self._mask(new_C)],
+                torch.from_numpy(mine),
+            )
 
     def _fits(self, name: str, fill: Tensor) -> None:
         if fill.shape[-1] != self.widths[name]:
@@ -273,9 +283,22 @@ class RowStore:
         for name, old in self.tensors.items():
             if grown > len(old):
                 more = grown - len(old)
-                self.tensors[name] = torch.cat([old, old.new_zeros(more, old.shape[1])])
+                self.tensors[name] = self._with_more_rows(old, grown)
                 self._held[name] = np.concatenate([self._held[name], np.zeros(more, bool)])
         self.slot.update(zip(new, slots, strict=True))  # once there is memory for them
+
+    def _with_more_rows(self, old: Tensor, rows: int) -> Tensor:
+        """Return so many rows, the new ones zero. A CPU has room behind them, which takes no memory until used."""
+        width = old.shape[1]
+        if not old.is_cpu or not width:
+            return torch.cat([old, old.new_zeros(rows - len(old), width)])
+        row_bytes = width * old.itemsize
+        if old.untyped_storage().nbytes() >= rows * row_bytes:
+            return old.as_strided((rows, width), (width, 1))
+        wanted = int(min(2 * max(rows, self.clients), memory.physical() / 2 / row_bytes))
+        room = vectors.zeros(old, (max(rows, wanted), width))
+        room[: len(old)] = old
+        return room[:rows]
 
 
 def pieces(rows: int, width: int) -> Iterator[slice]:

@@ -126,3 +126,17 @@ def test_a_fill_of_another_length_is_refused():
     store.checkout(np.array([0]), "a", FILL)
     with pytest.raises(ConfigError, match=r"have 2 numbers.*has 3"):
         store.checkout(np.array([1]), "a", torch.zeros(3))
+
+
+@pytest.mark.parametrize("width", [3, 20_001])
+def test_rows_move_only_a_few_times_while_clients_join(width):
+    store, moves, place = RowStore(), 0, 0
+    for i in range(2, 200):
+        rows_CP, slots = store.checkout(np.array([i, 0]), "a", torch.ones(width))
+        rows_CP += torch.tensor([[i], [1.0]])
+        if slots is not None:
+            store.write("a", rows_CP, slots)
+        moves += place != (place := store.tensors["a"].data_ptr())
+    assert moves <= 8
+    expected_C = torch.tensor([199.0, *range(3, 201)])
+    assert torch.equal(store.pick("a", store.ids_with_rows()), expected_C[:, None].expand(-1, width))
