@@ -11,6 +11,7 @@ from raysim.engine.examples.file_array import AnyArray, FileArray, in_pieces, of
 
 A = TypeVar("A", np.ndarray, FileArray)
 _CHANNELS = (1, 3, 4)  # grey, colour, colour with transparency
+_CACHED = 1 << 16  # bytes at a time; NumPy makes indices of 64 bits from them, which must fit into the cache
 _NEAR = 1e-3  # tolerance in levels: single precision is 1e-5 off
 
 
@@ -71,7 +72,7 @@ def as_bytes(x: A, mean: list[float], std: list[float]) -> A:
 def _counts(x: AnyArray, groups: int) -> np.ndarray:
     """Count each byte's occurrences, [groups, 256]."""
     counts = np.zeros((groups, 256), np.int64)
-    for piece in in_pieces(x):
+    for piece in in_pieces(x, _CACHED):
         for g in range(groups):
             counts[g] += np.bincount(_group(piece, g, groups).ravel(), minlength=256)
     return counts
@@ -86,7 +87,7 @@ def _look_up(x: A, levels_GL: np.ndarray) -> A:
     if isinstance(x, FileArray):
         return x.changed(functools.partial(_look_up, levels_GL=levels_GL))
     out, begin = np.empty(x.shape, np.float32), 0
-    for piece in in_pieces(x):
+    for piece in in_pieces(x, _CACHED):
         target, begin = out[begin : begin + len(piece)], begin + len(piece)
         for g, levels in enumerate(levels_GL):
             _group(target, g, len(levels_GL))[:] = np.take(

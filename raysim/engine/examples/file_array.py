@@ -313,9 +313,9 @@ def in_file(array: Any, place: Callable[[], Path] | None = None) -> FileArray | 
     return FileArray(file)
 
 
-def in_pieces(array: AnyArray) -> Iterator[np.ndarray]:
-    """The rows of an array in pieces, so that results computed from a piece stay small."""
-    each = max(1, 8 * PIECE // max(1, array.dtype.itemsize * array.size // max(1, len(array))))
+def in_pieces(array: AnyArray, size: int | None = None) -> Iterator[np.ndarray]:
+    """The rows of an array in pieces of ``size`` bytes, so that results computed from a piece stay small."""
+    each = max(1, (size or 8 * PIECE) // max(1, array.dtype.itemsize * array.size // max(1, len(array))))
     for begin in range(0, len(array), each):
         yield array[begin : begin + each]
 

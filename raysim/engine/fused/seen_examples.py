@@ -161,7 +161,7 @@ class BlockExamples:
         seen = self.seen
         share = others_C.sum() / seen.x_MI.size
         is_sparse = LISTED * share + LISTING / (trials * self._padded) < DENSE
-        room_C = others_C + 1 if is_sparse else others_C[:0]
+        room_C = others_C if is_sparse else others_C[:0]
         C = len(room_C)
         listed = Listed(
             row_L=self.reuse("rows", (room_C.sum(),), torch.int32),

@@ -13,11 +13,13 @@ import numpy as np
 from numba import int64
 
 from raysim.engine.fused import tiles
-from raysim.engine.fused.arrays import address, claim, integers_at
+from raysim.engine.fused.arrays import address, claim, clear, integers_at
 from raysim.engine.fused.compile import entry_point, inner, separate
 from raysim.engine.fused.tiles import LANES, LISTED
 
-listed_rows: Any = tiles.listed_rows  # Numba supplies its first argument
+mark_others: Any = tiles.mark_others
+lowest_bit: Any = tiles.lowest_bit
+listed_rows: Any = tiles.listed_rows  # Numba supplies their first argument
 SPREAD, COLLECT = 1, 0
 
 
@@ -27,7 +29,7 @@ class Listed(NamedTuple):
     Args:
         row_L: the client's slot, times the numbers in a padded row.
         value_L: the numbers.
-        begin_CI: where those of each input begin, and where the last end, [C, I + 1]. A spare entry follows.
+        begin_CI: where those of each input begin, and where the last end, [C, I + 1].
     """
 
     row_L: np.ndarray
@@ -47,19 +49,30 @@ def count_others(x, usual):
 @entry_point
 def list_others(x_MI, usual, first_C, padded, listed, part):
     """Fill the lists of some clients, given where each begins. See ``training.train`` for ``part``."""
+    I = x_MI.shape[1]
+    next_I = np.empty(I, np.uint32)  # unsigned, so that Numba need not look for positions below zero
     while True:
         c = claim(address(part))
         if c >= part[1]:
             return
         x_nI, begin_I = x_MI[first_C[c] : first_C[c + 1]], listed.begin_CI[c]
-        end = np.uint64(begin_I[0])  # unsigned, so that Numba need not look for positions below zero
-        for i in range(x_nI.shape[1]):
-            for slot in range(len(x_nI)):  # a branch would often be mispredicted
-                x = x_nI[slot, i]
-                listed.row_L[end] = slot * padded
-                listed.value_L[end] = x - usual
-                end += np.uint64(x != usual)
-            begin_I[i + 1] = end
+        clear(next_I)
+        for slot in range(len(x_nI)):
+            for i in range(I):
+                next_I[i] += x_nI[slot, i] != usual
+        for i in range(I):
+            begin_I[i + 1] = begin_I[i] + next_I[i]
+            next_I[i] = begin_I[i]
+        for first in range(0, I, 64):  # the lists of so many inputs stay in the first-level cache
+            for slot in range(len(x_nI)):
+                bits = mark_others(address(x_nI) + 4 * (slot * I + first), I - first, usual)
+                while bits:
+                    j = np.uint64(first) + lowest_bit(bits)
+                    bits &= bits - np.uint64(1)
+                    place = next_I[j]
+                    listed.row_L[place] = slot * padded
+                    listed.value_L[place] = x_nI[slot, j] - usual
+                    next_I[j] = place + 1
 
 
 @separate(*[int64] * 8)

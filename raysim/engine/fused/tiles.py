@@ -249,6 +249,29 @@ def listed_rows(
 
 
 @intrinsic
+def mark_others(context: Any, x: Any, number: Any, usual: Any) -> Any:
+    """Return an integer whose bit k is set if x[k] is not the usual value, for a ``number`` of k, 64 at most."""
+
+    def emit(context: Any, b: Builder, signature: Any, arguments: list[Value]) -> Value:
+        x, number, usual = arguments
+        bits = INT(0)
+        for k in range(0, 64, LANES):
+            mask = _first(b, b.sub(number, INT(k)))
+            differ = b.fcmp_unordered("!=", _load(b, _behind(b, x, (INT(k), 1)), mask), _splat(b, usual))
+            some = b.zext(b.bitcast(b.and_(differ, mask), ir.IntType(LANES)), INT)
+            bits = b.or_(bits, b.shl(some, INT(k)))
+        return bits
+
+    return types.uint64(types.int64, types.int64, types.float32), emit
+
+
+@intrinsic
+def lowest_bit(context: Any, bits: Any) -> Any:
+    """Return the position of the lowest bit that is set."""
+    return types.uint64(types.uint64), lambda context, b, signature, given: b.cttz(given[0], cgutils.true_bit)
+
+
+@intrinsic
 def largest(context: Any, columns: Any, places: Any, number: Any, z: Any, lz: Any, h: Any, at: Any) -> Any:
     """H <- the largest of these rows of z in every column, 8 at a time, and at <- its place as a 32-bit integer."""
 
