@@ -618,10 +618,10 @@ class Cohort:
         form = self.host.form if loss is None else form_for_loss(self.host.form, len(self))
         if step is None:
             self._require_unprotected("the gradient on all of a client's examples")
-            batch = replace(self._all_examples(augment), normalises=True)
-            if weight_C is not None and self.layout.plain and loss is None:
+            if loss is None and (direct := self._direct_gradient(at, weight_C, augment)) is not None:
                 self.work.passes += not again
-                return form.total_gradient(at, batch, weight_C)
+                return direct
+            batch = replace(self._all_examples(augment), normalises=True)
         elif (batches := self.batches(0, len(self))).active(step):
             if loss is not None:
                 batches.key_C = self.host.keys_on_cpu(self.round, self.ids_C, self.tasks)
@@ -646,6 +646,21 @@ class Cohort:
         # Padding copies, as it must: the form overwrites its gradient in the next call.
         shared_CP = F.pad(self.layout.shared(grad_CP), (0, 0, 0, len(self) - active))
         return shared_CP if weight_C is None else weighted_sum(shared_CP, weight_C)
+
+    def _direct_gradient(self, at: Tensor, weight_C: Tensor | None, augment: bool) -> Tensor | None:
+        """Return the gradients on all examples if the form needs no padding or no rows for them; else None."""
+        if not self.layout.plain:
+            return None
+        form = self.host.form
+        examples = self.host.examples
+        found = (
+            None
+            if augment and examples.augment
+            else form.unpadded_gradient(at, examples, self.ids_C, weight_C)
+        )
+        if found is not None or weight_C is None:
+            return found
+        return form.total_gradient(at, replace(self._all_examples(augment), normalises=True), weight_C)
 
     def _all_examples(self, augment: bool) -> Batch:
         batch = whole(self.host.examples, self.ids_C)

@@ -88,6 +88,7 @@ class NetworkFacts:
         keeps_form: an earlier release began the run, so it goes on as it is if an audit fails.
         may_factor: the form "fused" may factor the first layer, which rounds differently; False in runs that began
             without that.
+        skips_padding: likewise for its gradients on all examples of unequal clients.
     """
 
     dropouts: tuple[tuple[int, ...], ...] = ()
@@ -105,6 +106,7 @@ class NetworkFacts:
     state: SharedState | None = None
     keeps_form: bool = False
     may_factor: bool = True
+    skips_padding: bool = True
 
     @property
     def plain(self) -> str:
@@ -134,6 +136,7 @@ class NetworkFacts:
             uncalled=tree.get("uncalled", ""),
             keeps_form=tree.get("keeps_form", True),
             may_factor=tree.get("may_factor", False),
+            skips_padding=tree.get("skips_padding", False),
         )
 
 

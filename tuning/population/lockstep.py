@@ -33,6 +33,9 @@ from .merging import NotStackable
 from .stack import StackedHost
 from .trial import Measured, Request, Trial
 
+_ROUNDING = ("may_factor", "skips_padding")
+"""The ``NetworkFacts`` with which a stack goes on as it began."""
+
 
 class Lockstep:
     """Trials that train as one stack. Their initial model is evaluated at once.
@@ -112,11 +115,11 @@ class Lockstep:
     def save(self, root: Path) -> None:
         """Write a checkpoint for each trial into a folder. The first has the rows of all trials' clients."""
         save_rows = lambda folder: checkpoint.save_rows(self._host.rows, folder / "rows-0.safetensors")
-        may_factor = self._host.host.network.facts.may_factor
+        rounding = {name: getattr(self._host.host.network.facts, name) for name in _ROUNDING}
         for trial in self.trials:
             place = root / str(trial.number)
             place.mkdir()
-            facts = trial.facts() | {"stack": [self.round, len(self.trials)], "may_factor": may_factor}
+            facts = trial.facts() | {"stack": [self.round, len(self.trials)]} | rounding
             checkpoint.save(place, trial.server, (lambda _: 0) if trial.number else save_rows, facts)
 
     @torch_defaults()
@@ -134,8 +137,7 @@ class Lockstep:
                 checkpoint.load_rows(
                     self._host.rows, saved.rows(), self._ready.shards.number * len(self.trials)
                 )
-                if not saved.manifest.get("may_factor"):  # it goes on as it began
-                    self._host.stop_factoring()
+                self._host.set_facts(**{name: bool(saved.manifest.get(name)) for name in _ROUNDING})
             trial.restore(saved)
         self.round = round
 

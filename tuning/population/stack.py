@@ -287,10 +287,10 @@ class StackedHost:
         self._postponed: list[Callable[[], None]] | None = None
         self._numbers: tuple[tuple[int, ...], Any] | None = None
 
-    def stop_factoring(self) -> None:
-        """Train with a copy of the first layer for each row from now on."""
+    def set_facts(self, **facts: bool) -> None:
+        """Train with other ``NetworkFacts`` from now on."""
         host = self.host
-        host.network.set_facts(replace(host.network.facts, may_factor=False))
+        host.network.set_facts(replace(host.network.facts, **facts))
         host.set_form(host.form_name)
 
     # ---- calls -----------------------------------------------------------------------------------------------

@@ -5,12 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import ClassVar
 
+import numpy as np
 import torch
 from torch import Tensor
 
 from raysim.core import streams
 from raysim.core.optimizer import Objective, Optimizer, Rows
-from raysim.engine.batches import Batches
+from raysim.engine.batches import Batches, ShardedSet
 from raysim.engine.forms import accumulation
 from raysim.engine.forms.gradients import Gradients
 from raysim.engine.forms.step import BatchObjective
@@ -82,6 +83,19 @@ class Form(Gradients):
     def factors(self, batches: Batches, step: LocalStep) -> bool:
         """Return whether it would sum these updates from a common start without rows, by ``fused/factored.py``."""
         return False
+
+    def unpadded_gradient(
+        self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
+    ) -> Tensor | None:
+        """Return the gradients on all examples of unequal clients; None if the form needs a padded batch for that.
+
+        Args:
+            at: the point, [P] or [C, P], without running statistics.
+            examples: the training set, which is not augmented.
+            ids_C: the clients.
+            weight_C: return the weighted sum, [P]; None for new rows, [C, P].
+        """
+        return None
 
     def eager_form(self) -> Form:
         """This form, or one that computes the same without compiling: for an optimiser that exists for one round."""

@@ -43,7 +43,7 @@ from raysim.engine.formulas import Velocity
 from raysim.engine.machine import threads
 from raysim.engine.terms import Term
 from raysim.engine.training.by_layer import ByLayer
-from raysim.engine.training.local_training import LocalStep, LocalTraining, Models, Trained
+from raysim.engine.training.local_training import LocalStep, LocalTraining, Models, Trained, weighted_sum
 from raysim.engine.training.per_row import VARIED
 from raysim.network.batch import Batch
 from raysim.network.chain import chain_of
@@ -56,6 +56,8 @@ if TYPE_CHECKING:
     from raysim.engine.fused.program import Program
     from raysim.engine.fused.seen_examples import Steps
 
+PADDED = 1.1
+"""The largest client's examples over the mean, from which the loops take the gradients of a block."""
 _NO_STAGES = "Execution.form 'fused' cannot train this network: {}. Use 'auto' for the fastest form that can."
 
 
@@ -158,40 +160,42 @@ class Fused(Form):
         """Return the weighted sum of gradients, from ``gradient`` where the loops take single ones."""
         return (super() if self._single else self._other).total_gradient(x_P, batch, weight_C)
 
+    def unpadded_gradient(
+        self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
+    ) -> Tensor | None:
+        """See ``Form``. With little padding, torch's products are as fast."""
+        size_C1 = examples.shards.sizes_N[ids_C, None].astype(np.int64)
+        pays = self.network.facts.skips_padding and size_C1.max() >= PADDED * size_C1.mean()
+        program = self._program(training=False) if pays else None
+        arrays = program and self._arrays(examples, program)
+        if program is None or arrays is None:
+            return None
+        place_B = np.arange(size_C1.max())
+        index_CB = examples.shards.start_N[ids_C, None] + place_B
+        if not examples.in_memory:
+            arrays = self._laid_out(*examples.at(torch.from_numpy(index_CB[place_B < size_C1])), program)
+            index_CB = size_C1.cumsum(0) - size_C1 + place_B
+        if arrays is None:
+            return None
+        grad_CP = at.new_empty(len(ids_C), self.network.P)
+        _write_gradients(program, arrays, (index_CB, size_C1, None), at, grad_CP)
+        return grad_CP if weight_C is None else weighted_sum(grad_CP, weight_C)
+
     def _compiled_gradient(
         self, x_CP: Tensor, batch: Batch, memory: Callable[[Tensor], Tensor]
     ) -> tuple[Tensor, Tensor] | None:
-        """Compute loss and gradient as a plain step of size -1; None if the loops cannot take the batch."""
+        """Compute loss and gradient; None if the loops cannot take the batch."""
         program = self._program(batch.key_C is not None) if self._single and batch.y_CB.numel() else None
         if program is None:
             return None
         C, B = batch.y_CB.shape[:2]
-        P = x_CP.shape[1]
-        key_C = batch.key_C
         arrays = self._laid_out(batch.x_CB.flatten(0, 1), batch.y_CB.flatten(0, 1), program)
         size_C1 = _real_examples(batch)
         if arrays is None or size_C1 is None:
             return None
         grad_CP = memory(x_CP)
-        loss_C = np.zeros(C, np.float32)
-        steps_C = np.ones(C, np.int64)
-        starts = _Starts.of(x_CP.detach(), np.arange(C), P)
-        given = (
-            tuple(arrays),
-            (
-                np.arange(C * B).reshape(1, C, B),
-                size_C1,
-                steps_C,
-                program.keys(key_C if key_C is None else key_C[:, None]),
-            ),
-            (rows_of(grad_CP), starts.address_C, *moments(PLAIN, {}, C, P)),
-            (*numbers(Velocity(), -1.0, {}, C), factors(None)),
-            (column(0.0, C), _shared_rows(None, P)),
-            (np.float32(0), _shared_rows(None, P)),
-            loss_C,
-            None,
-        )
-        _train(program, B, given, (0, C))
+        index_CB = np.arange(C * B).reshape(C, B)
+        loss_C = _write_gradients(program, arrays, (index_CB, size_C1, batch.key_C), x_CP, grad_CP)
         if S := self.network.statistics:  # their values after the batch, not their change
             grad_CP[:, -S:] += x_CP[:, -S:].detach()
         return torch.from_numpy(loss_C), grad_CP
@@ -481,6 +485,41 @@ def _train(program: Program, examples: int, given: Sequence[Any], clients: tuple
     from raysim.engine.fused.training import train
 
     threads.share_items(clients, lambda left: train(program.with_memory(examples), *given, left))
+
+
+def _write_gradients(
+    program: Program,
+    arrays: _Arrays,
+    batch: tuple[np.ndarray, np.ndarray, Tensor | None],
+    at: Tensor,
+    grad_CP: Tensor,
+) -> np.ndarray:
+    """Compute gradients as a plain step of size -1, and return the losses, [C].
+
+    Args:
+        program: the network.
+        arrays: the examples.
+        batch: each client's positions in them, [C, B]; how many of these count, [C, 1]; and its key, [C].
+        at: the point, [P] or [C, P].
+        grad_CP: receives the gradients.
+    """
+    index_CB, size_C1, key_C = batch
+    C, P = grad_CP.shape
+    loss_C = np.zeros(C, np.float32)
+    starts = _Starts.of(at.detach(), np.arange(C) % (at.numel() // P), P)
+    key_CKD = program.keys(key_C if key_C is None else key_C[:, None])
+    given = (
+        tuple(arrays),
+        (index_CB[None], size_C1, np.ones(C, np.int64), key_CKD),
+        (rows_of(grad_CP), starts.address_C, *moments(PLAIN, {}, C, P)),
+        (*numbers(Velocity(), -1.0, {}, C), factors(None)),
+        (column(0.0, C), _shared_rows(None, P)),
+        (np.float32(0), _shared_rows(None, P)),
+        loss_C,
+        None,
+    )
+    _train(program, index_CB.shape[1], given, (0, C))
+    return loss_C
 
 
 def _real_examples(batch: Batch) -> np.ndarray | None:

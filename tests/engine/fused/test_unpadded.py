@@ -1,0 +1,87 @@
+"""Gradients on all examples of unequal clients, from the compiled loops: against autograd, and under the laws."""
+
+import functools
+import json
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional as F
+
+import raysim as rs
+from raysim.engine.cohort import Cohort
+from raysim.engine.host import Host
+from raysim.engine.machine.threads import threads
+from raysim.runtime.prepare import prepare
+from raysim.stored.manifest import with_digest
+from tests import laws
+from tests.engine.fused.test_factored import NETWORKS, SGD, SIZES, ragged, wide
+from tests.experiments import same, stop_after
+from tests.tuning.stacks import together
+
+FEDGA = wide(rule=rs.rules.FedGA(beta=0.05))
+OTHERS = {
+    "dropout": lambda features, hidden: nn.Sequential(
+        nn.Linear(features, hidden), nn.Dropout(), nn.Linear(hidden, 3)
+    )
+}
+
+
+@pytest.mark.parametrize("name", NETWORKS | OTHERS)
+def test_rows_and_their_sum_are_those_of_autograd(name, monkeypatch):
+    monkeypatch.setattr(Cohort, "_all_examples", lambda *_: pytest.fail("a padded batch"))
+    sim = ragged(
+        functools.partial((NETWORKS | OTHERS)[name], 37, 9), rs.Local(SGD(0.1), epochs=1, batch_size=5), 37
+    )
+    net = sim.initial_model().eval()
+    x, y = (torch.from_numpy(array).split(SIZES) for array in (sim.data.x_train, sim.data.y_train))
+
+    def by_torch(x_P, i):
+        nn.utils.vector_to_parameters(x_P, net.parameters())
+        return nn.utils.parameters_to_vector(
+            torch.autograd.grad(F.cross_entropy(net(x[i]), y[i]), net.parameters())
+        )
+
+    with threads(2):
+        ready = prepare(sim)
+        cohort = Cohort(Host(ready.setup), ready.plan(0), 0, len(SIZES))
+        x_P, weight_C = ready.initial(), torch.linspace(0.5, 2, len(SIZES))
+        x_CP = weight_C[:, None] * x_P
+        at_one, at_own = cohort.gradient(x_P), cohort.gradient(x_CP)
+        torch.testing.assert_close(at_one, torch.stack([by_torch(x_P, i) for i in cohort.ids_C]))
+        torch.testing.assert_close(at_own, torch.stack(list(map(by_torch, x_CP, cohort.ids_C))))
+        torch.testing.assert_close(cohort.gradient(x_P, weight_C=weight_C), weight_C @ at_one)
+    assert cohort.work.passes == 3
+
+
+def test_threads_hosts_recording_and_data_on_disk_change_no_bit(monkeypatch, tmp_path):
+    x, y = (str(tmp_path / f"{name}.npy") for name in "xy")
+    np.save(x, FEDGA.data.x_train)
+    np.save(y, FEDGA.data.y_train)
+    expected_P = FEDGA.run(None).x_P
+    for changes in ({"placement.threads": 3}, {"record": "clients"}, {"data": rs.data.OnDisk(x, y, x, y)}):
+        assert torch.equal(FEDGA.replaced(changes).run(None).x_P, expected_P), changes
+    monkeypatch.setattr("raysim.runtime.actors.transport.placement_groups.inline_bytes", lambda: 1 << 30)
+    laws.assert_same_everywhere(FEDGA, tmp_path)
+
+
+def test_a_stack_has_the_numbers_of_its_runs():
+    together([FEDGA.replaced({"rule.beta": beta}) for beta in (0.01, 0.1)])
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_a_stored_run_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
+    """Releases up to 7c846e47 always padded."""
+    with monkeypatch.context() as patch:
+        if is_earlier:
+            patch.setattr("raysim.engine.forms.fused.PADDED", np.inf)
+        expected = FEDGA.run(None)
+        stop_after(patch, 1)
+        FEDGA.run(tmp_path / "run")
+    for file in (tmp_path / "run").rglob("manifest.json") if is_earlier else ():
+        facts = json.loads(file.read_text())
+        del facts["network"]["skips_padding"], facts["digest"]
+        file.write_text(json.dumps(with_digest(facts)))
+    assert same(rs.resume(tmp_path / "run", FEDGA), expected)
+    assert same(FEDGA.run(None), expected) != is_earlier
