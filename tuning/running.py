@@ -140,7 +140,9 @@ def try_metric(definition: SweepDefinition) -> None:
     """
     place = definition.base.placement
     budget = budget_of(definition.block.at)
-    is_usual = definition.block.metric in _USUAL and (budget is None or budget[0] in (*_USUAL, "round"))
+    metric = definition.block.metric
+    is_held_out = bool(definition.base.evaluation.validation) and metric in ("val_loss", "val_accuracy")
+    is_usual = (is_held_out or metric in _USUAL) and (budget is None or budget[0] in (*_USUAL, "round"))
     if not is_usual and not place.actors and not on_workers(place):
         point = definition.first_point
         rows: list[dict[str, Any]] = []

@@ -25,6 +25,7 @@ from raysim.runtime.jobs.searches import run_searches
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.stored import origin
+from raysim.stored.digests import Digests
 from raysim.stored.storage import as_place, entries, write
 
 from . import resuming
@@ -147,8 +148,9 @@ class Sweep:
         tell: Callable[[str], Any] | None,
         tally: Tally | None = None,
         label: str = "",
+        digests: Digests | None = None,
     ) -> Iterator[OpenSweep]:
-        """Lock the folder and take its runs; at the end write the results. See ``Watch`` for the last arguments."""
+        """Lock the folder and take its runs; at the end write the results. See ``Watch`` and ``Records``."""
         definition = self.definition
         definition.require_runnable()
         require_effect(definition.known_experiments(), definition.spaces)  # a stored one still opens
@@ -162,7 +164,7 @@ class Sweep:
         with there.hold_lock():
             definition.restart()
             definition.fits_lengths = True  # unless the runs in the folder say otherwise
-            records = resuming.Records(definition)
+            records = resuming.Records(definition, digests)
             place, text = self.folder, definition.text(records.digests)
             fitting = lambda there, runs: resuming.match_stored_runs(
                 there, text, definition, runs, place, records

@@ -91,7 +91,7 @@ def drive(
     simulation = with_absolute_paths(simulation)
     with _new_folder(simulation, folder) as place:
         listeners = _listeners(simulation, place, progress, watch, on_event, group)
-        return _run(simulation, place, False, on_ray, listeners)
+        return _run(simulation, place, False, on_ray, listeners, draws=group is None)
 
 
 @contextlib.contextmanager
@@ -169,7 +169,8 @@ def resume(
     if storage.is_url(place):
         storage.Storage(str(place)).check()
     try:
-        return _run(wanted, place, True, on_ray, _listeners(wanted, place, progress, watch, on_event, group))
+        listeners = _listeners(wanted, place, progress, watch, on_event, group)
+        return _run(wanted, place, True, on_ray, listeners, draws=group is None)
     except DataError as error:
         if (simulation is not None and not overrides) or all(map(is_there, paths(wanted.data))):
             raise
@@ -249,9 +250,14 @@ def _listeners(
 
 
 def _run(
-    simulation: Simulation, place: Path | str | None, again: bool, on_ray: bool | None, listeners: Listeners
+    simulation: Simulation,
+    place: Path | str | None,
+    again: bool,
+    on_ray: bool | None,
+    listeners: Listeners,
+    draws: bool,
 ) -> Result:
-    """Run or resume an experiment. Ctrl-C ends it after the round in progress."""
+    """Run or resume an experiment, with figures if it ``draws``. Ctrl-C ends it after the round in progress."""
     log = EventLog(listeners.on_event)
     with listeners:
         if needs_actor(simulation.placement, on_ray):
@@ -262,6 +268,8 @@ def _run(
             with interruptible(log.stop):
                 outcome = conduct(simulation, place, again, log)
         result = make_result(simulation, place, outcome)
+        if draws and place is not None and len(outcome.rows) > 1:
+            _save_figures(result)
         result._was_interrupted = log.stopping
         listeners.on_result(result)
     return result
@@ -282,8 +290,8 @@ def needs_actor(placement: Placement, on_ray: bool | None) -> bool:
 
 
 def make_result(simulation: Simulation, place: Path | str | None, outcome: Outcome) -> Result:
-    """Return the result of a run, and write its figures."""
-    result = Result(
+    """Return the result of a run."""
+    return Result(
         simulation,
         outcome.status,
         outcome.rows,
@@ -299,9 +307,10 @@ def make_result(simulation: Simulation, place: Path | str | None, outcome: Outco
         cohorts=outcome.cohorts,
         kinds=outcome.server.state.kinds,
     )
-    if place is not None and len(outcome.rows) > 1:
-        try:
-            result.save_figures()
-        except OSError as error:
-            warnings.warn(f"The figures cannot be written to {place}: {error}.", stacklevel=4)
-    return result
+
+
+def _save_figures(result: Result) -> None:
+    try:
+        result.save_figures()
+    except OSError as error:
+        warnings.warn(f"The figures cannot be written to {result.folder}: {error}.", stacklevel=4)

@@ -20,13 +20,15 @@ class Hardware:
         device: that of all runs; "auto" leaves each its own.
         share: GPUs that Ray reserves for each process; 0 if the job needs no Ray for GPUs.
         cpus: CPUs that Ray reserves beside them, unless the placement has ``threads``.
-        most: the most processes of Ray that train at once; 0 if the runs start from this process.
+        most: the most processes that train at once; 0 if the runs start from this process.
+        is_local: they are on this machine, without Ray.
     """
 
     device: str = "auto"
     share: float = 0.0
     cpus: float = 1.0
     most: int = 0
+    is_local: bool = False
 
     def place_run(self, simulation: Simulation) -> Simulation:
         """Return an experiment on this device."""

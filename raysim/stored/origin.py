@@ -82,13 +82,19 @@ version = functools.cache(metadata.version)
 """The version of a package, as first seen by this process."""
 
 
-def origin_of(simulation: Simulation, setup: Setup, first: Simulation | None = None) -> Origin:
+def origin_of(
+    simulation: Simulation,
+    setup: Setup,
+    first: Simulation | None = None,
+    data: dict[str, Fingerprint] | None = None,
+) -> Origin:
     """Return what a run begins with.
 
     Args:
         simulation: the experiment.
         setup: its data, clients and network.
         first: the experiment with the rounds and stop rules that the run began with, if it continues with others.
+        data: the result of ``of_data``, if it is known.
     """
     end = {
         name: value
@@ -97,7 +103,7 @@ def origin_of(simulation: Simulation, setup: Setup, first: Simulation | None = N
     }
     return {
         "experiment": as_plain_data(simulation) | end,
-        "data": of_data(setup.dataset, setup.shards) | of_device_files(simulation.devices),
+        "data": (data or of_data(setup.dataset, setup.shards)) | of_device_files(simulation.devices),
         "network": of_network(setup.module),
         "weights": of_weights(setup.module),
         "outputs": of_arrays([]) if setup.facts.uncalled else of_outputs(setup.module, setup.dataset),

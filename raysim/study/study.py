@@ -337,6 +337,7 @@ class Study:
                 left,
                 began_on=run_folders.device_of(places),
                 concurrent=self.concurrent,
+                writes_to_url=isinstance(root, str),
             )
             work = ManyRuns.of_all([tuned.work, work]) if tuned else work
             return Search(work, functools.partial(compare, label, tuned), bool(tuned and tuned.is_alone))

@@ -34,6 +34,12 @@ _IMPORTED: dict[str, tuple[Any, int]] = {}
 """For each module its spec when it was loaded, and the time its file was written before."""
 
 
+def is_command() -> bool:
+    """Return whether raysim's command is the whole program. Then an import gives another process the same code."""
+    main = getattr(sys.modules["__main__"], "__file__", None) or ""
+    return Path(main).name == "raysim" or Path(main).parts[-2:] == ("raysim", "__main__.py")
+
+
 def is_import_path(text: Any) -> bool:
     """Return whether a text has the form of an import path."""
     return isinstance(text, str) and _PATH.fullmatch(text) is not None

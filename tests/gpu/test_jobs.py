@@ -194,6 +194,6 @@ def test_trials_share_a_gpu_as_far_as_memory_cores_and_work_allow(
 
     gpu.count, gpu.memory, torch.cuda._cached_device_count = 2, int(gigabytes * (1 << 30)), None
     monkeypatch.setattr(job_hardware, "cores", lambda: cores)
-    monkeypatch.setattr(job_hardware, "RayRunner", lambda *_: runner.Runner())
+    monkeypatch.setattr(job_hardware, "PoolRunner", lambda *_: runner.Runner())
     hardware = choose_hardware(ManyRuns(rs.Placement(), [[modest()]] * runs, runs), lambda _: None)
     assert (hardware.device, hardware.share, hardware.cpus) == ("cuda", share, 1)

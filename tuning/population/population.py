@@ -22,6 +22,7 @@ from raysim.engine.execution import suits_a_stack, usual_batch
 from raysim.engine.forms import FORMS
 from raysim.engine.forms.blocks import largest_block
 from raysim.engine.machine.gpu_memory import emptying_cache
+from raysim.engine.machine.memory import STACKED as MEMORY
 from raysim.engine.machine.threads import threads
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.engine.round_plan import RoundPlan
@@ -38,7 +39,7 @@ from .limits import differences, stackable, stackable_groups as stackable_groups
 from .lockstep import Lockstep
 from .merging import NotStackable
 
-MEMORY = 1 << 30  # maximum bytes of rows that a population keeps
+ALONE = 1 << 26  # bytes of a trial; see ``require_gain``
 
 TRIAL_MODELS = 8
 """Rows allowed for a trial's server and its step, as with Adam. Another number would change stacks, and so rounding."""
@@ -60,6 +61,8 @@ def run_group(
     if len(simulations) == 1 and needs_actor(first.placement, None):
         return [first.run(None, progress=False, on_event=advise).uninterrupted().metrics]
     work = SingleRun(first, advise) if len(simulations) == 1 else StackRun(simulations, watch)
+    if isinstance(work, StackRun):
+        work.population.require_gain()
     with contextlib.closing(work):
         train_to_end(work, first, folder)
         if isinstance(work, StackRun):
@@ -172,6 +175,15 @@ class Population:
         kept = ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
         gathered = ready.cohort if simulation.rule.gathers else 0
         return kept + (gathered + TRIAL_MODELS) * sizes.model
+
+    @torch_defaults()
+    def require_gain(self) -> None:
+        """Refuse trials that gain nothing from a stack: compiled loops train them row by row, and they keep many."""
+        first = self.simulations[0]
+        with threads(first.placement.threads):
+            is_alone = self.ready.form == "fused" and self._trial_bytes(first) > ALONE
+        if is_alone:
+            raise NotStackable("their clients keep so much that this is as fast, and needs less memory")
 
     def _most(self) -> int:
         """The number of trials that fit into memory at once."""

@@ -31,6 +31,7 @@ from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.simulation import Simulation
 from raysim.spec.fields import names, value_text
 from raysim.stored import owner, storage
+from raysim.stored.digests import Digests
 from raysim.study.comparable import Meanings
 from raysim.study.differences import Contest
 from raysim.study.run_folders import inside, slugs
@@ -133,6 +134,7 @@ class VariantSweep:
         self._require_room(resume, fresh)
         link_special_cases(each.definition for each in self.variants.values())
         opened: dict[str, OpenSweep] = {}
+        digests = Digests()  # variants mostly have the same data
         with like_ctrl_c(), contextlib.ExitStack() as stack:
             if not self.exists:  # so that a start that fails leaves a folder which can be resumed
                 self._write_variants()
@@ -140,7 +142,7 @@ class VariantSweep:
                 self.variants.items(), key=lambda item: item[1].definition.course.depth
             ):
                 with naming_variant(label):
-                    held = each.hold_open(resume and each.exists, fresh, False, tell, tally, label)
+                    held = each.hold_open(resume and each.exists, fresh, False, tell, tally, label, digests)
                     opened[label] = stack.enter_context(held)
                 cases = each.definition.course.special_cases
                 opened[label].special_cases = [s for s in opened.values() if s.definition.course in cases]

@@ -19,6 +19,7 @@ if TYPE_CHECKING:  # queued jobs import this module, and must use little memory
     from raysim.core.local import Local
 
 OUTPUTS = 1 << 29  # bytes of outputs computed at once; losses and gradients take the same again
+STACKED = 1 << 30  # bytes of rows that the trials of a stack keep together, at most
 _TOO_LARGE = re.compile(
     r"can't allocate|not enough memory|out of memory|overflow|array is too big|unable to allocate|"
     r"maximum (supported|allowed) dimension|negative dimension|invalid (buffer|storage) size",

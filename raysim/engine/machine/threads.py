@@ -70,6 +70,12 @@ def _begin_jobs() -> None:
     _here.is_job = True
 
 
+def usable_cores() -> int:
+    """Return the cores that this process is to use, outside ``threads``."""
+    asked = torch.get_num_threads()
+    return min(asked, cores()) if asked > 1 else 1  # torch does not know of quotas
+
+
 def use(asked: int | None) -> tuple[int, int]:
     """Set the number of threads; returns the previous numbers, for ``put_back``.
 
@@ -79,7 +85,7 @@ def use(asked: int | None) -> tuple[int, int]:
     """
     global _clients
     before = torch.get_num_threads(), _clients
-    _clients = asked or (min(before[0], cores()) if before[0] > 1 else 1)  # torch does not know of quotas
+    _clients = asked or usable_cores()
     torch.set_num_threads(asked or 1)
     return before
 

@@ -44,6 +44,7 @@ from raysim.report.events import Ended, Evaluated, Event, Listener, RoundDone, S
 from raysim.report.headline import is_personal
 from raysim.runtime.earlier import corrections
 from raysim.runtime.folder import resuming
+from raysim.runtime.preparation import reuse
 from raysim.stopping import Ending, written
 from raysim.stored import checkpoint, manifest, origin, owner, reading, storage
 from raysim.stored.checkpoint import Checkpoint
@@ -280,7 +281,9 @@ class RunFolder(RunRecord):
             ConfigError: the run began with other data or another network.
         """
         if not self.resume:
-            self._origin = origin.origin_of(ready.simulation, ready.setup)
+            digest = lambda: origin.of_data(ready.setup.dataset, ready.shards)
+            data = reuse.get_or_make("fingerprints", ready.simulation, digest)
+            self._origin = origin.origin_of(ready.simulation, ready.setup, data=data)
             return
         self._origin = resuming.resumed_origin(self.place, self.path, self.last, ready)
         if self.last:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import threading
+import time
 import traceback
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, TypeVar
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
@@ -14,6 +16,9 @@ from raysim.runtime.listeners.events import interruptible
 
 if TYPE_CHECKING:
     from raysim.runtime.cluster.driver_node import DriverNode
+
+T = TypeVar("T")
+LONG = 2.0  # seconds of a call beside which a collection of garbage, a tenth of a second, costs little
 
 STOPPING = threading.Event()
 """Set when this process's call is to end after the round in progress, with a checkpoint."""
@@ -32,6 +37,15 @@ def defer_signals() -> Iterator[None]:
             raise KeyboardInterrupt
     finally:
         STOPPING.clear()
+
+
+def call_and_collect(function: Callable[[], T]) -> T:
+    """Make a call. A run's objects refer to each other, so its data and rows would else outlast many further runs."""
+    begin = time.monotonic()
+    result = function()
+    if time.monotonic() - begin > LONG:
+        gc.collect()
+    return result
 
 
 def error_text(error: Exception) -> str:

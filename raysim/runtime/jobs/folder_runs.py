@@ -67,8 +67,9 @@ def _run_on_worker(
     simulation = launch.with_absolute_paths(simulation)
     text = origin.experiment_text(simulation)  # only this process is sure to know where the user's code is
     absolute = place.resolve() if isinstance(place, Path) else place
+    rank = 1 + abs(simulation.seed)  # runs with one seed share their prepared data
     try:
-        table = runner.call(functools.partial(_train, simulation, text, absolute), can_wait=True)
+        table = runner.call(functools.partial(_train, simulation, text, absolute), rank)
     except owner.Superseded:
         raise
     except BaseException as error:

@@ -26,11 +26,12 @@ from raysim.core.placement import IN_JOB, Placement
 from raysim.engine.machine import gpu_memory
 from raysim.engine.machine.gpu_choice import CORES, worth_gpu
 from raysim.engine.machine.stack_sizes import ROOM
-from raysim.engine.machine.threads import threads
+from raysim.engine.machine.threads import threads, usable_cores
 from raysim.files.file_systems import reason
 from raysim.report.events import Event, Ready
 from raysim.report.units import count_text
-from raysim.runtime.jobs.runner import RayRunner
+from raysim.runtime.jobs.local_room import count_processes
+from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.preparation.device import find_obstacle, has_usable_gpu, written_for_gpu
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.prepare import Prepared, prepare
@@ -53,7 +54,7 @@ class ManyRuns:
 
     Args:
         placement: that of every run.
-        stacks: all runs, in the groups that train together. They are read only if there is a GPU.
+        stacks: all runs, in the groups that train together. They are read only if there is a GPU or several cores.
         runs: the most runs that can train at once; 0 if all have ended.
         route: "ray" if the runs need Ray, "tune" if Ray Tune places them, "process" if they must stay in this process,
             else "either".
@@ -64,6 +65,7 @@ class ManyRuns:
         concurrent: the user's limit of processes, or of runs with client actors; None for as many as fit.
         reused: how many prepared experiments a process keeps for later runs.
         asks_at_once: no limit can hold its runs back, as in population-based training.
+        writes_to_url: its runs have folders at a URL, for which only this process may have the settings.
     """
 
     placement: Placement
@@ -76,6 +78,7 @@ class ManyRuns:
     concurrent: int | None = None
     reused: int = 1
     asks_at_once: bool = False
+    writes_to_url: bool = False
 
     @staticmethod
     def of_all(works: Sequence[ManyRuns]) -> ManyRuns:
@@ -86,6 +89,7 @@ class ManyRuns:
             runs=sum(work.runs for work in works),
             began_on=next((work.began_on for work in works if work.began_on), ""),
             concurrent=min((work.concurrent for work in works if work.concurrent), default=None),
+            writes_to_url=any(work.writes_to_url for work in works),
         )
 
     @property
@@ -125,7 +129,8 @@ def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
     if not job.runs:
         return AS_PLACED
     job = replace(job, runs=min(job.runs, job.concurrent or MOST_PROCESSES))
-    hardware = _with_limit(job, _choose_device(job, tell), tell)
+    for_device, for_limit = (replace(job, stacks=stacks) for stacks in itertools.tee(job.stacks))
+    hardware = _with_limit(for_limit, _choose_device(for_device, tell), tell)
     device = hardware.device_of(job.placement)
     if job.began_on in _WORDS and job.began_on != device:
         text = (
@@ -226,7 +231,7 @@ def _on_gpus(job: ManyRuns, gpus: _Gpus, kinds: list[_Sample], stacks: int, tell
     examine = functools.partial(_examine, kinds, job.seeds)
     if _needs_ray(job) or min(gpus.number, job.runs) > 1:
         try:
-            runner = RayRunner(job.placement, _gpu_share(gpus, 1.0, 1), tell)
+            runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1), tell)
             with runner.active():
                 fit = runner.call(examine)
         except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
@@ -289,7 +294,7 @@ def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
     place = job.placement
     is_cluster = place.address is not None or IN_JOB in os.environ
     if not (place.actors or hardware.share or _needs_ray(job)):
-        return hardware
+        return _with_local_limit(job, hardware, tell)
     if not is_cluster and (
         hardware.share or job.route == "tune"
     ):  # Ray Tune checks the machine before Ray starts
@@ -311,6 +316,18 @@ def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
         limit = "" if job.concurrent or most == 1 else " The field concurrent sets a lower limit."
         tell(f"The job uses at most {capacity.describe_bundles([total])}.{limit}")
     return replace(hardware, most=most)
+
+
+def _with_local_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
+    most = min(job.runs, usable_cores())
+    may_use_gpu = hardware.device_of(job.placement) == "cuda" or (job.began_on == "any" and has_usable_gpu())
+    if most < 2 or may_use_gpu or job.route == "process" or job.placement.threads or job.writes_to_url:
+        return hardware
+    number = count_processes(list(job.stacks), most, job.reused)
+    if not number:
+        return hardware
+    tell(f"The runs train in up to {number} processes. The field concurrent sets a lower limit.")
+    return replace(hardware, most=number, is_local=True)
 
 
 # ---- the work ----------------------------------------------------------------------------------------------------

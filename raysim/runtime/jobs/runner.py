@@ -16,10 +16,12 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim.core.placement import Placement
+from raysim.runtime.jobs.calls import call_and_collect
 from raysim.runtime.listeners.events import interruptible
 from raysim.runtime.processes import AS_PLACED, Hardware
 
 if TYPE_CHECKING:
+    from raysim.runtime.jobs.local_workers import LocalWorkers
     from raysim.runtime.jobs.workers import Workers
 
 T = TypeVar("T")
@@ -40,17 +42,17 @@ class Runner:
     def __init__(self, hardware: Hardware = AS_PLACED) -> None:
         self.hardware = hardware
 
-    def call(self, function: Callable[[], T], can_wait: bool = False) -> T:
+    def call(self, function: Callable[[], T], rank: int = 0) -> T:
         """Return the result of a function that trains. It may be pickled, and is repeated if its process is lost.
 
         Args:
             function: takes no arguments.
-            can_wait: no further runs depend on it, so others go first.
+            rank: calls of a lower rank go first; 0 for those on which further runs depend.
 
         Raises:
             KeyboardInterrupt: the job was stopped.
         """
-        return function()
+        return call_and_collect(function)
 
     def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
         """Return ``search(item)`` for each item. They begin in order, and their calls may overlap.
@@ -81,8 +83,8 @@ def current_runner() -> Runner:
     return _CURRENT.get() or Runner()
 
 
-class RayRunner(Runner):
-    """Runs calls on workers of Ray, which start with the first; arguments as for ``Workers``."""
+class PoolRunner(Runner):
+    """Runs calls on workers of Ray or of this machine, which start with the first; arguments as for ``Workers``."""
 
     has_workers = True
 
@@ -94,14 +96,14 @@ class RayRunner(Runner):
         self._tell = tell
         self._reused = reused
         self._held = contextlib.ExitStack()
-        self._workers: Workers | None = None
+        self._workers: Workers | LocalWorkers | None = None
         self._is_stopping = False
         self._error: Exception | None = None
         self._threads = 0
         self._turn = threading.Lock()
         self._turn.acquire()
 
-    def _start_workers(self) -> Workers:
+    def _start_workers(self) -> Workers | LocalWorkers:
         """The job's own thread is the first to come here, so Ctrl-C can end the wait for resources."""
         if self._is_stopping:
             raise KeyboardInterrupt
@@ -116,10 +118,13 @@ class RayRunner(Runner):
             self._held.enter_context(interruptible(self._stop))
         return self._workers
 
-    def _new_workers(self) -> Workers:
+    def _new_workers(self) -> Workers | LocalWorkers:
         from raysim.runtime.cluster import driver_node, placement_groups  # import Ray
+        from raysim.runtime.jobs.local_workers import LocalWorkers
         from raysim.runtime.jobs.workers import Workers
 
+        if self.hardware.is_local:
+            return LocalWorkers(self.hardware.most, self._tell, self._reused)
         placement_groups.connect(self._placement)
         driver = self._held.enter_context(driver_node.serve_files())
         return Workers(self._placement, self.hardware, driver, self._tell, self._reused)
@@ -140,11 +145,11 @@ class RayRunner(Runner):
             self._turn.acquire()
             warnings.filters, warnings.showwarning = settings
 
-    def call(self, function: Callable[[], T], can_wait: bool = False) -> T:
+    def call(self, function: Callable[[], T], rank: int = 0) -> T:
         """See ``Runner``."""
         workers = self._start_workers()
         with self._let_others_work():
-            answer = workers.answer(function, can_wait)
+            answer = workers.answer(function, rank)
         return answer.unpack()
 
     def wait_for(self, event: threading.Event) -> None:

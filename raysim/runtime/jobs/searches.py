@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from raysim.core.placement import Placement
 from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
-from raysim.runtime.jobs.runner import RayRunner, Runner
+from raysim.runtime.jobs.runner import PoolRunner, Runner
 from raysim.runtime.listeners.events import like_ctrl_c
 from raysim.runtime.listeners.warning_once import each_warning_once
 from raysim.runtime.preparation.reuse import Reuse
@@ -44,7 +44,7 @@ def run_searches(searches: Iterable[Search], tell: Callable[[str], object] | Non
         chosen = [choose_hardware(work, tell) for work in works]  # any refusal comes before the first run
         for group, work, hardware in zip(groups.values(), works, chosen, strict=True):
             runner = (
-                RayRunner(work.placement, hardware, tell, work.reused) if hardware.most else Runner(hardware)
+                PoolRunner(work.placement, hardware, tell, work.reused) if hardware.most else Runner(hardware)
             )
             order = Runner() if any(search.is_alone for search in group) else runner
             with runner.active(), Reuse(work.reused).active():

@@ -1,4 +1,4 @@
-"""One process of a job on Ray. It keeps its data, and its client actors, from call to call."""
+"""One process of a job's pool. It keeps its data, and its client actors, from call to call."""
 
 from __future__ import annotations
 
@@ -19,10 +19,13 @@ from raysim.core.placement import IN_WORKER
 from raysim.engine.machine import gpu_memory
 from raysim.files.file_systems import reason
 from raysim.runtime.actors.local_fleet import HostLost
+from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import placement_groups
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.jobs import calls
 from raysim.runtime.preparation.reuse import Reuse
+
+GRACE = 25.0  # seconds in which calls may reach a checkpoint after a signal. Slurm usually kills after 30
 
 
 @dataclass(frozen=True)
@@ -44,16 +47,16 @@ class Answer:
 
 
 class Worker:
-    """An actor, since a process keeps the first GPU that it has used, and Ray may give its next task another.
+    """On Ray an actor, since a process keeps the first GPU that it has used, and Ray may give its next task another.
 
     Args:
-        driver: the node with the job's data and folder.
+        driver: the node with the job's data and folder; None without Ray.
         gpus: its share of a GPU.
         working_folder: the driver's.
         reused: how many prepared experiments it keeps.
     """
 
-    def __init__(self, driver: DriverNode, gpus: float, working_folder: str, reused: int) -> None:
+    def __init__(self, driver: DriverNode | None, gpus: float, working_folder: str, reused: int) -> None:
         if os.path.isdir(working_folder):  # for relative paths in the user's code; another node may lack it
             os.chdir(working_folder)
         if 0 < gpus < 1 and torch.cuda.is_available():
@@ -69,15 +72,15 @@ class Worker:
     def call(self, pickled: bytes) -> Answer:
         """Make a call. Only the loss of another process is raised, so that the call is repeated."""
         with (
-            self._driver.read_data_there(),
+            self._driver.read_data_there() if self._driver else contextlib.nullcontext(),
             self._reuse.active(),
-            placement_groups.lent(0, again=True),
+            placement_groups.lent(0, again=True) if self._driver else contextlib.nullcontext(),
             warnings.catch_warnings(record=True) as caught,
         ):
             warnings.simplefilter("default")
             try:
                 function: Callable[[], Any] = ray.cloudpickle.loads(pickled)
-                answer = Answer(function())
+                answer = Answer(calls.call_and_collect(function))
             except (RayError, HostLost):
                 raise
             except (Exception, KeyboardInterrupt) as error:
@@ -88,6 +91,11 @@ class Worker:
     def stop(self) -> None:
         """Ask the call in progress to end."""
         calls.STOPPING.set()
+
+
+def pickle_call(function: Callable[[], Any]) -> bytes:
+    """Return a function as ``Worker.call`` takes it."""
+    return ray.cloudpickle.dumps(wrap_for_ray(function, always=True))
 
 
 def _portable(error: BaseException) -> BaseException:

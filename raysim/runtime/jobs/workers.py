@@ -19,7 +19,6 @@ from queue import SimpleQueue
 from typing import Any
 
 import ray
-import ray.cloudpickle
 import torch
 from ray.exceptions import RayError
 from ray.util.placement_group import PlacementGroup
@@ -31,24 +30,22 @@ from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import reason
 from raysim.runtime.actors import waiting_actors
 from raysim.runtime.actors.local_fleet import HostLost
-from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import placement_groups, reserving
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.cluster.survey import SEEING
 from raysim.runtime.coordinator import RETRIES
-from raysim.runtime.jobs.worker import Answer, Worker
+from raysim.runtime.jobs.worker import GRACE, Answer, Worker, pickle_call
 from raysim.runtime.processes import Hardware
 
-GRACE = 25.0  # seconds in which calls may reach a checkpoint after a signal. Slurm usually kills after 30
 IDLE = 30.0  # seconds without work after which a process ends; a new one takes about ten to start
 TICK = 0.02  # seconds between looks at new calls
 
 
 @dataclass(order=True)
 class _Call:
-    """Calls begin in this order: those that can wait last, and else the oldest first."""
+    """Calls begin in this order: by rank, and then the oldest first."""
 
-    can_wait: bool
+    rank: int
     number: int
     function: Callable[[], Any] = field(compare=False)
     done: threading.Event = field(default_factory=threading.Event, compare=False)
@@ -118,9 +115,9 @@ class Workers:
         self._thread = threading.Thread(target=self._serve, name="raysim-workers", daemon=True)
         self._thread.start()
 
-    def answer(self, function: Callable[[], Any], can_wait: bool) -> Answer:
+    def answer(self, function: Callable[[], Any], rank: int) -> Answer:
         """Make a call and wait for it; any thread may. After ``stop`` the answer may be a KeyboardInterrupt."""
-        call = _Call(can_wait, next(self._numbers), function)
+        call = _Call(rank, next(self._numbers), function)
         self._new.put(call)
         while self._thread.is_alive() and time.monotonic() < self._deadline and not call.done.is_set():
             call.done.wait(reserving.LOOK)
@@ -166,7 +163,7 @@ class Workers:
 
     def _begin(self, slot: _Slot, call: _Call) -> None:
         try:
-            pickled = ray.cloudpickle.dumps(wrap_for_ray(call.function, always=True))
+            pickled = pickle_call(call.function)
         except Exception as error:
             call.end(Answer(error=error))
             return

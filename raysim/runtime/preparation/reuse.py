@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
 from raysim.channel.transforms import poisons
 from raysim.core.common.equality import same
@@ -15,9 +15,9 @@ if TYPE_CHECKING:
     from raysim.simulation import Simulation
 
 T = TypeVar("T")
-Piece = Literal["data", "network"]
+Piece = Literal["data", "fingerprints", "network"]
 _LATER = Effect.ROUND | Effect.ROUNDING | Effect.MEASURING | Effect.END | Effect.OUTPUT
-_MAY_DIFFER = {"data": _LATER | Effect.NETWORK, "network": _LATER}
+_MAY_DIFFER = {"data": _LATER | Effect.NETWORK, "fingerprints": _LATER | Effect.NETWORK, "network": _LATER}
 """Effects of the fields that a piece does not depend on."""
 _CURRENT: ContextVar[Reuse | None] = ContextVar("reuse", default=None)
 
@@ -31,7 +31,7 @@ class Reuse:
 
     def __init__(self, most: int = 1) -> None:
         self._most = most
-        self._kept: dict[Piece, list[tuple[list[Any], Any]]] = {"data": [], "network": []}
+        self._kept: dict[Piece, list[tuple[list[Any], Any]]] = {piece: [] for piece in get_args(Piece)}
 
     @contextlib.contextmanager
     def active(self) -> Iterator[None]:

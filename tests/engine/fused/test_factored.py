@@ -18,6 +18,8 @@ from raysim.bench.reference import ReferenceLoop
 from raysim.bench.workloads import simulation
 from raysim.engine.forms.fused import stages_of
 from raysim.engine.fused.factored import can_factor
+from raysim.engine.machine import threads
+from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.prepare import prepare
 from raysim.stored.manifest import with_digest
 from tests import laws
@@ -26,7 +28,7 @@ from tests.engine.fused.factoring import always_factor, watch_factoring
 from tests.experiments import same, stop_after
 from tests.plain import Calling
 from tests.tuning.stacks import together
-from tuning.population import Population
+from tuning.population import Population, run_all
 
 SGD = rs.optimizers.SGD
 INPUTS = ("dense", "sparse")
@@ -362,3 +364,27 @@ def test_a_stored_stack_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
         torch.equal(trial.result().x_P, each.x_P)
         for trial, each in zip(resumed.trials, expected, strict=True)
     )
+
+
+def test_trials_whose_clients_keep_much_train_alone(monkeypatch):
+    monkeypatch.setattr("tuning.population.population.ALONE", 1e6)
+    base, lines = wide().replaced(local=rs.Local(SGD(0.1), epochs=1, batch_size=6)), []
+    for rule, said in ((rs.rules.Averaging(), "as one stack"), (rs.rules.Scaffold(), "one by one")):
+        run_all(
+            [base.replaced({"rule": rule, "local.optimizer.lr": lr}) for lr in (0.01, 0.02)], lines.append
+        )
+        assert said in lines[-1]
+
+
+@pytest.mark.parametrize("number", [1, 3])
+def test_the_trials_of_a_job_train_on_all_cores(number, monkeypatch):
+    monkeypatch.setattr(threads, "cores", lambda: 2)
+    seen = set()
+    accept = Coordinator.accept
+    monkeypatch.setattr(
+        Coordinator, "accept", lambda *given: seen.add(threads.for_clients()) or accept(*given)
+    )
+    with threads.threads(2):
+        run_all(trials()[:number])
+        assert torch.get_num_threads() == 2
+    assert seen == {2}

@@ -13,7 +13,7 @@ import pytest
 import raysim as rs
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.jobs import searches
-from raysim.runtime.jobs.runner import RayRunner
+from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.jobs.worker import Answer
 from raysim.runtime.processes import Hardware
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
@@ -71,7 +71,7 @@ class LateWorkers:
     def __init__(self, runner, delay):
         self.turn, self.delay = runner._turn, delay
 
-    def answer(self, function, can_wait):
+    def answer(self, function, rank):
         self.delay(function)
         with self.turn:
             try:
@@ -87,7 +87,7 @@ class LateWorkers:
 
 def on_late_workers(monkeypatch, delay):
     monkeypatch.setattr(searches, "choose_hardware", lambda *_: Hardware(most=4))
-    monkeypatch.setattr(RayRunner, "_new_workers", lambda runner: LateWorkers(runner, delay))
+    monkeypatch.setattr(PoolRunner, "_new_workers", lambda runner: LateWorkers(runner, delay))
 
 
 @pytest.mark.parametrize("job", JOBS)

@@ -9,7 +9,7 @@ import ray
 import raysim as rs
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.jobs import workers
-from raysim.runtime.jobs.runner import RayRunner
+from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.processes import Hardware
 from tests.processes import until
 from tests.tuning.parts import refused, tiny
@@ -25,7 +25,7 @@ def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch)
     monkeypatch.setattr(workers, "IDLE", 1.0)
     monkeypatch.setattr(workers, "RETRIES", 1)
     lines, before = [], groups()
-    runner = RayRunner(rs.Placement(), Hardware(most=2), lines.append)
+    runner = PoolRunner(rs.Placement(), Hardware(most=2), lines.append)
 
     def fail():
         class Odd(Exception):
