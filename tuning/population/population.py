@@ -21,6 +21,7 @@ from raysim import old_names
 from raysim.engine.execution import suits_a_stack, usual_batch
 from raysim.engine.forms import FORMS
 from raysim.engine.forms.blocks import largest_block
+from raysim.engine.machine.allocator import reusing_memory
 from raysim.engine.machine.gpu_memory import emptying_cache
 from raysim.engine.machine.memory import STACKED as MEMORY
 from raysim.engine.machine.threads import threads
@@ -63,7 +64,7 @@ def run_group(
     work = SingleRun(first, advise) if len(simulations) == 1 else StackRun(simulations, watch)
     if isinstance(work, StackRun):
         work.population.require_gain()
-    with contextlib.closing(work):
+    with contextlib.closing(work), reusing_memory():
         train_to_end(work, first, folder)
         if isinstance(work, StackRun):
             for line in filter(None, (work.population.ready.unused, describe_stack(simulations))):

@@ -361,7 +361,14 @@ class StackedHost:
     def _factors(self, call: Exchange) -> bool:
         """Return whether the form would sum the updates of the middle block without rows."""
         host = self.host
-        if not call.sums or host.form_name != "fused" or not host.layout.plain or host.local.keep_state:
+        # A later exchange keeps the blocks of the first, whose gradients the form may still have.
+        is_later = call.number > 0 and not call.measure and host.network.facts.skips_padding
+        if (
+            not (call.sums or is_later)
+            or host.form_name != "fused"
+            or not host.layout.plain
+            or host.local.keep_state
+        ):
             return False
         bounds = StackPlan.of(call.plan, np.zeros(1, np.int64), APART * self.block, 1).rows.bounds.tolist()
         middle = len(bounds) // 2

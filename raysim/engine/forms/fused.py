@@ -38,6 +38,7 @@ from raysim.engine.forms.fused_formulas import (
     rows_of,
 )
 from raysim.engine.forms.inplace import InPlace
+from raysim.engine.forms.kept_gradients import KeptGradients
 from raysim.engine.forms.loop import Loop
 from raysim.engine.formulas import Velocity
 from raysim.engine.machine import threads
@@ -117,6 +118,7 @@ class Fused(Form):
         self._other = InPlace(network, objective, chain) if chain else Loop(network, objective)
         self._single = not chain and not any(isinstance(stage, Embedding) for stage in graph.stages)
         self._programs: dict[tuple[bool, frozenset[int]], Program] = {}
+        self._kept = KeptGradients()
 
     @classmethod
     def refusal(cls, network: NetworkFunction, device: str) -> str:
@@ -164,6 +166,8 @@ class Fused(Form):
         self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
     ) -> Tensor | None:
         """See ``Form``. With little padding, torch's products are as fast."""
+        if weight_C is None and (kept_CP := self._kept.take(examples, ids_C, at)) is not None:
+            return kept_CP
         size_C1 = examples.shards.sizes_N[ids_C, None].astype(np.int64)
         pays = self.network.facts.skips_padding and size_C1.max() >= PADDED * size_C1.mean()
         program = self._program(training=False) if pays else None
@@ -179,7 +183,10 @@ class Fused(Form):
             return None
         grad_CP = at.new_empty(len(ids_C), self.network.P)
         _write_gradients(program, arrays, (index_CB, size_C1, None), at, grad_CP)
-        return grad_CP if weight_C is None else weighted_sum(grad_CP, weight_C)
+        if weight_C is None:
+            return grad_CP
+        self._kept.keep(examples, ids_C, at, grad_CP)
+        return weighted_sum(grad_CP, weight_C)
 
     def _compiled_gradient(
         self, x_CP: Tensor, batch: Batch, memory: Callable[[Tensor], Tensor]
@@ -317,6 +324,7 @@ class Fused(Form):
     def release(self) -> None:
         """Free the memory for gradients, and the copied examples."""
         super().release()
+        self._kept = KeptGradients()
         if layer := vars(self).get("_first_layer"):
             layer.release()
 

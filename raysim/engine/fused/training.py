@@ -112,6 +112,8 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
     (K, _, B), room, this = index_KCB.shape, room_for(network, examples), network[1][0]
     grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
     own, sums = (np.empty_like(fresh[0]), np.empty_like(fresh[1])), np.empty(LANES, np.float32)
+    aligned_P = np.empty(P + 16, np.float32)  # rows begin amid a line of the cache, which slows every step
+    aligned_P = aligned_P[-address(aligned_P) // 4 % 16 :][:P]
     following = claim(address(part))
     while following < part[1]:
         c = following
@@ -123,6 +125,7 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
         numbers, factor_KG = numbers_C5[c], factor_CKG[c % len(factor_CKG)]
         for j in range(0 if steps_C[c] else len(begin)):
             w[j] = 0
+        between = aligned_P if len(begin) else w
         for k in range(steps_C[c]):
             now, last = min(k, K - 1), k + 1 == steps_C[c]  # full batches are listed once for all steps
             n = size_CK[c, now]
@@ -132,7 +135,8 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
             if d < part[1]:
                 coming = locate(examples[0], index_KCB[then, d, : size_CK[d, then]], coming_B, 0)
             this.coming, this.ahead = address(coming_B), coming
-            parameters = begin if k == 0 and len(begin) else w, w, begin if last else begin[:0]
+            w = x_CP[c, :P] if last else between
+            parameters = begin if k == 0 and len(begin) else between, w, begin if last else begin[:0]
             state, factor_G = (moments if k else before, moments), factor_KG[min(k, len(factor_KG) - 1)]
             t = taken_C[c] + k + 1 if len(taken_C) else 0
             if whole is None:

@@ -11,6 +11,7 @@ from torch.nn import functional as F
 
 import raysim as rs
 from raysim.engine.cohort import Cohort
+from raysim.engine.forms import fused
 from raysim.engine.host import Host
 from raysim.engine.machine.threads import threads
 from raysim.runtime.prepare import prepare
@@ -19,6 +20,7 @@ from tests import laws
 from tests.engine.fused.test_factored import NETWORKS, SGD, SIZES, ragged, wide
 from tests.experiments import same, stop_after
 from tests.tuning.stacks import together
+from tuning.population import Population
 
 FEDGA = wide(rule=rs.rules.FedGA(beta=0.05))
 OTHERS = {
@@ -85,3 +87,20 @@ def test_a_stored_run_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
         file.write_text(json.dumps(with_digest(facts)))
     assert same(rs.resume(tmp_path / "run", FEDGA), expected)
     assert same(FEDGA.run(None), expected) != is_earlier
+
+
+@pytest.mark.parametrize("trials", [1, 2])
+def test_kept_gradients_save_a_pass_and_change_no_bit(trials, monkeypatch):
+    monkeypatch.setattr("raysim.engine.fused.factored.CALLS", 0)
+    stack, calls, write = (
+        [FEDGA.replaced({"rule.beta": beta}) for beta in (0.01, 0.1)],
+        [],
+        fused._write_gradients,
+    )
+    monkeypatch.setattr(fused, "_write_gradients", lambda *given: calls.append(1) or write(*given))
+    run = lambda: Population(stack).run()[1].x_P if trials == 2 else FEDGA.run(None).x_P
+    x_P, once = run(), len(calls)
+    monkeypatch.setattr("raysim.engine.forms.kept_gradients.MEMORY", 0)
+    assert torch.equal(run(), x_P)
+    assert len(calls) == 3 * once > 0
+    together(stack)

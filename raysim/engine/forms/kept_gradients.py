@@ -1,0 +1,46 @@
+"""Gradients that were computed for a sum. Rules such as FedGA ask for each client's in their next exchange."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+MEMORY, BLOCKS = 1 << 27, 64
+"""Bytes and blocks that are kept at most. Other gradients are computed again, with the same bits."""
+
+
+class _Block(NamedTuple):
+    examples: object
+    ids_C: np.ndarray
+    at: Tensor
+    grad_CP: Tensor
+
+
+class KeptGradients:
+    """The gradients of the latest blocks, by their training set, their clients and their point."""
+
+    def __init__(self) -> None:
+        self._blocks: list[_Block] = []
+
+    def keep(self, examples: object, ids_C: np.ndarray, at: Tensor, grad_CP: Tensor) -> None:
+        """Keep rows to which nothing else refers, in place of the oldest ones."""
+        self._blocks.append(_Block(examples, ids_C.copy(), at.clone(), grad_CP))
+        while (
+            len(self._blocks) > BLOCKS
+            or sum(block.grad_CP.nbytes + block.at.nbytes for block in self._blocks) > MEMORY
+        ):
+            del self._blocks[0]
+
+    def take(self, examples: object, ids_C: np.ndarray, at: Tensor) -> Tensor | None:
+        """Return and forget the rows, [C, P]; None if they are not kept."""
+        for i, block in enumerate(self._blocks):
+            if (
+                block.examples is examples
+                and np.array_equal(block.ids_C, ids_C)
+                and torch.equal(block.at, at)
+            ):
+                return self._blocks.pop(i).grad_CP
+        return None
