@@ -218,7 +218,7 @@ def full_gradient(cohort: Cohort, x_P: Tensor, *, weight_C: Tensor | None = None
 
 
 def displaced_points(cohort: Cohort, x_P: Tensor, mean_P: Tensor, beta: float | Literal["neutral"]) -> Tensor:
-    """The points x + β (∇f_i(x) - ∇f(x)), [C, P]. The gradient is computed again, which saves a row for each client."""
+    """The points x + β (∇f_i(x) - ∇f(x)), [C, P]. Asking again for the gradient saves a row for each client."""
     strength = _neutral(cohort).to(x_P) if beta == "neutral" else beta
     return cohort.gradient(x_P, again=True).sub_(mean_P).mul_(strength).add_(x_P)
 

@@ -124,7 +124,7 @@ def client_controls(cohort: Cohort, c_P: Tensor) -> Tensor:
 
 
 def freshly_corrected_update(cohort: Cohort, x_P: Tensor, c_P: Tensor) -> Tensor:
-    """Return each client's local update, [C, P]. Its gradient is computed again, which saves a row for each client."""
+    """Return each client's local update, [C, P]. Asking again for its gradient saves a row for each client."""
     return cohort.update(x_P, term=correction(c_P - cohort.gradient(x_P, again=True)))
 
 

@@ -107,6 +107,7 @@ class Coordinator:
         self.measured: dict[str, float] = {}  # what clients reported in the last round
         self.ending = Ending(ready.simulation)
         self.keeps_rows = False  # whether clients keep rows, which are lost with their hosts
+        self.undoes_rows = True  # after a round beyond a budget; False if nothing reads them any more
         self._has_trained = False  # in the current round
         self._repeats = 0  # of the current round, after lost hosts
         self._rollbacks = 0  # to the last checkpoint
@@ -203,7 +204,7 @@ class Coordinator:
         with contextlib.ExitStack() as stack:
             try:
                 backup = None
-                if self.ending.near:
+                if self.ending.near and self.undoes_rows:
                     backup = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raysim-")))
                     with self.log.warnings_added():
                         self.server.fetch_model()  # undoing the round may replace hosts
@@ -494,6 +495,8 @@ class Coordinator:
         Args:
             backup: a folder with a copy; None if the round cost far more than any before, so that none was made.
         """
+        if not self.undoes_rows:
+            return
         if backup:
             self.fleet.load_rows(sorted(backup.iterdir()))
             return

@@ -61,8 +61,10 @@ def run_group(
     advise = lambda event: [tell(line) for line in advice_in(event)]
     if len(simulations) == 1 and needs_actor(first.placement, None):
         return [first.run(None, progress=False, on_event=advise).uninterrupted().metrics]
-    work = SingleRun(first, advise) if len(simulations) == 1 else StackRun(simulations, watch)
-    if isinstance(work, StackRun):
+    if len(simulations) == 1:  # a stack undoes no rows either, so its limits apply
+        work = SingleRun(first, advise, undoes_rows=bool(stackable([first])))
+    else:
+        work = StackRun(simulations, watch)
         work.population.require_gain()
     with contextlib.closing(work), reusing_memory():
         train_to_end(work, first, folder)

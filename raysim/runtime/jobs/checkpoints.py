@@ -146,9 +146,11 @@ class SingleRun:
     Args:
         simulation: the experiment.
         watch: called with each event.
+        undoes_rows: False if no evaluation reads what clients keep, which then needs no copy near a budget.
     """
 
-    def __init__(self, simulation: Simulation, watch: Watch) -> None:
+    def __init__(self, simulation: Simulation, watch: Watch, undoes_rows: bool = True) -> None:
+        self._undoes_rows = undoes_rows
         self._simulation = simulation
         self._watch = watch
         self._log = EventLog(self._on_event)
@@ -181,6 +183,7 @@ class SingleRun:
         """See ``Resumable``."""
         self._pauses = pauses
         self._log.stopping = False
+        self._run.coordinator.undoes_rows = self._undoes_rows
         status = self._run.advance().status
         while self._warnings:
             warnings.warn(self._warnings.pop(0), stacklevel=2)

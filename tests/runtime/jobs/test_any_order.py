@@ -11,12 +11,14 @@ import pandas as pd
 import pytest
 
 import raysim as rs
+from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.jobs import searches
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.jobs.worker import Answer
 from raysim.runtime.processes import Hardware
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
+from tuning.population import run_all
 from tuning.regimes import regimes as find_regimes
 from tuning.sweep_folder import Folder
 
@@ -195,3 +197,14 @@ def test_what_would_end_a_study_later_is_refused_before_its_tuning(monkeypatch, 
     with refused("SCAFFOLD-1 is not empty"):
         tuned(tmp_path)
     assert rounds.number == 0
+
+
+@pytest.mark.parametrize("rule", [rs.rules.Scaffold(), rs.rules.Ditto()])
+def test_a_trial_copies_its_rows_near_a_budget_only_if_they_are_measured(rule, monkeypatch):
+    is_measured = isinstance(rule, rs.rules.Ditto)
+    sim = tiny(rule=rule, rounds=99, evaluate_every=99, stop=(rs.Stop(client_updates=33),))
+    sim = sim.replaced({"evaluation.test": 0.2}) if is_measured else sim
+    expected, copies, save = sim.run(None).metrics, [], LocalFleet.save_rows
+    monkeypatch.setattr(LocalFleet, "save_rows", lambda *given: copies.append(1) or save(*given))
+    require_same(run_all([sim])[0], expected)
+    assert bool(copies) == is_measured
