@@ -17,6 +17,8 @@ from raysim.engine.fused.whole_gradient import LANES, clear_held, clip_factor, m
 
 TOGETHER = 96
 """Examples of clients with the same model that ``sum_gradients`` takes at once, unless one client has more."""
+CACHED = 1 << 18
+"""Parameters up to which steps use an aligned row in between: a block's rows begin amid a line of the cache."""
 AHEAD = 64
 """Rows of the next model's first layer that it loads into the cache meanwhile."""
 
@@ -112,7 +114,7 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
     (K, _, B), room, this = index_KCB.shape, room_for(network, examples), network[1][0]
     grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
     own, sums = (np.empty_like(fresh[0]), np.empty_like(fresh[1])), np.empty(LANES, np.float32)
-    aligned_P = np.empty(P + 16, np.float32)  # rows begin amid a line of the cache, which slows every step
+    aligned_P = np.empty(min(P, CACHED) + 16, np.float32)
     aligned_P = aligned_P[-address(aligned_P) // 4 % 16 :][:P]
     following = claim(address(part))
     while following < part[1]:
@@ -125,7 +127,7 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
         numbers, factor_KG = numbers_C5[c], factor_CKG[c % len(factor_CKG)]
         for j in range(0 if steps_C[c] else len(begin)):
             w[j] = 0
-        between = aligned_P if len(begin) else w
+        between = aligned_P if 0 < len(begin) <= CACHED else w
         for k in range(steps_C[c]):
             now, last = min(k, K - 1), k + 1 == steps_C[c]  # full batches are listed once for all steps
             n = size_CK[c, now]

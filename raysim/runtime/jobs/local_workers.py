@@ -12,6 +12,7 @@ import itertools
 import math
 import os
 import pickle
+import signal
 import subprocess
 import sys
 import threading
@@ -191,4 +192,4 @@ def _follow_job(stops: Connection, worker: Worker) -> None:
     with contextlib.suppress(EOFError, OSError):
         while stops.recv_bytes():
             worker.stop()
-    os._exit(1)
+    os.kill(os.getpid(), signal.SIGKILL)

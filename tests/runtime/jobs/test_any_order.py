@@ -199,7 +199,7 @@ def test_what_would_end_a_study_later_is_refused_before_its_tuning(monkeypatch, 
     assert rounds.number == 0
 
 
-@pytest.mark.parametrize("rule", [rs.rules.Scaffold(), rs.rules.Ditto()])
+@pytest.mark.parametrize("rule", [rs.rules.Scaffold(), rs.rules.Ditto(lam=0.1)])
 def test_a_trial_copies_its_rows_near_a_budget_only_if_they_are_measured(rule, monkeypatch):
     is_measured = isinstance(rule, rs.rules.Ditto)
     sim = tiny(rule=rule, rounds=99, evaluate_every=99, stop=(rs.Stop(client_updates=33),))
