@@ -13,6 +13,7 @@ import typer
 from raysim.cli.common import FAILED, STOPPED, config_error, expand_home, read, read_study
 from raysim.cli.files import Out, figure_file, save, target
 from raysim.cli.reading import tables
+from raysim.core.machine.imports import preload
 from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
@@ -348,6 +349,7 @@ def compare(
     Prints a table and draws a figure. In a study, a line is the mean over seeds, in a band from minimum to maximum.
     With `tune`, every variant is tuned first, and a second figure shows its result against the number of trials.
     """
+    preload("raysim.study.study")
     from rich.console import Console
 
     from raysim.study.study import Panel, Study

@@ -19,6 +19,7 @@ from raysim.engine.machine import memory
 from raysim.engine.machine.torch_defaults import torch_defaults
 
 PIECE = 1 << 22  # numbers moved at once; small compared with the data
+LONG_ROW = 2048  # bytes from which a call for each row is faster than strips of columns
 _MADE = 16  # peak bytes per number that a data set computes
 
 
@@ -196,9 +197,25 @@ def _is_unshared(array: AnyArray, dataset: Dataset) -> bool:
     )
 
 
+def _follow_cycles(rows: np.ndarray, sources: list[int]) -> None:
+    """Give row i the numbers of row ``sources[i]``, for a permutation, which is used up."""
+    for first in range(len(rows)):
+        if sources[first] == first:
+            continue
+        saved = rows[first].copy()
+        i = first
+        while (source := sources[i]) != i:
+            rows[i] = saved if source == first else rows[source]
+            sources[i] = i
+            i = source
+
+
 def _reorder_in_place(array: np.ndarray, order: np.ndarray) -> np.ndarray:
     """Reorder rows in place, a strip of columns at a time, which needs little extra memory."""
     rows = array.reshape(len(array), -1)
+    if rows[0].nbytes >= LONG_ROW and np.array_equal(np.sort(order), np.arange(len(rows))):
+        _follow_cycles(rows, order.tolist())
+        return array
     width = max(1, min(16, rows.shape[1] // 4), PIECE // len(rows))
     for a in range(0, rows.shape[1], width):
         rows[:, a : a + width] = rows[order, a : a + width]

@@ -6,6 +6,7 @@ import functools
 from typing import Any, TypeVar
 
 import numpy as np
+import torch
 
 from raysim.engine.examples.file_array import AnyArray, FileArray, in_pieces, of_whole
 
@@ -74,7 +75,10 @@ def _counts(x: AnyArray, groups: int) -> np.ndarray:
     counts = np.zeros((groups, 256), np.int64)
     for piece in in_pieces(x, _CACHED):
         for g in range(groups):
-            counts[g] += np.bincount(_group(piece, g, groups).ravel(), minlength=256)
+            values = torch.from_numpy(
+                _group(piece, g, groups).flatten()
+            )  # NumPy would first make them 64 bits wide
+            counts[g] += torch.bincount(values, minlength=256).numpy()
     return counts
 
 
@@ -90,8 +94,8 @@ def _look_up(x: A, levels_GL: np.ndarray) -> A:
     for piece in in_pieces(x, _CACHED):
         target, begin = out[begin : begin + len(piece)], begin + len(piece)
         for g, levels in enumerate(levels_GL):
-            _group(target, g, len(levels_GL))[:] = np.take(
-                levels, _group(piece, g, len(levels_GL)), mode="clip"
+            np.take(
+                levels, _group(piece, g, len(levels_GL)), mode="clip", out=_group(target, g, len(levels_GL))
             )
     return out
 

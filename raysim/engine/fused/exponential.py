@@ -10,10 +10,12 @@ from typing import Any
 
 import numpy as np
 from llvmlite import ir
-from numba import float32
+from numba import float32, float64, int64
+from numba.core import cgutils
 from numba.extending import intrinsic
 
 from raysim.engine.fused.compile import inlined, inner
+from raysim.engine.fused.tiles import LANES, load_first, splat
 
 LN2, LIMIT = math.log(2), 700.0  # beyond it e^x overflows or is almost zero
 POWERS = 2.0 ** np.arange(-1020, 1021)
@@ -30,6 +32,38 @@ def exp(x):
     for n in range(10, 0, -1):
         series = 1.0 + series * r * (1.0 / n)
     return series * POWERS[int(k) + 1020] if x == x else x
+
+
+@intrinsic
+def _exp_of_row(context: Any, x: Any, number: Any, largest: Any) -> Any:
+    """Return the address of ``exp(x[j] - largest)`` as float64, with the same bits, for up to ``LANES`` float32.
+
+    Each series is a long chain of operations that wait for each other. In a vector they all take the time of one.
+    """
+
+    def emit(context: Any, b: Any, signature: Any, given: Any) -> Any:
+        x, number, largest = given
+        doubles = ir.VectorType(ir.DoubleType(), LANES)
+        integers = ir.VectorType(ir.IntType(64), LANES)
+        memory = cgutils.alloca_once(b, doubles)
+        x = b.fsub(b.fpext(load_first(b, x, number), doubles), splat(b, largest))
+        floor = cgutils.get_or_insert_function(
+            b.module, ir.FunctionType(doubles, [doubles]), "llvm.floor.v16f64"
+        )
+        k = b.call(floor, [b.fadd(b.fmul(x, doubles(1 / LN2)), doubles(0.5))])
+        r = b.fsub(x, b.fmul(k, doubles(LN2)))
+        series = doubles(1.0)
+        for n in range(10, 0, -1):
+            series = b.fadd(doubles(1.0), b.fmul(b.fmul(series, r), doubles(1.0 / n)))
+        exponent = b.bitcast(b.fadd(k, doubles(2.0**52 + 1023)), integers)  # in the last bits
+        result = b.fmul(series, b.bitcast(b.shl(exponent, integers(52)), doubles))
+        b.store(b.select(b.fcmp_ordered("<", x, doubles(-LIMIT)), doubles(0.0), result), memory)
+        return b.ptrtoint(memory, ir.IntType(64))
+
+    return int64(int64, int64, float64), emit
+
+
+exp_of_row: Any = _exp_of_row  # Numba supplies its first argument
 
 
 @inner

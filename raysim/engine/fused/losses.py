@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import numpy as np
 
+from raysim.engine.fused.arrays import address, doubles_at
 from raysim.engine.fused.compile import inner
-from raysim.engine.fused.exponential import exp, log
+from raysim.engine.fused.exponential import exp_of_row, log
+from raysim.engine.fused.tiles import LANES
 
 
 @inner
@@ -17,10 +19,12 @@ def cross_entropy(out, label_B):
         for j in range(1, O):
             largest = max(largest, np.float64(out[i, j]))
         total += largest - out[i, label_B[i]]
-        for j in range(O):
-            part = exp(out[i, j] - largest)
-            out[i, j] = part
-            mass += part
+        for first in range(0, O, LANES):
+            number = min(LANES, O - first)
+            parts = doubles_at(exp_of_row(address(out[i]) + 4 * first, number, largest), number)
+            for j in range(number):
+                out[i, first + j] = parts[j]
+                mass += parts[j]
         total += log(mass)
         for j in range(O):
             out[i, j] /= np.float32(mass * B)

@@ -125,7 +125,7 @@ def sparse_mixture(
             bits = b.load(left, typ=INT)
             k = b.cttz(bits, cgutils.true_bit)
             b.store(b.and_(bits, b.sub(bits, INT(1))), left)  # without the lowest
-            factor = _splat(b, _number(b, _behind(b, a, (ak, k))))
+            factor = splat(b, _number(b, _behind(b, a, (ak, k))))
             for j, total in enumerate(sums):
                 total.add(factor, _load(b, _behind(b, y, (ly, k), (INT(LANES), j))))
         _combine(b, sums, (s, c, INT(LANES)), (beta, alpha), None)
@@ -180,7 +180,7 @@ def add_rows(context: Any, columns: Any, rows: Any, x: Any, y: Any) -> Any:
             total = _Sum(b, SHORT, _load(b, _behind(b, y, (c, 1)), kind=SHORT))
             with cgutils.for_range(b, rows) as loop:
                 row = _load(b, _behind(b, x, (columns, loop.index), (c, 1)), kind=SHORT)
-                total.add(_splat(b, FLOAT(1.0), HALF), row)
+                total.add(splat(b, FLOAT(1.0), HALF), row)
             _store(b, total.value, _behind(b, y, (c, 1)))
         return context.get_dummy_value()
 
@@ -196,7 +196,7 @@ def sum_scaled_rows(context: Any, columns: Any, items: Any, factors: Any, number
         with cgutils.for_range_slice(b, INT(0), columns, INT(HALF)) as (c, _):
             total = _Sum(b, SHORT)
             with cgutils.for_range(b, number) as loop:
-                factor = _splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
+                factor = splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
                 total.add(
                     factor, _load(b, _behind(b, x, (_integer(b, items, loop.index), 1), (c, 1)), kind=SHORT)
                 )
@@ -257,7 +257,7 @@ def mark_others(context: Any, x: Any, number: Any, usual: Any) -> Any:
         bits = INT(0)
         for k in range(0, 64, LANES):
             mask = _first(b, b.sub(number, INT(k)))
-            differ = b.fcmp_unordered("!=", _load(b, _behind(b, x, (INT(k), 1)), mask), _splat(b, usual))
+            differ = b.fcmp_unordered("!=", _load(b, _behind(b, x, (INT(k), 1)), mask), splat(b, usual))
             some = b.zext(b.bitcast(b.and_(differ, mask), ir.IntType(LANES)), INT)
             bits = b.or_(bits, b.shl(some, INT(k)))
         return bits
@@ -282,13 +282,13 @@ def largest(context: Any, columns: Any, places: Any, number: Any, z: Any, lz: An
         spot = cgutils.alloca_once(b, spots)
         with cgutils.for_range_slice(b, INT(0), columns, INT(HALF)) as (o, _):
             b.store(_load(b, _behind(b, z, (lz, first), (o, 1)), kind=SHORT), maximum)
-            b.store(_splat(b, b.trunc(first, LANE), HALF), spot)
+            b.store(splat(b, b.trunc(first, LANE), HALF), spot)
             with cgutils.for_range_slice(b, INT(1), number, INT(1)) as (i, _):
                 place, best = _integer(b, places, i), b.load(maximum, typ=SHORT)
                 value = _load(b, _behind(b, z, (lz, place), (o, 1)), kind=SHORT)
                 larger = b.or_(b.fcmp_ordered(">", value, best), b.fcmp_unordered("uno", value, value))
                 b.store(b.select(larger, value, best), maximum)
-                place = _splat(b, b.trunc(place, LANE), HALF)
+                place = splat(b, b.trunc(place, LANE), HALF)
                 b.store(b.select(larger, place, b.load(spot, typ=spots)), spot)
             _store(b, b.load(maximum, typ=SHORT), _behind(b, h, (o, 1)))
             _store(b, b.load(spot, typ=spots), _behind(b, at, (o, 1)))
@@ -327,7 +327,7 @@ def _products(
             if is_by_lane:
                 total.add(b.load(b.bitcast(pointer, kind.as_pointer()), align=4, typ=kind), row)
             else:
-                total.add(_splat(b, b.load(pointer, typ=FLOAT), kind.count), row)
+                total.add(splat(b, b.load(pointer, typ=FLOAT), kind.count), row)
     for m, total in enumerate(sums):
         with b.if_then(b.icmp_signed("<", INT(m), rows), likely=True):
             target = _behind(b, z, (_integer(b, z_at, m), 1))
@@ -350,7 +350,7 @@ def _add_scaled(
     sums = [_Sum(b, SHORT, _load(b, at, kind=SHORT)) for at in targets]
     with cgutils.for_range(b, number) as loop:
         item = _integer(b, items, loop.index)
-        factor = _splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
+        factor = splat(b, _number(b, _behind(b, factors, (loop.index, 1))), HALF)
         for j in range(J):
             sums[j].add(factor, _load(b, _behind(b, sources[j], (item, 1)), kind=SHORT))
     for j in range(J):
@@ -366,7 +366,7 @@ def _listed_rows(
     with cgutils.for_range(b, number) as loop:
         distance = b.load(b.inttoptr(_behind(b, rows, (loop.index, 1)), LANE.as_pointer()), typ=LANE)
         row = _behind(b, many, (b.zext(distance, INT), 1))
-        factor = _splat(b, _number(b, _behind(b, factors, (loop.index, 1))))
+        factor = splat(b, _number(b, _behind(b, factors, (loop.index, 1))))
         for j, total in enumerate(sums):
             place = _behind(b, row, (INT(LANES), j))
             if spreads:
@@ -421,15 +421,15 @@ def _mixtures(
     with cgutils.for_range(b, number) as loop:
         row = _load(b, _behind(b, y, (ly, loop.index)), mask)
         for m in range(M):
-            sums[m].add(_splat(b, _number(b, _behind(b, a, (am, m), (ak, loop.index)))), row)
+            sums[m].add(splat(b, _number(b, _behind(b, a, (am, m), (ak, loop.index)))), row)
     _combine(b, sums, c, numbers, mask)
 
 
 def _combine(b: Builder, sums: list[_Sum], c: Any, numbers: Any, mask: Value | None) -> None:
     """Target <- beta source + alpha sums, for vectors that are equally far apart."""
     (source, target, lc), (beta, alpha), M = c, numbers, len(sums)
-    alpha, zero = _splat(b, alpha), b.fcmp_ordered("==", beta, FLOAT(0.0))
-    beta = _splat(b, beta)
+    alpha, zero = splat(b, alpha), b.fcmp_ordered("==", beta, FLOAT(0.0))
+    beta = splat(b, beta)
     places = [_behind(b, target, (lc, m)) for m in range(M)]
     with b.if_else(zero) as (overwrite, onto):
         with overwrite:
@@ -482,6 +482,11 @@ def _load(b: Builder, address: Value, mask: Value | None = None, kind: Any = VEC
     return _call(b, "llvm.masked.load.v16f32.p0", VECTOR, pointer, LANE(4), mask, ZEROS)
 
 
+def load_first(b: Builder, address: Value, number: Value) -> Value:
+    """Load so many numbers into a vector; the others are zero."""
+    return _load(b, address, _first(b, number))
+
+
 def _store(b: Builder, value: Value, address: Value, mask: Value | None = None) -> None:
     pointer = b.inttoptr(address, value.type.as_pointer())
     if mask is None:
@@ -490,7 +495,7 @@ def _store(b: Builder, value: Value, address: Value, mask: Value | None = None) 
         _call(b, "llvm.masked.store.v16f32.p0", ir.VoidType(), value, pointer, LANE(4), mask)
 
 
-def _splat(b: Builder, value: Value, lanes: int = LANES) -> Value:
+def splat(b: Builder, value: Value, lanes: int = LANES) -> Value:
     """A vector with this number in every lane."""
     kind = ir.VectorType(value.type, lanes)
     one = b.insert_element(ir.Constant(kind, ir.Undefined), value, LANE(0))
@@ -500,7 +505,7 @@ def _splat(b: Builder, value: Value, lanes: int = LANES) -> Value:
 def _first(b: Builder, number: Value) -> Value:
     """The mask of the first ``number`` lanes."""
     lanes = ir.Constant(ir.VectorType(INT, LANES), list(range(LANES)))
-    return b.icmp_signed("<", lanes, _splat(b, number))
+    return b.icmp_signed("<", lanes, splat(b, number))
 
 
 def _total(b: Builder, x: Value) -> Value:

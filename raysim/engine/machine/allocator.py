@@ -19,6 +19,7 @@ REUSING = {MMAP_THRESHOLD: 128 * MB, TRIM_THRESHOLD: 1024 * MB, TOP_PAD: 64 * MB
 """Limits in bytes: largest block taken from the heap, free memory kept by the heap, and by threads' heaps."""
 USUAL = {MMAP_THRESHOLD: 32 * MB, TRIM_THRESHOLD: 64 * MB, TOP_PAD: MB // 8}
 """The limits that glibc adopts by itself in a process that frees large blocks."""
+_OPEN: list[None] = []  # the contexts of ``reusing_memory``
 
 
 def _glibc() -> ctypes.CDLL | None:
@@ -49,12 +50,14 @@ def trim() -> None:
 
 @contextlib.contextmanager
 def reusing_memory() -> Iterator[None]:
-    """Keep freed memory within the context, and return it to the system afterwards."""
+    """Keep freed memory within the context, and return it to the system after the outermost one."""
     reuse_memory()
+    _OPEN.append(None)
     try:
         yield
     finally:
-        if library := _glibc():
+        _OPEN.pop()
+        if not _OPEN and (library := _glibc()):
             for parameter, value in USUAL.items():
                 library.mallopt(parameter, value)
             library.malloc_trim(0)

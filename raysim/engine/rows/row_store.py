@@ -295,7 +295,7 @@ class RowStore:
         row_bytes = width * old.itemsize
         if old.untyped_storage().nbytes() >= rows * row_bytes:
             return old.as_strided((rows, width), (width, 1))
-        wanted = int(min(2 * max(rows, self.clients), memory.physical() / 2 / row_bytes))
+        wanted = int(min(max(8 * rows, 2 * self.clients), memory.physical() / 2 / row_bytes))
         room = vectors.zeros(old, (max(rows, wanted), width))
         room[: len(old)] = old
         return room[:rows]

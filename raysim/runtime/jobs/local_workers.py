@@ -7,7 +7,6 @@ would run the user's script again in each.
 from __future__ import annotations
 
 import contextlib
-import gc
 import itertools
 import math
 import os
@@ -27,6 +26,7 @@ import torch
 from raysim.core.machine import portable
 from raysim.core.plugin import ConfigError
 from raysim.engine.machine import threads
+from raysim.engine.machine.allocator import reusing_memory
 from raysim.runtime.actors.local_fleet import HostLost
 from raysim.runtime.coordinator import RETRIES
 from raysim.runtime.jobs.worker import GRACE, Answer, Worker, pickle_call
@@ -38,6 +38,8 @@ import signal, sys
 for number in {list(map(int, ENDING_SIGNALS))}:
     signal.signal(number, lambda *_: None)
 sys.path[:] = sys.argv[4:]
+from raysim.core.machine.imports import preload
+preload({__name__!r}, "raysim.runtime.jobs.folder_runs")
 from {__name__} import serve_calls
 serve_calls(*map(int, sys.argv[1:4]))
 """
@@ -49,6 +51,7 @@ class _Process:
 
     def __init__(self, reused: int) -> None:
         self.has_started = False
+        self.rank = 0  # of its last call
         self.calls, their_calls = Pipe()
         their_stops, self._stops = Pipe(duplex=False)
         with their_calls, their_stops:
@@ -137,16 +140,26 @@ class LocalWorkers:
         with self._change:
             self._waiting.add(turn)
             self._change.wait_for(
-                lambda: self._deadline < math.inf or (has_room() and turn == min(self._waiting))
+                lambda: (
+                    self._deadline < math.inf
+                    or (has_room() and turn == min(self._waiting, key=self._order_of))
+                )
             )
             self._waiting.remove(turn)
             self._change.notify_all()
             if self._deadline < math.inf:
                 return None
-            if self._free:
-                return self._free.pop()
-            self._processes.append(_Process(self._reused))
-            return self._processes[-1]
+            if not self._free:
+                self._processes.append(_Process(self._reused))
+                self._free.append(self._processes[-1])
+            self._free[-1].rank = turn[0]
+            return self._free.pop()
+
+    def _order_of(self, turn: tuple[int, int]) -> tuple[int, ...]:
+        """Calls of one rank above 0 share their data, so they are left to the process that has prepared these."""
+        holders = [process for process in self._processes if process.rank == turn[0]]
+        is_ready = bool(self._free) and self._free[-1] in holders
+        return turn[0] > 0, not is_ready, len(holders), *turn
 
     def _call(self, process: _Process, pickled: bytes) -> Answer:
         self._receive(process)  # it is ready
@@ -178,8 +191,7 @@ def serve_calls(calls_file: int, stops_file: int, reused: int) -> None:
     calls = Connection(calls_file)
     worker = Worker(None, 0, os.getcwd(), reused)
     threading.Thread(target=_follow_job, args=(Connection(stops_file), worker), daemon=True).start()
-    gc.freeze()  # collections need not look at the libraries
-    with contextlib.suppress(EOFError, OSError):
+    with contextlib.suppress(EOFError, OSError), reusing_memory():
         while True:
             calls.send_bytes(b"ready")
             cores, pickled = calls.recv()

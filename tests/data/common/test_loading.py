@@ -55,3 +55,9 @@ def test_peak_memory_of_pixels():
         assert tracemalloc.get_traced_memory()[1] < 1.4 * size
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize("order", [[0, 2, 1, 5, 3, 4], [1, 2, 3, 4, 5, 0], [3, 3, 0, 1, 5, 5]])
+def test_long_rows_are_reordered_in_place_too(order):
+    x = np.random.default_rng(0).random((6, 2, loading.LONG_ROW), np.float32)
+    np.testing.assert_array_equal(loading._reorder_in_place(x.copy(), np.array(order)), x[order])

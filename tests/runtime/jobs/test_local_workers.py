@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 import warnings
+from types import SimpleNamespace
 
 import pytest
 import ray
@@ -130,3 +131,16 @@ def test_no_process_outlives_a_command_with_own_code(is_killed, tmp_path):
             job.kill()
     if not is_killed:
         assert [rs.Result.read(tmp_path / "out" / name).status for name in ("a-0", "b-0")] == ["stopped"] * 2
+
+
+def test_a_seed_stays_with_the_process_that_has_its_data():
+    pool = local_workers.LocalWorkers(2, print, 1)
+    pool._processes = [SimpleNamespace(rank=1), SimpleNamespace(rank=3)]
+    pool._free = pool._processes[1:]
+    assert [rank for rank, _ in sorted(((rank, 0) for rank in range(5)), key=pool._order_of)] == [
+        0,
+        3,
+        2,
+        4,
+        1,
+    ]
