@@ -13,10 +13,10 @@ study:
   seeds: 5
   variants:
     FedAvg: {}
-    FedProx: {rule: FedProx}
+    FedAvgM: {rule: FedAvgM}
     SCAFFOLD: {rule: SCAFFOLD}
     FedAdam: {rule: FedAdam}
     FedGA: {rule: FedGA}
   budget: {bits_up: 1.0e+10}
   tune: true
-  plot: {metric: accuracy, against: [round, bits_up]}
+  plot: [{metric: accuracy, against: bits_up}, {metric: loss, against: bits_up}]

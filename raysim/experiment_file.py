@@ -12,7 +12,9 @@ from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import override
 from raysim.spec.reading import SEVERAL, build_experiment, read
 from raysim.spec.yaml_text import read_text
+from raysim.user_code.header import without_folders
 from raysim.user_code.import_paths import looked_for_in
+from raysim.user_code.places import code_places
 
 
 def read_file(
@@ -35,6 +37,6 @@ def read_file(
         if block in tree:
             raise ConfigError(f"{path} is {kind}. {advice} with: {command(name, path)}")
     override(tree, overrides)
-    with looked_for_in(*([code] if code else []), folder):
-        simulation = build_experiment(Simulation, text, tree, path.stem)
+    with looked_for_in(*([code] if code else []), folder, *code_places(text, folder)):
+        simulation = build_experiment(Simulation, without_folders(text), tree, path.stem)
     return anchor_paths(simulation, folder) if here else simulation

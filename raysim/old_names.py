@@ -24,7 +24,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _MOVED = """
-raysim.cli.pictures            raysim.cli.plotting
+raysim.cli.pictures            raysim.cli.plotting raysim.cli.comparing
 raysim.cli.predict             raysim.cli.plan
 raysim.config                  raysim.spec load=raysim.spec.load
 raysim.core.flower_names       raysim.core.common.usual_names raysim.core.common.name_hints

@@ -36,8 +36,8 @@ from raysim.stored.moved_files import with_moved_code, with_moved_paths
 from raysim.study import budgets, run_length
 from raysim.study.comparable import is_of_loss, shared_metric
 from raysim.study.pilot_runs import rounds_within_budget
-from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
+from raysim.user_code.places import code_places
 
 from . import spaces
 from .field_spaces import read_spaces, with_changes
@@ -332,7 +332,7 @@ class SweepDefinition:
         if block.variants:
             raise ConfigError("This sweep has variants. Read it with raysim.tuning.sweep, or: raysim sweep")
         spec.name_it(tree, name, "sweep")
-        with looked_for_in(*([] if folder is None else [folder]), *code_folders(text)):
+        with looked_for_in(*([] if folder is None else [folder]), *code_places(text, folder or "")):
             base = base_experiment(tree, block.over, block.search == "adaptive")
             return cls(base if folder is None else anchor_paths(base, folder), block, "", folder, is_stored)
 

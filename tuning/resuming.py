@@ -15,6 +15,7 @@ from raysim.core.plugin import ConfigError
 from raysim.report.units import count_text
 from raysim.stored.digests import Digests
 from raysim.stored.identity import CodeChange, DataChange, ExperimentRecord
+from raysim.study.variants import StaleRuns
 from raysim.user_code.fingerprint import but_for_module_names
 
 from . import spaces
@@ -155,14 +156,15 @@ def _require_same(changes: list[spec.Difference], stored: StoredSweep) -> str:
                 "another --folder."
             )
         elif isinstance(change, CodeChange):
-            raise ConfigError(
+            raise StaleRuns(
                 f"The code of {change.path}, or something that it uses, has changed since the sweep in {folder} "
-                "started. Restore it, or choose another --folder."
+                "started.",
+                "Restore it, or choose another --folder.",
             )
         else:
-            raise ConfigError(
-                f"{folder} holds another sweep: {change}, so none of its runs fits. Undo the change; start again "
-                "with --fresh; or choose another --folder."
+            raise StaleRuns(
+                f"{folder} holds another sweep: {change}, so none of its runs fits.",
+                "Undo the change; start again with --fresh; or choose another --folder.",
             )
     return longer
 

@@ -325,7 +325,7 @@ class Sweep:
                 write(folder / "best.yaml", self.best_yaml())
             except NoBest:
                 (folder / "best.yaml").unlink(missing_ok=True)
-            if self.definition.spaces:
+            if self.definition.spaces and not there.has_current_figure():
                 self.figure().savefig(folder / "sweep.png", dpi=150)
         except OSError as error:
             raise ConfigError(

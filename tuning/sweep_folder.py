@@ -187,6 +187,14 @@ class Folder:
             return file.is_file() and file.read_bytes()[:20].strip().isdigit()
         return name in _WRITTEN and file.is_file() and not file.is_symlink() and not file.stat().st_size
 
+    def has_current_figure(self) -> bool:
+        """Return whether nothing has changed since the figure was drawn. A study may open hundreds of sweeps."""
+        files = [self.path / name for name in ("sweep.png", "sweep.yaml", "trials.jsonl")]
+        if isinstance(self.place, str) or not all(map(Path.is_file, files)):
+            return False
+        drawn, *changed = (file.stat().st_mtime_ns for file in files)
+        return drawn > max(changed)
+
     def begin(self, text: str, resume: bool, fresh: bool, fitting: Fitting) -> list[Run]:
         """Start a sweep in this folder, or resume the one in it.
 

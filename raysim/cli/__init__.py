@@ -16,13 +16,14 @@ from typing import Annotated, Any
 import typer
 
 from raysim.cli.browser import report, serve
+from raysim.cli.comparing import compare, verify
 from raysim.cli.help_texts import Command, Program
 from raysim.cli.jobs import fetch, logs, runs, status, stop, submit
 from raysim.cli.machine import BenchCommand, bench, describe, doctor
 from raysim.cli.new import new
 from raysim.cli.papers import papers
 from raysim.cli.plan import plan
-from raysim.cli.plotting import compare, plot
+from raysim.cli.plotting import plot
 from raysim.cli.predictions import predict
 from raysim.cli.running import resume, run
 from raysim.cli.tokens import tokenize
@@ -39,7 +40,7 @@ app = typer.Typer(
     rich_markup_mode=None,
 )
 COMMANDS = (
-    *(new, run, resume, tokenize, compare, sweep, regimes, papers),
+    *(new, run, resume, tokenize, compare, verify, sweep, regimes, papers),
     *(plot, serve, report, predict, describe, doctor, bench, plan),
     *(submit, runs, status, logs, stop, fetch),
 )

@@ -9,14 +9,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from raysim.cli.common import config_error, expand_home
+from raysim.report.output import SIGN
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
 
 Out = Annotated[Path | None, typer.Option(help="Output file for the figure (.png, .pdf, .svg).")]
-
-SIGN = "drawn by raysim"
-"""Marker stored in every figure, so that a later command may overwrite it."""
 
 _UNSIGNED = b"atplotlib v"
 """Metadata of any Matplotlib figure. Earlier releases added no mark of their own."""

@@ -1,32 +1,29 @@
-"""Commands for results: ``plot``, ``compare``."""
+"""The command ``plot``, and the options of figures."""
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raysim.cli.common import FAILED, STOPPED, config_error, expand_home, read, read_study
+from raysim.cli.common import config_error, expand_home, read
 from raysim.cli.files import Out, figure_file, save, target
 from raysim.cli.reading import tables
-from raysim.core.machine.imports import preload
-from raysim.report.output import tolerate_closing
 
 if TYPE_CHECKING:
     from pandas import DataFrame
 
     from raysim.report.notebook_figure import Figure
-    from raysim.report.units import Mode
     from raysim.report.view import Options
-    from raysim.study.study import Study
+    from raysim.result import Result
 
-_HEADLINE = "default: loss, or client_loss where clients use their own models"
+HEADLINE = "default: loss, or client_loss where clients use their own models"
 Metric = Annotated[
-    str | None, typer.Option(help=f"Metric to plot, such as accuracy or train_loss; {_HEADLINE}.")
+    str | None, typer.Option(help=f"Metric to plot, such as accuracy or train_loss; {HEADLINE}.")
 ]
 
 Width = Annotated[
@@ -109,12 +106,12 @@ def plot(
     experiments = [(kind, path) for kind, path in instead.items() if path is not None]
     if csv is not None and (clients is not None or experiments):
         raise config_error("--csv is for learning curves and --round. Leave it out here.")
-    options = _options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
+    options = view_options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
     if options and (clients is not None or experiments or round is not None):
         name = next(iter(options)).removesuffix("s")
         raise config_error(f"--{name} is for learning curves. Leave it out here.")
     table = csv and target(csv, ".csv", _HEADS[round is not None])
-    with _style_for_width(width) as fit:
+    with fitting_width(width) as fit:
         if clients is not None:
             figure, file, numbers = *_of_clients(clients, metric or "loss", out), None
         elif experiments:
@@ -137,26 +134,23 @@ def plot(
 
 _HEADS = ("run,", "round,client,examples,")
 """Headers of the learning-curve and round tables, used to recognise a file that raysim wrote."""
-_COLUMNS = 5.0  # inches; narrower figures are meant for a column of a paper and use a smaller font
 _UNITS = {"in": 1.0, "cm": 1 / 2.54, "mm": 1 / 25.4, "pt": 1 / 72.27}
 
 
 @contextmanager
-def _style_for_width(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
+def fitting_width(width: str | None) -> Iterator[Callable[[Figure], Figure]]:
     """Set the font size for a width, and yield a function that resizes a figure to that width."""
-    from matplotlib import rc_context
-
-    from raysim.report.plots import fit_width
+    from raysim.report.plots import fit_width, style_for_width
 
     if width is None:
         yield lambda figure: figure
         return
-    inches = _inches(width)
-    with rc_context({"font.size": 8.0} if inches < _COLUMNS else {}):
+    inches = inches_of(width)
+    with style_for_width(inches):
         yield lambda figure: fit_width(figure, inches)
 
 
-def _options(*values: Any) -> Options:
+def view_options(*values: Any) -> Options:
     """Return the options that are given, from values in the order of the fields of ``View``."""
     from raysim.report.view import Options, View
 
@@ -185,7 +179,7 @@ def _write(numbers: DataFrame, file: Path) -> None:
     typer.echo(str(file))
 
 
-def _inches(width: str) -> float:
+def inches_of(width: str) -> float:
     """Convert a width such as 3.3in to inches."""
     number, unit = width[:-2], width[-2:]
     try:
@@ -214,12 +208,13 @@ def _curves(
     else:
         metrics_by_run = tables(runs)
         metric = metric or headline(metrics_by_run.values())
-        figure = _of_runs(metrics_by_run, metric, against, options)
+        figure = draw_runs(metrics_by_run, metric, against, options)
         lines = {name: [table] for name, table in metrics_by_run.items()}
     return figure, figure_file(out, metric), summary.curve_data(lines, [*against, metric])
 
 
-def _of_runs(runs: dict[str, DataFrame], metric: str, against: list[str], options: Options) -> Figure:
+def draw_runs(runs: dict[str, DataFrame], metric: str, against: list[str], options: Options) -> Figure:
+    """Draw the curves of runs, those of a study in its colours."""
     from raysim.report.plots import curves
     from raysim.study.colours import looks
 
@@ -265,23 +260,35 @@ def _of_experiment(kind: str, path: Path, out: Path | None) -> tuple[Figure, Pat
     """A figure of an experiment, given as a YAML file or a run's folder."""
     from raysim.runtime.experiment_pictures import draw_experiment, draw_run
     from raysim.stored import origin, reading
+    from raysim.stored.moved_files import only_opening
 
     run = expand_home(path).is_dir()
     name = f"{path.name if run else path.stem}-{kind}"
     file = figure_file(out, name)
     place = expand_home(path)
-    if not (run and (place / "run.json").exists()):
-        return draw_experiment(kind, read(path / "experiment.yaml" if run else path), name), file
-    return draw_run(
-        kind, place, lambda: origin.parse_experiment(reading.read_experiment(place), place), name
-    ), file
+    if not run:
+        return draw_experiment(kind, read(path), name), file
+    with only_opening(place):
+        if not (place / "run.json").exists():
+            return draw_experiment(kind, read(path / "experiment.yaml"), name), file
+        return draw_run(
+            kind, place, lambda: origin.parse_experiment(reading.read_experiment(place), place), name
+        ), file
+
+
+def _read_without_code(run: str) -> Result:
+    from raysim.result import Result
+    from raysim.user_code.import_paths import imports_refused
+
+    with warnings.catch_warnings(), imports_refused("is code."):
+        warnings.filterwarnings("ignore", "The result is read without its experiment")
+        return Result.read(run)
 
 
 def _of_clients(run: str, metric: str, out: Path | None) -> tuple[Figure, Path]:
-    from raysim.result import Result
     from raysim.runtime.experiment_pictures import draw_clients
 
-    result = Result.read(run)
+    result = _read_without_code(run)
     return draw_clients(result.clients, metric, run, result.label), figure_file(
         out, f"{result.label}-clients"
     )
@@ -289,136 +296,11 @@ def _of_clients(run: str, metric: str, out: Path | None) -> tuple[Figure, Path]:
 
 def _of_round(runs: list[str], round: int, out: Path | None) -> tuple[Figure, Path, DataFrame]:
     from raysim.report.figures.client_figures import draw_round
-    from raysim.result import Result
 
     if len(runs) > 1:
         raise config_error(f"--round draws the clients of one run, got {len(runs)}.")
-    result = Result.read(runs[0])
+    result = _read_without_code(runs[0])
     clients, file = result.cohort(round), figure_file(out, f"{result.label}-round-{round}")
     if clients.empty:
         raise config_error(f"Round {round} of {result.label} was skipped: no client was available in time.")
     return draw_round(clients, f"{result.label}, round {round}: {len(clients)} clients"), file, clients
-
-
-@tolerate_closing()
-def compare(
-    runs: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[RUN]... | STUDY.yaml [PATH=VALUE]...", help="Run folders, or a study (YAML)."
-        ),
-    ] = None,
-    metric: Annotated[str | None, typer.Option(help=f"Metric to compare; {_HEADLINE}.")] = None,
-    against: Annotated[
-        str, typer.Option(help="Columns for the horizontal axis, one panel each.")
-    ] = "round,bits_up",
-    mode: Annotated[
-        str | None,
-        typer.Option(help="For metrics of your own: max if larger values are better, min if smaller ones."),
-    ] = None,
-    out: Out = None,
-    rules: Annotated[
-        bool, typer.Option("--rules", help="Run the built-in study that compares all rules.")
-    ] = False,
-    attacks: Annotated[
-        bool, typer.Option("--attacks", help="Run the built-in study of robust rules under attack.")
-    ] = False,
-    seeds: Annotated[int | None, typer.Option(min=1, help="For a study: number of runs per variant.")] = None,
-    folder: Annotated[
-        str | None,
-        typer.Option(help="For a study: folder of its runs, a path or a URL; default: runs/NAME."),
-    ] = None,
-    fresh: Annotated[
-        bool, typer.Option("--fresh", help="For a study: repeat runs that have finished.")
-    ] = False,
-    ended: Annotated[
-        bool, typer.Option("--ended", help="For a study: compare the finished runs without starting any.")
-    ] = False,
-    width: Width = None,
-    xscale: Scale = None,
-    yscale: Scale = None,
-    xlim: Limits = None,
-    ylim: Limits = None,
-    xlabel: AxisLabel = None,
-    ylabel: AxisLabel = None,
-    title: Title = None,
-    labels: Labels = None,
-) -> None:
-    """Compare runs, or run and compare a study.
-
-    Prints a table and draws a figure. In a study, a line is the mean over seeds, in a band from minimum to maximum.
-    With `tune`, every variant is tuned first, and a second figure shows its result against the number of trials.
-    """
-    preload("raysim.study.study")
-    from rich.console import Console
-
-    from raysim.study.study import Panel, Study
-
-    given, options = list(runs or []), _options(xscale, yscale, xlim, ylim, xlabel, ylabel, title, labels)
-    study = Study.of_rules(given, seeds) if rules else Study.of_attacks(given, seeds) if attacks else None
-    study = study or _study(given, seeds)
-    if study is None:
-        compare_runs(given, metric, _mode(mode), against, out, width, options)
-        return
-    file = figure_file(out, study.name)
-    panels = (Panel(metric, tuple(against.split(","))),) if metric else None
-    if ended:
-        study.read(folder or "auto", tell=typer.echo)
-    else:
-        _run(study, folder or "auto", fresh)
-    Console(highlight=False).print(study.printed(panels))
-    with _style_for_width(width) as fit:
-        save(fit(study.figure(panels, **options)), file)
-        if study.tuning is not None:
-            save(fit(study.tuning.figure()), figure_file(file.with_stem(f"{file.stem}-tuning"), study.name))
-    if study.tuning is not None and study.tuning.failed and not ended:
-        raise typer.Exit(FAILED)
-
-
-def _mode(mode: str | None) -> Mode | None:
-    if mode not in (None, "max", "min"):
-        raise config_error(f"--mode must be max or min, got {mode!r}.")
-    return mode  # type: ignore[return-value]
-
-
-def _study(given: list[str], seeds: int | None) -> Study | None:
-    """The given study, or None if run folders are given."""
-    if not given:
-        raise config_error("Nothing to compare. Give run folders, a study (YAML), --rules or --attacks.")
-    path = Path(given[0])
-    if path.suffix not in (".yaml", ".yml"):
-        return None
-    return read_study(path, given[1:], seeds).anchored(expand_home(path).parent)
-
-
-def compare_runs(
-    folders: list[str],
-    metric: str | None,
-    mode: Mode | None,
-    against: str,
-    out: Path | None,
-    width: str | None = None,
-    options: Options | None = None,
-) -> None:
-    """Print a table of runs and draw their curves."""
-    from rich.console import Console
-
-    from raysim.report.headline import headline, notes
-    from raysim.report.tables import comparison, comparison_table
-
-    metrics = tables(folders)
-    said = () if metric else notes(metrics.values())
-    metric = metric or headline(metrics.values())
-    table = comparison(metrics, metric, mode)
-    with _style_for_width(width) as fit:
-        figure = fit(_of_runs(metrics, metric, against.split(","), options or {}))
-        Console(highlight=False).print(replace(comparison_table(table, metric, mode), notes=said))
-        save(figure, figure_file(out, f"compare-{metric}"))
-
-
-def _run(study: Study, folder: str, fresh: bool) -> None:
-    try:
-        study.run(folder, fresh=fresh, tell=typer.echo)
-    except KeyboardInterrupt as stop:
-        typer.echo(stop)
-        raise typer.Exit(STOPPED) from None

@@ -93,7 +93,7 @@ PLUMBING = {
     "ServerState": "from_stored stored",
     "Shards": "of",
     "Simulation": "check cohort_size given_model",
-    "Study": "anchored printed",
+    "Study": "anchored count_runs printed",
     "Sweep": "hold_open printed read_runs",
     "VariantSweep": "printed values_text winner_runs winners_table",
     "Term": "picked rows without_last",

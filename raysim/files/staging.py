@@ -6,7 +6,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
@@ -30,6 +30,7 @@ def staged_file(file: Path) -> Iterator[Path]:
         with _scratch(real.parent) as place:
             new = place / file.name
             yield new
+            follow_umask(place)
             if real.exists():
                 shutil.copymode(real, new)
             for other in [other for other in place.iterdir() if other != new]:
@@ -52,12 +53,24 @@ def staged_folder(folder: Path) -> Iterator[Path]:
             new = place / "new"
             new.mkdir()
             yield new
+            follow_umask(new)
             if real.exists():  # it may be a mount point or the working folder, so it is not replaced
                 for part in list(new.iterdir()):
                     os.replace(part, real / part.name)
             else:
                 real.parent.mkdir(parents=True, exist_ok=True)
                 os.replace(new, real)
+
+
+def follow_umask(folder: Path) -> None:
+    """Give the weights in a new folder the mode of any new file. Safetensors writes them for their owner alone."""
+    probe = folder / ".mode"  # reading the umask would change it for other threads
+    with suppress(OSError):  # some file systems have no modes
+        probe.touch()
+        mode = probe.stat().st_mode
+        probe.unlink()
+        for file in folder.rglob("*.safetensors"):
+            file.chmod(mode & 0o777)
 
 
 @contextmanager

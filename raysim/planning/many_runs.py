@@ -105,7 +105,7 @@ def _parts_of_study(study: Study) -> Iterator[Part]:
     for label, experiment in study.variants.items():
         sweep = study.tuning and study.tuning.variants[label]
         trials, stages = (sweep.total, _stages(sweep)) if sweep else (0, 0)
-        yield Part(label, label, experiment, trials + study.seeds, stages + 1)
+        yield Part(label, label, experiment, trials + study.count_runs(label), stages + 1)
 
 
 def _parts_of_regimes(regimes: Regimes) -> Iterator[Part]:

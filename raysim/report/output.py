@@ -13,6 +13,9 @@ from raysim.report.notebook import in_notebook
 if TYPE_CHECKING:
     from rich.console import Console
 
+SIGN = "drawn by raysim"
+"""Marker stored in every figure, so that a later command may overwrite it."""
+
 
 class Tolerant:
     """A stream that drops what is written after its reader has closed it.

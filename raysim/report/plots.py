@@ -5,8 +5,8 @@ Figures are made without pyplot: they have no window and no global state, and ca
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
@@ -15,6 +15,7 @@ from typing_extensions import Unpack
 from raysim.core.plugin import ConfigError
 from raysim.report.figures.legends import add_legend, take_legend
 from raysim.report.headline import shown_first
+from raysim.report.maths import convert_label, one_line
 from raysim.report.units import axis_label, is_loss, label, scale
 from raysim.report.view import Limits, Options, Scale, View
 
@@ -24,13 +25,16 @@ if TYPE_CHECKING:
 
     from raysim.report.notebook_figure import Figure
 
-# Ten colours that are distinct with any colour vision: Petroff, Accessible Color Sequences for Data Visualization,
-# 2021, https://arxiv.org/abs/2107.02270; further runs repeat them with other dashes and markers.
+# Ten colours after Petroff, Accessible Color Sequences for Data Visualization,
+# 2021, https://arxiv.org/abs/2107.02270, with a green for its first grey, which would look like a mere reference.
+# Further runs repeat them with other dashes and markers.
 COLOURS = (
-    "#3f90da", "#ffa90e", "#bd1f01", "#94a4a2", "#832db6", "#a96b59", "#e76300",
+    "#3f90da", "#ffa90e", "#bd1f01", "#009e73", "#832db6", "#a96b59", "#e76300",
     "#b9ac70", "#717581", "#92dadd",
 )  # fmt: skip
 _STYLES = ("-", (0, (2.4, 1.2)), (0, (0.8, 1.0)), (0, (3.2, 1.0, 0.8, 1.0)))
+_DASHES = ((5.0, 2.0), (1.0, 1.5), (4.0, 1.6, 1.0, 1.6), (2.2, 2.1), (6.5, 3.0), (1.0, 1.0, 1.0, 2.9))
+"""Of variants. Their periods differ, so that no line covers another one for long."""
 _MARKERS = (
     None,
     "s",
@@ -54,6 +58,7 @@ _MARKED = 12  # maximum number of points for a line with a marker at each
 _SPARSE = 6  # markers on a longer line, if its style has any
 _LETTERS = 240  # maximum characters of a line's label; the legend breaks long ones
 _NARROW = 2.6  # minimum panel width in inches, with labels; narrower panels are stacked vertically
+_OF_A_PAPER = 7.5  # inches; narrower figures use a smaller font
 _AUTOMATIC = View()
 _EXPLODED = 2.0  # a loss has exploded if it is this many times that before training
 _START = 0.1  # share of a run whose losses may lie above the axis
@@ -155,10 +160,34 @@ def line_style(i: int, repeat: int = 0) -> dict[str, Any]:
     return look
 
 
+def variant_style(i: int) -> dict[str, Any]:
+    """Return the look of a study's i-th variant. Dashes and markers tell equal curves apart, also without colour."""
+    from matplotlib import rcParams
+
+    size = min(1.0, rcParams["font.size"] / 10) ** 2
+    return _HOLLOW | {
+        "color": COLOURS[i % len(COLOURS)],
+        "linestyle": (0, _DASHES[(i - 1) % len(_DASHES)]) if i else "-",
+        "linewidth": 1.8 * size,
+        "marker": _MARKERS[i % len(_MARKERS)] or "o",
+        "markersize": 5.5 * size,
+        "markeredgewidth": 1.1 * size,
+    }
+
+
 def draw_line(
-    panel: Axes, table: DataFrame, x: str, y: str, runs: dict[str, DataFrame], look: dict[str, Any]
+    panel: Axes,
+    table: DataFrame,
+    x: str,
+    y: str,
+    runs: dict[str, DataFrame],
+    look: dict[str, Any],
+    turn: int | None = None,
 ) -> None:
-    """Draw one line; if it has a label and the run diverged, a cross marks its last finite point."""
+    """Draw one line; if it has a label and the run diverged, a cross marks its last finite point.
+
+    Lines with a ``turn``, which is their number among the runs, take turns with their markers, also on few points.
+    """
     if y not in table or x not in table:
         return
     xs, ys = _numbers(table[x]) / unit_of(runs, x)[0], _numbers(table[y]) / unit_of(runs, y)[0]
@@ -172,6 +201,9 @@ def draw_line(
     marks: dict[str, Any] = (
         {"marker": "o", "markersize": 4} if few else {"markevery": (len(panel.lines) % step, step)}
     )
+    if turn is not None:
+        step = min(max(step, len(runs)), max(1, int(finite.sum()) - 1))
+        marks = {"markevery": ((int(finite.sum()) - 1 - turn * max(1, step // len(runs))) % step, step)}
     panel.plot(xs[finite], ys[finite], **(marks | look))
     if "label" in look and "loss" in table and not np.isfinite(_numbers(table["loss"])[-1]):
         last = xs[finite][-1], ys[finite][-1]
@@ -280,6 +312,17 @@ def _cut_above(panel: Axes, top: float, highest: float, what: str) -> None:
     panel.set_title(f"{what}, up to {end}, is cut off", loc="right", fontsize="small", color="0.4")
 
 
+def show_differences(panel: Axes, runs: dict[str, DataFrame], y: str) -> None:
+    """Fit the axis of a rising metric to the second halves of the curves, if these take less than half of it."""
+    later = all_values({name: table.iloc[(len(table) - 1) // 2 :] for name, table in runs.items()}, [y])
+    if len(later) < 3 * len(runs) or panel.get_yscale() != "linear":
+        return
+    top = panel.dataLim.y1
+    span = top - later.min() / unit_of(runs, y)[0]
+    if 0 < span < panel.dataLim.height / 2:
+        panel.set_ylim(top - 1.4 * span, top + 0.06 * span)
+
+
 def _decades(values: np.ndarray) -> float:
     """Return the powers of ten from the smallest to the largest value; 0 unless all are positive."""
     return float(np.log10(values.max()) - np.log10(values.min())) if len(values) and values.min() > 0 else 0.0
@@ -379,10 +422,20 @@ def add_titles(
         note: says above the legend what lines and bands are.
     """
     if title := (names[0] if title is None and len(names) == 1 else title):
-        figure.suptitle(literal(str(title)), fontsize="large")
+        figure.suptitle(literal(title if isinstance(title, str) else str(title)), fontsize="large")
     if len(names) == 1 and not note:
         return
     add_legend(figure, *panels[0].get_legend_handles_labels(), note)
+
+
+def style_for_width(inches: float) -> AbstractContextManager[None]:
+    """Return the settings in which to draw and save a figure of this width. Publishers refuse fonts of type 3."""
+    from matplotlib import rc_context
+
+    settings: Any = {"pdf.fonttype": 42, "ps.fonttype": 42}
+    if inches < _OF_A_PAPER:
+        settings |= {"font.size": 8.0, "xtick.labelsize": 7.0, "ytick.labelsize": 7.0}
+    return rc_context(settings)
 
 
 def fit_width(figure: Figure, inches: float) -> Figure:
@@ -413,6 +466,17 @@ def _in_a_row(panels: list[Axes]) -> bool:
     return len(grids) == len(panels) and all(g is grids[0] and g.nrows == 1 for g in grids)
 
 
+class _Typeset(str):
+    """A label that needs no more escaping."""
+
+
+def typeset(text: str) -> str:
+    """Return a variant's or condition's label like ``literal``, but with its formulas; see ``maths.py``."""
+    if len(text) > _LETTERS:
+        return _Typeset(literal(text, _LETTERS))
+    return _Typeset(convert_label(text, lambda part: literal(part, _LETTERS)))
+
+
 def literal(text: str, longest: int = 80) -> str:
     r"""Escape text so that matplotlib shows it literally, on one line; otherwise ``$a$`` would be a formula.
 
@@ -423,7 +487,9 @@ def literal(text: str, longest: int = 80) -> str:
         text: a title, label or tick, such as the name of a run.
         longest: maximum number of characters.
     """
-    text = re.sub(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+", " ", text)
+    if isinstance(text, _Typeset):
+        return text
+    text = one_line(text)
     if len(text) > longest:
         text = f"{text[: longest // 2]}…{text[1 - longest // 2 :]}"
     return (" " * text.startswith("_") + text).replace("$", r"\$")

@@ -39,7 +39,8 @@ class View:
         xlim: lower and upper limit, either of which may be None. They are values of the column, whichever unit the axis
             shows: bits and seconds, and 0.9 for an accuracy of 90 %.
         ylim: the same for the vertical axis. Without limits, the first tenth of a loss or perplexity is cut off if it
-            would take most of the axis, and so are runs in which it explodes; (None, None) shows all.
+            would take most of the axis, and so are runs in which it explodes; in a study also the start of an
+            accuracy. (None, None) shows all.
         xlabel: replaces the label of the horizontal axis, with its unit.
         ylabel: the same for the vertical axis.
         title: of the figure; "" for none.

@@ -4,38 +4,26 @@ from __future__ import annotations
 
 import html
 import io
+import itertools
 import re
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Literal, get_args
 
 from raysim.core.plugin import ConfigError, shown
 from raysim.files.tables.writing import write_csv
+from raysim.report.maths import one_line, to_latex, to_markdown
 
 if TYPE_CHECKING:
     from pandas import DataFrame
-    from rich.console import RenderableType
+    from rich.console import Console, ConsoleOptions, RenderableType
 
 Format = Literal["text", "markdown", "latex", "html"]
 
 _NUMBER = re.compile(r"(?<![\w.])-(?=\d)")
 _POWER = re.compile(r"(\d)e([+-]\d+)")
-_LATEX = str.maketrans(
-    {
-        **{c: f"\\{c}" for c in "&%$#_{}"},
-        "\\": r"\textbackslash{}",
-        "~": r"\textasciitilde{}",
-        "^": r"\textasciicircum{}",
-        "–": "--",
-        "±": r"$\pm$",
-        "†": r"$\dagger$",
-        "×": r"$\times$",
-        "≥": r"$\geq$",
-        "≤": r"$\leq$",
-        "<": "$<$",
-        ">": "$>$",
-    }
-)
+Key = tuple[str, ...]
+"""The headings of a row or a column, the outermost first."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -47,8 +35,11 @@ class WrittenTable:
         columns: headings.
         rows: a cell for each column.
         bold: highlighted cells, as (row, column).
-        numbers: whether all columns but the first are numbers, which are right-aligned.
+        numbers: whether all columns but the keys are numbers, which are right-aligned.
         notes: sentences below the table.
+        groups: rows of headings above the columns', in which equal neighbours are one.
+        keys: the number of columns that name a row.
+        sums: the number of last rows that sum up the others.
     """
 
     title: str
@@ -57,19 +48,19 @@ class WrittenTable:
     bold: frozenset[tuple[int, int]] = frozenset()
     numbers: bool = True
     notes: tuple[str, ...] = ()
+    groups: tuple[tuple[str, ...], ...] = ()
+    keys: int = 1
+    sums: int = 0
+
+    def _headings(self) -> list[str]:
+        return [", ".join(filter(None, key)) for key in zip(*self.groups, self.columns, strict=True)]
 
     def __rich__(self) -> RenderableType:
         from rich.console import Group
-        from rich.table import Table
         from rich.text import Text
 
-        out = Table()
-        for name, side in zip(self.columns, self._sides("left", "right"), strict=True):
-            out.add_column(Text(name), justify=side, overflow="fold")
-        for i, row in enumerate(self.rows):
-            out.add_row(*[Text(cell, "bold" if (i, j) in self.bold else "") for j, cell in enumerate(row)])
         title = Text(self.title, style="italic")  # a table's own title is as narrow as the table
-        return Group(title, out, *map(Text, self.notes))
+        return Group(title, _Printed(self), *map(Text, self.notes))
 
     def text(self) -> str:
         """Return the table as a terminal shows it, without wrapping lines."""
@@ -81,23 +72,37 @@ class WrittenTable:
 
     def markdown(self) -> str:
         """Return Markdown for GitHub, GitLab and notebooks; the title is a paragraph above."""
-        escape = lambda text: re.sub(r"([\\|*`<\[])", r"\\\1", text)
-        lines = [[escape(name) for name in self.columns], self._sides("---", "---:")]
-        lines += self._cells(escape, "**{}**")
+        lines = [list(map(to_markdown, self._headings())), self._sides("---", "---:")]
+        lines += self._cells(to_markdown, "**{}**")
         table = "\n".join(f"| {' | '.join(line)} |" for line in lines)
-        return "\n\n".join([escape(self.title), table, *map(escape, self.notes)])
+        return "\n\n".join([to_markdown(self.title), table, *map(to_markdown, self.notes)])
 
     def latex(self) -> str:
         """Return a ``tabular`` with booktabs rules; title and notes are comments above it."""
-        escape = lambda text: text.translate(_LATEX)
-        heads = " & ".join(map(escape, self.columns))
-        rows = [
-            " & ".join(row) + r" \\"
-            for row in self._cells(lambda text: _maths(escape(text)), r"\textbf{{{}}}")
+        heads = " & ".join(map(to_latex, self.columns))
+        cells = self._cells(lambda text: to_latex(text, _maths), r"\textbf{{{}}}")
+        rows = [" & ".join(row) + r" \\" for row in cells]
+        if self.sums:
+            rows.insert(-self.sums, r"\midrule")
+        lines = [f"% {one_line(text)}" for text in (self.title, *self.notes)]
+        lines += [
+            rf"\begin{{tabular}}{{{''.join(self._sides('l', 'r'))}}}",
+            r"\toprule",
+            *self._latex_groups(),
         ]
-        lines = [f"% {text}" for text in (self.title, *self.notes)]
-        lines += [rf"\begin{{tabular}}{{{''.join(self._sides('l', 'r'))}}}", r"\toprule"]
         return "\n".join([*lines, heads + r" \\", r"\midrule", *rows, r"\bottomrule", r"\end{tabular}"])
+
+    def _latex_groups(self) -> Iterator[str]:
+        for depth, row in enumerate(self.groups, 1):
+            cells = list(map(to_latex, row[: self.keys]))
+            rules = ""
+            end = self.keys
+            for key, equal in itertools.groupby(list(zip(*self.groups[:depth], strict=True))[self.keys :]):
+                width = len(list(equal))
+                cells.append(rf"\multicolumn{{{width}}}{{c}}{{{to_latex(key[-1])}}}")
+                rules += rf" \cmidrule(lr){{{end + 1}-{end + width}}}" if key[-1] else ""
+                end += width
+            yield " & ".join(cells) + r" \\" + rules
 
     def html(self) -> str:
         """Return a ``table`` with the colours of the page around it."""
@@ -106,7 +111,7 @@ class WrittenTable:
         row = lambda kind, texts: f"<tr>{''.join(map(cell, [kind] * len(sides), sides, texts))}</tr>"
         body = "\n".join(row("td", texts) for texts in self._cells(html.escape, "<b>{}</b>"))
         caption = f'<caption style="text-align: left">{html.escape(self.title)}</caption>'
-        head = f"<thead>{row('th', map(html.escape, self.columns))}</thead>"
+        head = f"<thead>{row('th', map(html.escape, self._headings()))}</thead>"
         notes = "".join(f"\n<p>{html.escape(note)}</p>" for note in self.notes)
         return f"<table>\n{caption}\n{head}\n<tbody>\n{body}\n</tbody>\n</table>{notes}"
 
@@ -118,12 +123,91 @@ class WrittenTable:
 
     def _sides(self, left: Any, right: Any) -> list[Any]:
         """Return the mark of each column's alignment."""
-        return [left, *[right if self.numbers else left] * (len(self.columns) - 1)]
+        return [right if self.numbers and j >= self.keys else left for j in range(len(self.columns))]
 
     def _cells(self, escape: Any, bold: str) -> list[list[str]]:
         """Return the rows with each cell escaped, and bold ones marked."""
         mark = lambda i, j, text: bold.format(text) if text and (i, j) in self.bold else text
         return [[mark(i, j, escape(cell)) for j, cell in enumerate(row)] for i, row in enumerate(self.rows)]
+
+
+@dataclass(frozen=True)
+class _Printed:
+    """A table's cells in a terminal. Grouped columns that do not fit its width go on below."""
+
+    table: WrittenTable
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
+        table = self.table
+        widths = [
+            3 + max(map(len, texts)) for texts in zip(*table.groups, table.columns, *table.rows, strict=False)
+        ]
+        keys = list(range(table.keys))
+        shown: list[int] = []
+        for j in range(table.keys, len(table.columns)):
+            if table.groups and shown and sum(widths[i] for i in (*keys, *shown, j)) >= options.max_width:
+                yield self._draw_columns(keys + shown)
+                shown = []
+            shown.append(j)
+        yield self._draw_columns(keys + shown)
+
+    def _draw_columns(self, columns: list[int]) -> RenderableType:
+        from rich.table import Table
+        from rich.text import Text
+
+        table = self.table
+        out = Table()
+        for j in columns:
+            heading = "\n".join(row[j] for row in (*table.groups, table.columns))
+            side = "right" if table.numbers and j >= table.keys else "left"
+            out.add_column(Text(heading), justify=side, overflow="fold")
+        for i, row in enumerate(table.rows):
+            out.add_row(*[Text(row[j], "bold" if (i, j) in table.bold else "") for j in columns])
+        return out
+
+
+def cross_table(
+    title: str,
+    names: tuple[Key, Key],
+    cells: Mapping[tuple[Key, Key], str],
+    bold: Collection[tuple[Key, Key]] = (),
+    transposed: bool = False,
+) -> WrittenTable:
+    """Return a table whose rows and columns may be grouped.
+
+    Args:
+        title: the table's title.
+        names: what each heading of a row is, and each heading of a column.
+        cells: texts by row and column, which keep the order of their first cells.
+        bold: the highlighted ones.
+        transposed: swap rows and columns.
+    """
+    if transposed:
+        swapped = {(b, a): text for (a, b), text in cells.items()}
+        return cross_table(title, (names[1], names[0]), swapped, {(b, a) for a, b in bold})
+    down, across = (
+        {key: i for i, key in enumerate(dict.fromkeys(keys))} for keys in zip(*cells, strict=True)
+    )
+    width = len(names[0])
+    rows = []
+    for above, key in itertools.pairwise([(), *down]):
+        heads = ["" if key[: i + 1] == above[: i + 1] else text for i, text in enumerate(key)]
+        rows.append((*heads, *(cells.get((key, column), "–") for column in across)))
+    corners = [(*[""] * (width - 1), name) for name in names[1]]
+    if len(names[1]) == 1 or names[1][0] == "variant":  # such columns need no name
+        corners = [*[("",) * width] * (len(names[1]) - 1), names[0]]
+    *groups, columns = (
+        (*corner, *level) for corner, level in zip(corners, zip(*across, strict=True), strict=True)
+    )
+    marked = frozenset((down[a], width + across[b]) for a, b in bold)
+    return WrittenTable(title, columns, tuple(rows), marked, groups=tuple(groups), keys=width)
+
+
+def transpose(table: WrittenTable) -> WrittenTable:
+    """Return a table without groups with its rows as columns."""
+    columns, *rows = zip(table.columns, *table.rows, strict=True)
+    bold = frozenset((j - 1, i + 1) for i, j in table.bold)
+    return replace(table, columns=columns, rows=tuple(rows), bold=bold)
 
 
 def write(tables: Sequence[WrittenTable], format: Format) -> str:

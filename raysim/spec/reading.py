@@ -17,7 +17,9 @@ A sweep starts from a built experiment, and ``apply_changes`` takes it through s
 from __future__ import annotations
 
 import dataclasses
+import sys
 import typing
+import warnings
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
@@ -27,8 +29,10 @@ from raysim.core.plugin import ConfigError, Opaque, Plugin, field_types, fields_
 from raysim.spec.dotted_paths import Edit, merge_changes, override
 from raysim.spec.fields import plugins_in
 from raysim.spec.registry import look_up, suggestion
+from raysim.spec.writing import OwnPart, own_parts
 from raysim.spec.yaml_text import read_yaml
-from raysim.user_code.header import code_folders, missing_parts
+from raysim.user_code.fingerprint import fingerprint, same_prints
+from raysim.user_code.header import code_folders, missing_parts, recorded_code
 from raysim.user_code.import_paths import import_by_path, is_import_path, looked_for_in, path_of
 
 __getattr__ = old_names.names(__name__)
@@ -84,7 +88,25 @@ def build_experiment(cls: type[P], text: str, tree: dict[str, Any], name: str) -
         )
     name_it(tree, name)
     with looked_for_in(*code_folders(text)):
-        return build(cls, tree, "experiment", named=False)
+        experiment = build(cls, tree, "experiment", named=False)
+    for part in changed_code(text, experiment):
+        file = getattr(sys.modules.get(part.thing.__module__), "__file__", "")
+        warnings.warn(
+            f"The code of {part.where}, {part.path} in {file}, differs from the one that this experiment was stored "
+            "with, or Python's version does. The results may differ too.",
+            stacklevel=2,
+        )
+    return experiment
+
+
+def changed_code(text: str, experiment: Plugin) -> list[OwnPart]:
+    """Return the user's parts that have the name which a stored experiment records, but another digest."""
+    recorded = recorded_code(text)
+    parts = [part for part in own_parts(experiment) if part.where in recorded] if recorded else []
+    is_edited = lambda then, now: (
+        then.partition(" ")[0] == now.partition(" ")[0] and not same_prints(then, now)
+    )
+    return [part for part in parts if is_edited(recorded[part.where], fingerprint(part.thing))]
 
 
 def name_it(tree: dict[str, Any], *names: str) -> None:

@@ -35,6 +35,7 @@ from raysim.core.server import Server
 from raysim.engine.rows.row_store import Kept, RowStore
 from raysim.files.file_systems import StorageError, reason
 from raysim.files.folder_names import command
+from raysim.files.staging import follow_umask
 from raysim.stored import owner, row_files, storage
 from raysim.stored.manifest import (
     METRICS,
@@ -148,6 +149,7 @@ def _write_files(
     folder.mkdir()
     tensors = {"x_P": server.x_P, **plain_values.as_tensors(server.state)}
     save_tensors({n: vectors.copy(t.detach()) for n, t in tensors.items()}, folder / "server.safetensors")
+    follow_umask(folder)
     facts = {"round": server.round, "row_files": save_rows(folder), **facts}
     written = sorted(folder.iterdir())
     facts["files"] = {file.name: file.stat().st_size for file in written}

@@ -7,17 +7,17 @@ and in the current folder. Such a file is compared with the recorded digests bef
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
-import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.files.file_paths import matching_paths, with_paths
-from raysim.user_code.header import code_folders, without_folders
-from raysim.user_code.import_paths import looked_for_in
+from raysim.spec.reading import changed_code
+from raysim.user_code.header import code_folders, without_code
+from raysim.user_code.import_paths import looked_for_in, never_from, remember_imports
+from raysim.user_code.places import code_places, folders_above
 
 P = TypeVar("P", bound=Plugin)
 T = TypeVar("T")
@@ -33,7 +33,7 @@ def new_place(path: str, place: Path | str) -> str:
     if not path or "://" in path or is_there(path):
         return path
     parts = Path(path).relative_to(Path(path).anchor).parts
-    folders = [*_above(place), Path.cwd()]
+    folders = [*folders_above(place), Path.cwd()]
     for start, first in enumerate(parts):
         if first == "**":  # it would search whole disks
             break
@@ -52,26 +52,27 @@ def is_there(path: str) -> bool:
 
 
 def with_moved_code(read: Callable[[str], T], text: str, place: Path | str) -> T:
-    """Return what a function reads from a stored experiment, whose modules may now lie around the folder ``place``."""
-    try:
-        return read(text)
-    except ConfigError:
-        if not code_folders(text):
-            raise
-        with contextlib.suppress(ConfigError), looked_for_in(*_code_places(code_folders(text), place)):
-            return read(without_folders(text))
-        raise
+    """Return what a function reads from a stored experiment: a part, or a sweep. The caller compares the digests.
+
+    The modules around the folder ``place`` come first, as in a copy of the project. If they are not the recorded ones,
+    they may just have the same names, and the recorded folders are tried.
+    """
+    near = code_places(text, place)
+    for folders in (near, code_folders(text)) if near else ():
+        forget = remember_imports()
+        with contextlib.suppress(ConfigError), looked_for_in(*folders):
+            found: Any = read(without_code(text))
+            if not changed_code(text, found if isinstance(found, Plugin) else found.base):
+                return found
+        forget()
+    with looked_for_in(*near):
+        return read(without_code(text))
 
 
-def _code_places(folders: Sequence[str], place: Path | str) -> list[Path]:
-    """Importing runs code, so a folder that every user can write to, such as /tmp, ends the search."""
-    homes = list(itertools.takewhile(lambda folder: not folder.stat().st_mode & stat.S_IWOTH, _above(place)))
-    below = [home / Path(folder).name for home in homes for folder in folders]  # such as src
-    return [*homes, *filter(os.path.isdir, below)]
-
-
-def _above(place: Path | str) -> list[Path]:
-    """The folders that hold a result's folder, the nearest first; none for a URL."""
-    if not place or "://" in str(place):
-        return []
-    return [folder for folder in Path(os.path.abspath(place)).parents if os.path.isdir(folder)]
+def only_opening(place: Path | str) -> contextlib.AbstractContextManager[None]:
+    """Return a context that imports nothing from a run's folder, nor from its study's, unless the user works there."""
+    if not isinstance(place, Path):
+        return never_from(None)
+    run = place.resolve()
+    folders = [run.parent, run] if (run / "study_variant.json").exists() else [run]
+    return never_from(next((folder for folder in folders if not Path.cwd().is_relative_to(folder)), None))

@@ -21,6 +21,7 @@ from raysim.stored import checkpoint, origin, reading
 from raysim.stored.effects import NO_NUMBER, Effect, field_of
 from raysim.stored.identity import ExperimentRecord, ManifestRecord
 from raysim.stored.manifest import Origin
+from raysim.stored.moved_files import only_opening
 from raysim.user_code.header import missing_parts
 
 
@@ -83,7 +84,8 @@ def recorded_simulation(
         require_unchanged(place, simulation, end=False)
         return simulation
     try:
-        recorded = stored_experiment(reading.read_experiment(place), place)
+        with only_opening(place):
+            recorded = stored_experiment(reading.read_experiment(place), place)
         if recorded is not None:
             require_unchanged(place, recorded)
     except (ConfigError, DataError) as error:

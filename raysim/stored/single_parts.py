@@ -13,8 +13,7 @@ from raysim.core.plugin import ConfigError, Plugin
 from raysim.rule import Rule
 from raysim.stored import identity, origin, reading, same_experiment
 from raysim.stored.moved_files import with_moved_code, with_moved_paths
-from raysim.user_code.header import code_folders, missing_parts
-from raysim.user_code.import_paths import looked_for_in
+from raysim.user_code.header import missing_parts
 
 _FRAMES = {"data.path.frame": ("path", "rows.csv"), "data.test.frame": ("test", 0.2)}
 """Stand-ins for a table's DataFrames. New rows are encoded by its other fields and its notes."""
@@ -46,10 +45,7 @@ def stored_part(place: Path | str, name: str) -> Any:
     stand_ins = dict(_FRAMES[field] for field in hidden)
     fields = tree[name] | stand_ins if stand_ins else tree[name]
 
-    def build_part(header: str) -> _Parts:
-        with looked_for_in(*code_folders(header)):
-            return spec.build(_Parts, {name: fields}, "experiment", named=False)
-
+    build_part = lambda _: spec.build(_Parts, {name: fields}, "experiment", named=False)
     part = getattr(with_moved_paths(with_moved_code(build_part, text, place), place), name)
     if isinstance(recorded, dict):
         recorded = {field: value for field, value in recorded.items() if field not in stand_ins}

@@ -4,7 +4,11 @@ study.py            the job; variants.py reads its block; study_runs.py and run_
 compared_runs.py    each variant's runs, written for their length; budgets.py adds the budget
 run_length.py       what depends on a run's length; pilot_runs.py finds the length that a budget allows
 validation.py       keeps test examples out of choices; comparable.py makes metrics mean the same
-study_tables.py     the tables, with differences.py, summary.py and remarks.py
+grid.py             conditions and their axes; derived.py adds ablations and sensitivity
+study_tables.py     the tables, with cells.py, differences.py and remarks.py
+study_figures.py    the figures, with summary.py and panels.py
+paper_files.py      all of these as files, with protocol.py
+redoing.py          repeats one variant; verifying.py repeats a cell, with the modules of kept_code.py
 earlier_studies.py  folders of releases up to 0.6
 
 Sweeps and regimes use the same modules for lengths, validation and comparable metrics.

@@ -16,7 +16,7 @@ from raysim.stored import manifest, storage
 FILE = "study_variant.json"
 
 
-def record(place: Path | str, study: str, variant: int, label: str = "") -> None:
+def record(place: Path | str, study: str, variant: int, label: str = "", code: str = "") -> None:
     """Write into a run's folder which of a study's variants it is, unless the folder may only be read.
 
     Args:
@@ -24,13 +24,20 @@ def record(place: Path | str, study: str, variant: int, label: str = "") -> None
         study: name of the study.
         variant: the variant's place among the study's.
         label: the variant's name in tables and figures, by which the browser calls the run.
+        code: the name of the study's copy of the user's code, for a run that has none yet.
     """
     with contextlib.suppress(OSError, ConfigError):
-        content = storage.content(place, FILE)
-        known = _parse_variant(content)
-        if known != (study, variant, label) and (known or content is None):  # not a user's file
-            facts = {"study": study, "variant": variant, "label": label}
+        before = read_facts(place)
+        code = before.get("code", code)
+        facts = {"study": study, "variant": variant, "label": label} | ({"code": code} if code else {})
+        if facts != before and (before or storage.content(place, FILE) is None):  # not a user's file
             storage.folder(place).write(FILE, json.dumps(facts))
+
+
+def read_facts(place: Path | str) -> dict[str, Any]:
+    """Return what ``record`` wrote; {} if there is no such file."""
+    content = storage.content(place, FILE)
+    return manifest.parse_json(content) if content and _parse_variant(content) else {}
 
 
 def _parse_variant(content: bytes | None) -> tuple[str, int, str] | None:

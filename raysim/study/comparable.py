@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import warnings
 from collections.abc import Collection, Mapping
@@ -18,7 +19,6 @@ from raysim.core.plugin import ConfigError
 from raysim.evaluation.metric import Metric, fit_metrics
 from raysim.metrics import R2, TopKAccuracy
 from raysim.simulation import Simulation, unsplit
-from raysim.spec.fields import field_at
 from raysim.user_code.fingerprint import fingerprint
 
 OF_THE_LOSS = ("loss", "data.loss", "data.standardize_y")
@@ -81,9 +81,7 @@ _ABSENT = object()
 
 
 def _value_at(experiment: Simulation, path: str) -> Any:
-    with contextlib.suppress(ConfigError):
-        return field_at(experiment, path)[1]
-    return _ABSENT
+    return functools.reduce(lambda part, name: getattr(part, name, _ABSENT), path.split("."), experiment)
 
 
 def have_different_losses(experiments: Collection[Simulation]) -> bool:

@@ -87,31 +87,31 @@ class Contest:
         groups: Iterable[Sequence[str]] | None = None,
         is_comparable: Callable[[str, str], bool] = lambda a, b: True,
     ) -> None:
-        self._column, self._values, self._margins = column, values, margins
-        self._mode: Mode | None = mode
+        self.column, self.values, self._margins = column, values, margins
+        self.mode: Mode | None = mode
         self._groups, self._is_comparable = [list(values)] if groups is None else list(groups), is_comparable
 
     def difference(self, variant: str, other: str) -> MeanDifference:
         """Return variant - other; NaN if they cannot be compared."""
-        is_comparable = other in self._values and self._is_comparable(other, variant)
-        return paired_difference(self._values[variant], self._values[other] if is_comparable else {})
+        is_comparable = other in self.values and self._is_comparable(other, variant)
+        return paired_difference(self.values[variant], self.values[other] if is_comparable else {})
 
     def _margin(self, variant: str, other: str, difference: float) -> Margin:
         """The margin of the one that trails; without a direction, the larger of both."""
         low, high = (variant, other) if difference < 0 else (other, variant)
-        if self._mode is None:
+        if self.mode is None:
             margin = max(
-                self._margins(self._column, "min", high, low), self._margins(self._column, "max", low, high)
+                self._margins(self.column, "min", high, low), self._margins(self.column, "max", low, high)
             )
         else:
             margin = self._margins(
-                self._column, self._mode, *((high, low) if self._mode == "min" else (low, high))
+                self.column, self.mode, *((high, low) if self.mode == "min" else (low, high))
             )
-        if self._mode == "min" and 0 < margin.level < (mean := fmean(self._values[high].values())):
+        if self.mode == "min" and 0 < margin.level < (mean := fmean(self.values[high].values())):
             margin = Margin(margin.size * mean / margin.level, margin.cause, margin.seeds)
         luck = (
             margin.seeds
-            and spread_of_difference(self._values[variant], self._values[other]) / margin.seeds**0.5
+            and spread_of_difference(self.values[variant], self.values[other]) / margin.seeds**0.5
         )
         return Margin(luck, margin.cause or "runs of each trial") if luck > margin.size else margin
 
@@ -121,7 +121,7 @@ class Contest:
         if not math.isfinite(found.low) or not _has_size(found):
             return None
         margin = self._margin(variant, other, found.difference) if found.clear else NO_MARGIN
-        return chance_of_lead(self._values[variant], self._values[other], margin.size)
+        return chance_of_lead(self.values[variant], self.values[other], margin.size)
 
     @functools.cached_property
     def _level(self) -> float:
@@ -139,23 +139,33 @@ class Contest:
         chance = self._chance(variant, other)
         return chance is not None and chance < LEVEL and chance < self._level
 
+    def leaders(self, group: Sequence[str]) -> list[str]:
+        """Return the best of some variants, and those that several seeds cannot tell from it."""
+        means = {variant: fmean(self.values[variant].values()) for variant in group}
+        ranked = [variant for variant in group if math.isfinite(means[variant])]
+        if not ranked or self.mode is None or not all(self._is_comparable(group[0], v) for v in group):
+            return []
+        best = (max if self.mode == "max" else min)(ranked, key=means.__getitem__)
+        is_close = lambda v: math.isfinite(self.difference(v, best).low) and not self.is_clear(v, best)
+        return [variant for variant in ranked if equal(means[variant], means[best]) or is_close(variant)]
+
     def verdict(self, group: Sequence[str]) -> str:
         """Say who is the best of some variants, by how much, and what would tell it from the rest; or return ""."""
-        means = {variant: fmean(self._values[variant].values()) for variant in group}
+        means = {variant: fmean(self.values[variant].values()) for variant in group}
         ranked = sorted(
-            (v for v in means if math.isfinite(means[v])), key=means.__getitem__, reverse=self._mode == "max"
+            (v for v in means if math.isfinite(means[v])), key=means.__getitem__, reverse=self.mode == "max"
         )
-        if not ranked or self._mode is None:
+        if not ranked or self.mode is None:
             return ""
         tied = [variant for variant in group if equal(means[variant], means[ranked[0]])]
         best, others = tied[0], [variant for variant in ranked if variant not in tied]
         close = [variant for variant in others if not self.is_clear(variant, best)]
-        text = f"Best by {label(self._column)}: {'a tie of ' * (len(tied) > 1)}{quote_names(tied)}."
+        text = f"Best by {label(self.column)}: {'a tie of ' * (len(tied) > 1)}{quote_names(tied)}."
         if close:
             text += f" There is no clear winner: the study cannot tell that from {quote_names(close)}."
             text += f" {self._advice(best, close)}"
         if beaten := next((variant for variant in others if variant not in close), None):
-            lead = _amount(self._column, abs(self.difference(beaten, best).difference))
+            lead = _amount(self.column, abs(self.difference(beaten, best).difference))
             whom = f'"{beaten}"' + ", the next," * (not close and len(others) > 1)
             text += f" {'They beat' if len(tied) > 1 else f'{quote_names(tied)} beats'} {whom} by {lead}."
         if lost := [variant for variant in group if variant not in ranked]:
@@ -225,7 +235,8 @@ class Comparison:
             groups.setdefault(baseline, []).append(variant)
         return list(groups.values())
 
-    def _contest(self, column: str, mode: Mode | None = None) -> Contest:
+    def contest(self, column: str, mode: Mode | None = None) -> Contest:
+        """Return the variants in a column; ``mode`` replaces its direction."""
         value = lambda table: counted_value(table, column, self.target, self.last)
         values = {
             variant: {table.attrs.get("seed", i): value(table) for i, table in enumerate(tables)}
@@ -246,7 +257,7 @@ class Comparison:
         rows = [
             (variant, self.baselines[variant], column, *found, is_clear)
             for column in self.columns
-            for variant, (found, is_clear) in self._results(self._contest(column)).items()
+            for variant, (found, is_clear) in self._results(self.contest(column)).items()
         ]
         return pd.DataFrame(
             rows, columns=["variant", "baseline", "metric", "difference", "low", "high", "seeds", "clear"]
@@ -254,7 +265,7 @@ class Comparison:
 
     def difference_table(self, title: str, ranked: Mapping[str, Mode]) -> WrittenTable:
         """Return the differences with units, and below them the verdict by each column in ``ranked``."""
-        contests = {c: self._contest(c, ranked.get(c)) for c in dict.fromkeys([*self.columns, *ranked])}
+        contests = {c: self.contest(c, ranked.get(c)) for c in dict.fromkeys([*self.columns, *ranked])}
         results = {column: self._results(contests[column]) for column in self.columns}
         # Costs are often the same for all variants.
         shown = [c for c in results if c in ranked or any(d.difference != 0 for d, _ in results[c].values())]

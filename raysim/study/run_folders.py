@@ -23,6 +23,7 @@ from raysim.simulation import Simulation
 from raysim.stopping import written
 from raysim.stored import checkpoint, identity, owner, reading, same_experiment, storage
 from raysim.stored.owner import gone
+from raysim.study.variants import StaleRuns
 
 ENDED = ("finished", "diverged")
 TUNING = "tuning"
@@ -218,7 +219,7 @@ def require_same(simulation: Simulation, place: Path | str) -> None:
         same_experiment.require_same_experiment(reading.read_experiment(place), simulation, place)
         same_experiment.require_unchanged(place, simulation)  # nor corrected since
     except ConfigError as error:
-        raise ConfigError(f"{error} {_CURE}") from None
+        raise StaleRuns(str(error), _CURE) from None
     rules = written(simulation.stop)
     if reading.read_status_or_start(place).get("stop", rules) != rules:
         raise ConfigError(

@@ -6,7 +6,7 @@ import contextlib
 import functools
 import itertools
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
@@ -20,13 +20,13 @@ from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, check_field
 from raysim.engine.machine.torch_defaults import torch_defaults
 from raysim.files.file_paths import anchor_paths
-from raysim.files.folder_names import require_folder_name
+from raysim.files.folder_names import expanded, require_folder_name
 from raysim.report.headline import caution, headline, intended_column
+from raysim.report.judging import At
 from raysim.report.notebook import image
-from raysim.report.plots import literal
 from raysim.report.tables import all_tables
-from raysim.report.units import is_cost
-from raysim.report.view import Options, View
+from raysim.report.units import Mode, is_cost
+from raysim.report.view import Options
 from raysim.report.written_table import Format, write
 from raysim.runtime.jobs.hardware import ManyRuns
 from raysim.runtime.jobs.runner import Runner
@@ -41,6 +41,7 @@ from raysim.study import (
     budgets,
     comparable,
     earlier_studies,
+    redoing,
     remarks,
     run_folders,
     shipped,
@@ -49,15 +50,35 @@ from raysim.study import (
     variants as written,
 )
 from raysim.study.compared_runs import ComparedVariant
+from raysim.study.derived import Derived, read_derived
 from raysim.study.differences import no_margins
+from raysim.study.grid import Grid, apply_conditions, read_conditions, spaces_by_cell
+from raysim.study.kept_code import KeptCode
+from raysim.study.paper_files import tidy_curves, write_paper
+from raysim.study.protocol import describe_protocol
+from raysim.study.study_figures import draw_derived, draw_panels
 from raysim.study.study_runs import StudyRuns
 from raysim.study.study_tables import StudyTables
-from raysim.study.summary import Grid
-from raysim.study.variants import Panel
+from raysim.study.variants import HEAT_MAP, Panel, StaleRuns
+from raysim.user_code.import_paths import looked_for_in
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
     from raysim.tuning import VariantSweep, for_study
+
+_USUAL_PANELS = (Panel(),)
+_OPTIONS = (
+    "columns",
+    "target",
+    "baseline",
+    "budget",
+    "concurrent",
+    "ablations",
+    "sensitivity",
+    "at",
+    "transpose",
+)
+"""What a study takes as its block has it."""
 
 
 @hinted
@@ -85,7 +106,7 @@ class Study:
         seeds: runs of each variant, with seeds that count up from the experiment's.
         panels: panels of the figure.
         columns: table columns in addition to loss, accuracy, uplink and time.
-        grid: the variants and conditions that make up the labels, if any.
+        grid: the variants and conditions that make up the labels, if these are cells already; see ``conditions``.
         target: a metric and its value; the table then counts costs up to that target. None for whole runs.
         baseline: the variant from which the others' differences are taken; None for the first.
         tune: True to tune every variant first until little is left to gain, on validation examples and other seeds;
@@ -94,6 +115,13 @@ class Study:
         budget: a cost and its limit, such as ``{"bits_up": 1e9}``, at which every run ends. Planned noise and
             schedules end with it. None for whole runs.
         concurrent: the most runs, or vectorised groups of them, that train at once; None for as many as fit.
+        conditions: changes by label, or named axes of them, such as ``{"cohort size": {"few": {"cohort": 5}, "many":
+            {"cohort": 20}}}``. Every variant runs under each, with the label "VARIANT, CONDITION".
+        ablations: ``{"of": LABEL, "variants": {LABEL: CHANGES}}``: changes to a variant with its chosen values.
+        sensitivity: ``{"of": LABEL, "over": {FIELD: VALUES}}``: that variant with one field changed at a time.
+        at: a run's result: "last", the mean of its last evaluations such as ``{"last": 5}``, or "best" by validation.
+            None for that of ``tune``, or "last".
+        transpose: swap the rows and columns of the tables of results.
 
     Attributes:
         runs: after ``run`` or ``read``, the metrics by label, with a table for each seed.
@@ -109,7 +137,7 @@ class Study:
         name: str,
         variants: Mapping[str, Simulation],
         seeds: int = 1,
-        panels: tuple[Panel, ...] = (Panel(),),
+        panels: tuple[Panel, ...] = _USUAL_PANELS,
         columns: tuple[str, ...] = (),
         grid: Grid | None = None,
         target: dict[str, float] | None = None,
@@ -117,6 +145,11 @@ class Study:
         tune: bool | Mapping[str, Any] | None = None,
         budget: dict[str, float] | None = None,
         concurrent: int | None = None,
+        conditions: Mapping[str, Any] | None = None,
+        ablations: Mapping[str, Any] | None = None,
+        sensitivity: Mapping[str, Any] | None = None,
+        at: At | None = None,
+        transpose: bool = False,
     ) -> None:
         written.require_experiments(variants, seeds)
         check_field(written.StudyConfig, "concurrent", concurrent, "Study.concurrent")
@@ -127,8 +160,25 @@ class Study:
                 "costs, write budget: {bits_up: 1e9}."
             )
         require_folder_name("The study's name", name)
-        self._slugs = run_folders.slugs(list(variants))
-        self._given, self.tune = dict(variants), written.tuning_fields(tune)
+        spaces = {}
+        if conditions and grid:
+            raise ConfigError("A study takes conditions or a grid, not both.")
+        if conditions:
+            grid, variants, spaces = apply_conditions(variants, conditions, seeds)
+        if grid and not grid.axes and panels is _USUAL_PANELS:
+            panels = (Panel(against=(HEAT_MAP,)),)
+        self._given = dict(variants)
+        self.tune = written.read_at(at, written.tuning_fields(tune), target)
+        if grid and self.tune is not None:
+            self.tune = spaces_by_cell(self.tune, grid, spaces)
+        self.ablations = ablations
+        self.sensitivity = sensitivity
+        self.at = at
+        self.transpose = transpose
+        self._derived = read_derived(ablations, sensitivity, grid or Grid.without_conditions(variants))
+        written.require_few(
+            "This study", len(variants) + len(self._derived) * len(grid.conditions if grid else [""]), seeds
+        )
         self.name, self.seeds, self.target, self.budget = name, seeds, target, budget
         self.panels, self.columns, self.grid = panels, columns, grid
         self._tuning = None if self.tune is None else self._new_tuning(self.tune)
@@ -136,6 +186,10 @@ class Study:
             self.target, self.budget = self._tuning.target, self._tuning.budget
         self.variants = self._comparable_variants()
         self._prepare(self.variants)
+        self._slugs = run_folders.slugs(self._labels())
+        for label in self._origins:  # so that a mistake shows before any tuning
+            self._variant_of(label)
+        self._best_by()
         labels = grid.variants if grid else tuple(variants)
         if baseline is not None and baseline not in labels:
             raise ConfigError(
@@ -143,6 +197,7 @@ class Study:
             )
         self.baseline = labels[0] if baseline is None else baseline
         self.runs: dict[str, list[pd.DataFrame]] = {}
+        self._derived_runs: dict[str, list[pd.DataFrame]] = {}
         self._remarks: list[str] = []
         self._meanings: comparable.Meanings | None = None
         self._earlier: list[Study] = []  # with the settings of earlier releases
@@ -187,28 +242,21 @@ class Study:
         given = tree.pop("study")
         block = written.block(given)
         spec.name_it(tree, name, "study")
-        written.require_few(
-            "This study", len(block.variants) * max(1, len(block.conditions)), seeds or block.seeds
-        )
+        written.require_few("This study", len(block.variants), seeds or block.seeds)
         grid, changes = None, {label: (changes,) for label, changes in block.variants.items()}
         if block.conditions:
-            fields = {condition: written.fields_set_by(each) for condition, each in block.conditions.items()}
-            grid = Grid(tuple(block.conditions), tuple(block.variants), fields)
-            changes = {
-                label: (block.variants[variant], block.conditions[condition])
-                for label, condition, variant in grid.cells()
-            }
+            grid, conditions = read_conditions(block.conditions, block.variants, seeds or block.seeds)
+            changes = {label: (block.variants[v], *conditions[c]) for label, c, v in grid.cells()}
         if "tune" not in given and (
             label := next((k for k, v in block.variants.items() if v.get("over")), None)
         ):
             raise ConfigError(
                 f"Variant {label!r} has spaces in over, but the study is not tuned. Add tune: true."
             )
-        made, tune = _build_variants(tree, changes, written.tuning_fields(block.tune))
-        shown = block.plot, block.columns, grid, block.target, block.baseline
-        return cls(
-            str(tree["name"]), made, seeds or block.seeds, *shown, tune, block.budget, block.concurrent
-        )
+        made, tune = _build_variants(tree, changes, written.tuning_fields(block.tune), grid)
+        panels = written.panels_for_list(given, block.plot) if grid and not grid.axes else block.plot
+        options = {name: getattr(block, name) for name in _OPTIONS}
+        return cls(str(tree["name"]), made, seeds or block.seeds, panels, grid=grid, tune=tune, **options)
 
     def anchored(self, folder: Path) -> Study:
         """Return the study with relative paths resolved against the folder of its file, where those files exist.
@@ -220,8 +268,9 @@ class Study:
             ConfigError: the current folder has another file of that name.
         """
         made = {label: anchor_paths(simulation, folder) for label, simulation in self._given.items()}
-        shown = self.panels, self.columns, self.grid, self.target, self.baseline
-        return Study(self.name, made, self.seeds, *shown, self.tune, self.budget, self.concurrent)
+        options = {name: getattr(self, name) for name in _OPTIONS}
+        with looked_for_in(folder):
+            return Study(self.name, made, self.seeds, self.panels, grid=self.grid, tune=self.tune, **options)
 
     @classmethod
     def of_rules(cls, overrides: list[str] | None = None, seeds: int | None = None) -> Study:
@@ -246,6 +295,7 @@ class Study:
         *,
         fresh: bool = False,
         tell: Callable[[str], Any] | None = None,
+        redo: str | Sequence[str] = (),
     ) -> Study:
         """Tune the variants if that is asked for, and run each with every seed; finished runs are only read.
 
@@ -254,6 +304,8 @@ class Study:
                 nothing.
             fresh: remove earlier runs of the study first.
             tell: called with a line for each run that has ended, and first with lines on what is tuned and on GPUs.
+            redo: variants to tune and run again, with their ablations, as after a change of their code. Their earlier
+                results move to the sub-folder ``set_aside``.
 
         Returns:
             The study itself, with its runs.
@@ -265,6 +317,7 @@ class Study:
         """
         root, say = self._root(folder), tell or (lambda _: None)
         if root is not None:
+            self._set_aside(root, [redo] if isinstance(redo, str) else redo, say)
             self._go_on_as_begun(root, fresh, tell)
         stored = None if fresh else root
         self._begin(stored)
@@ -276,21 +329,40 @@ class Study:
             each_warning_once(),
             open_loggers(self.name, configuration, root, warnings.warn, fresh=fresh) as loggers,
         ):
+            code = KeptCode(self._variant_of(label).written for label in self._labels() if root)
+            order = {name: i for i, name in enumerate(self._order())}
+            colours = {label: order[name] for label, name in self._names().items()}
             runs = StudyRuns(
-                self.name, list(self.variants), root, loggers, lambda line: say(line + self._count_run())
+                self.name, colours, root, loggers, lambda line: say(line + self._count_run()), code
             )
             try:
                 self._run_job(root, fresh, tell, runs)
             except KeyboardInterrupt as stop:
                 kept = " Its finished runs are kept; run the study again to continue." if root else ""
                 raise KeyboardInterrupt(f"{stop} The study was stopped.{kept}".lstrip()) from None
-            self.runs = runs.by_label()
-            self._review(stored)
+            except StaleRuns as error:
+                raise redoing.with_cure(error, self._names().get(error.label), root) from None
+            self._review(runs.by_label(), stored)
             loggers.draw(self.name, self.figure)
         return self
 
+    def _set_aside(self, root: Path | str, redo: Sequence[str], tell: Callable[[str], Any]) -> None:
+        if not redo:
+            return
+        if isinstance(root, str):
+            raise ConfigError(
+                f"--redo moves folders on disk only. Move the variant's folders in {root} yourself."
+            )
+        labels = [each for label in redoing.labels_of(redo, self._names()) for each in self._family(label)]
+        if self._tuning is not None:
+            self._tuning.require_idle(root / run_folders.TUNING)
+        if aside := redoing.set_aside(root, labels, run_folders.slugs(self._labels())):
+            tell(
+                f"The earlier results are now in {aside}. If this command is stopped, continue without --redo."
+            )
+
     def _places(self, root: Path | str | None, label: str) -> list[Path | str]:
-        first = self.variants[label].seed
+        first = self._variant_of(label).written.seed
         names = (f"{self._slugs[label]}-{seed}" for seed in range(first, first + self.seeds))
         return [run_folders.inside(root, name) for name in names] if root else []
 
@@ -299,7 +371,7 @@ class Study:
         drawn = [column for panel in self.panels for column in (panel.metric, *panel.against) if column]
         if self._tuning is not None:
             summary.require_possible([*drawn, *self.columns], self.variants.values(), self.target)
-        places = [place for label in self.variants for place in self._places(root, label)]
+        places = [place for label in self._labels() for place in self._places(root, label)]
         if root is not None:
             run_folders.require_room(root, places)
         for place in filter(run_folders.has_run, places if fresh else ()):
@@ -324,16 +396,19 @@ class Study:
                 with validation.trials_without_guarantee():
                     tuned.run(runner)
                 plan([label])
-            runner.each(lambda run: runs.make(runner, *run), self._experiments_of(label))
+            runner.each(lambda run: runs.make(runner, *run), self._runs_of(self._family(label)))
 
         def search_of(label: str, tuned: Search | None = None) -> Search:
-            first, places = self.variants[label], self._places(root, label)
-            left = self.seeds - sum(run_folders.state(place) in run_folders.ENDED for place in places)
+            first, family = self.variants[label], self._family(label)
+            places = [place for each in family for place in self._places(root, each)]
+            left = len(family) * self.seeds - sum(
+                run_folders.state(place) in run_folders.ENDED for place in places
+            )
             for logger in first.loggers if left else ():
                 logger.require()
             work = ManyRuns(
                 first.placement,
-                [[first]] * self.seeds,
+                [[first], *([self._variant_of(each).written] for each in family[1:])] * self.seeds,
                 left,
                 began_on=run_folders.device_of(places),
                 concurrent=self.concurrent,
@@ -348,7 +423,7 @@ class Study:
             run_searches(map(search_of, labels), tell)
             return
         folder = root and run_folders.inside(root, run_folders.TUNING)
-        with tuning.hold_open(folder, fresh, tell, len(labels) * self.seeds) as searches:
+        with tuning.hold_open(folder, fresh, tell, len(self._labels()) * self.seeds) as searches:
             if tuning.varies_loss:
                 with validation.trials_without_guarantee():
                     run_searches(
@@ -380,6 +455,51 @@ class Study:
         }
         self._winners: dict[str, Simulation] = {}
         self._offer(variants)
+        layout = self._layout()
+        # The label that each cell of an ablation or a sensitivity starts from, and how.
+        self._origins: dict[str, tuple[str, Derived]] = {
+            layout.label(each.name, condition): (start, each)
+            for condition, each in itertools.product(layout.conditions, self._derived)
+            if (start := layout.label(each.of, condition)) in variants
+        }
+
+    def _layout(self) -> Grid:
+        return self.grid or Grid.without_conditions(self.variants)
+
+    def _labels(self) -> list[str]:
+        """Those of all runs, also of ablations and sensitivity."""
+        return [
+            *self.variants,
+            *(label for label, (start, _) in self._origins.items() if start in self.variants),
+        ]
+
+    def _names(self) -> dict[str, str]:
+        """The variant of each label, without its condition."""
+        names = {label: variant for label, _, variant in self._layout().cells()}
+        names |= {label: each.name for label, (_, each) in self._origins.items()}
+        return {label: names.get(label, label) for label in self._labels()}
+
+    def _order(self) -> list[str]:
+        return list(dict.fromkeys(self._names().values()))
+
+    def _family(self, label: str) -> list[str]:
+        """A label, and those that start from it."""
+        return [label, *(each for each, (start, _) in self._origins.items() if start == label)]
+
+    def _variant_of(self, label: str) -> ComparedVariant:
+        if label not in self._origins:
+            return self._compared[label] if self._is_offered(label) else ComparedVariant(self.variants[label])
+        start, derived = self._origins[label]
+        if label in self._compared and self._is_offered(start):
+            return self._compared[label]
+        parent = self._variant_of(start)
+        changed = budgets.within(derived.experiment(parent.written), self.budget)
+        return ComparedVariant(changed, parent.fits_length, parent.end)
+
+    def _best_by(self) -> tuple[str, Mode] | None:
+        if self.at != "best" or self._tuning is not None:
+            return None
+        return validation.column_for_best(self.panels[0].metric, self.variants.values())
 
     def _offer(self, variants: dict[str, Simulation]) -> None:
         self.variants = variants
@@ -393,7 +513,7 @@ class Study:
         self._given = {
             k: self._given[k] if self._is_offered(k) else each for k, each in self.variants.items()
         }
-        self._slugs = run_folders.slugs(list(self._given))
+        self._slugs = run_folders.slugs(self._labels())
         if self.tune is not None:
             spaces = {
                 label: own for label, own in self.tune.get("variants", {}).items() if label in self._given
@@ -426,6 +546,8 @@ class Study:
             for label, variant in variants.items():
                 variant.written = measured[label] if variant.fits_length else self._winners[label]
                 variant.end = self._tuning.end_at_best_round(label) or variant.end
+        variants = {each: self._variant_of(each) for label in variants for each in self._family(label)}
+        self._compared |= variants
         for label, variant in variants.items():
             if root is not None:
                 may_move = self._tuning is not None
@@ -434,17 +556,18 @@ class Study:
                 said = " or ".join(f"{each:,}" for each in rounds)
                 planned = " Noise and schedules are planned for them." if variant.was_fitted else ""
                 tell(f'"{label}" has {said} rounds within its budget.{planned}')
-            first = variant.experiment(variant.written.seed)
-            self._offer(self.variants | {label: first})
+            if label not in self._origins:
+                first = variant.experiment(variant.written.seed)
+                self._offer(self.variants | {label: first})
         if root is not None:
-            run_folders.warn_of_earlier(
-                root, [run for label in variants for run in self._experiments_of(label)]
-            )
+            run_folders.warn_of_earlier(root, self._runs_of(variants))
 
-    def _review(self, root: Path | str | None) -> None:
-        """Note what qualifies the runs, once they are known; ``root`` may hold those of an earlier release."""
+    def _review(self, runs: dict[str, list[pd.DataFrame]], root: Path | str | None) -> None:
+        """Take the runs, and note what qualifies them; ``root`` may hold those of an earlier release."""
+        self.runs = {label: tables for label, tables in runs.items() if label not in self._origins}
+        self._derived_runs = {label: tables for label, tables in runs.items() if label in self._origins}
         variants = {label: self._compared[label] for label in self.runs}
-        self._meanings = comparable.Meanings({label: each.written for label, each in variants.items()})
+        self._meanings = comparable.Meanings({label: self._compared[label].written for label in runs})
         is_cut = self._tuning is not None and self._tuning.at == "best"
         self._remarks = list(remarks.on_study(self.runs, variants, self.target, is_cut))
         if root is not None:
@@ -467,7 +590,7 @@ class Study:
             The study itself, with the finished runs.
 
         Raises:
-            ConfigError: no run has finished; or some have not, but the study has conditions, whose table needs all.
+            ConfigError: no run has finished.
         """
         root, runs, missing, known = self._root(folder), {}, 0, {}
         assert root is not None, "runs are read from a folder"
@@ -489,13 +612,12 @@ class Study:
                 state, missing = f"left out: {state}", missing + 1
             if tell:
                 tell(f"{label}, seed {simulation.seed}: {state}")
-        if not runs or (missing and self.grid):
+        if runs.keys().isdisjoint(self.variants):
             raise ConfigError(
                 f"{missing} of the study's {missing + sum(map(len, runs.values()))} runs in {root} have not ended, so "
-                f"there is nothing to compare{' under all conditions' if runs else ''} yet."
+                "there is nothing to compare yet."
             )
-        self.runs = runs
-        self._review(root)
+        self._review(runs, root)
         return self
 
     def _warn_of_server(self) -> None:
@@ -535,18 +657,22 @@ class Study:
             pilots_on: where pilot runs find the lengths that a budget allows, if noise or schedules need them and the
                 study has not run; None for the variants' own placements.
         """
-        self._slugs = run_folders.slugs(list(self.variants)) | self._slugs
-        return [run for label in self.variants for run in self._experiments_of(label, pilots_on)]
+        self._slugs = run_folders.slugs(self._labels()) | self._slugs
+        return self._runs_of(self._labels(), pilots_on)
 
-    def _experiments_of(
-        self, label: str, pilots_on: Placement | None = None
+    def _runs_of(
+        self, labels: Iterable[str], pilots_on: Placement | None = None
     ) -> list[tuple[str, str, Simulation]]:
-        first = self.variants[label]
-        variant = self._compared[label] if self._is_offered(label) else ComparedVariant(first)
-        seeds = range(first.seed, first.seed + self.seeds)
+        variants = {label: self._variant_of(label) for label in labels}
         return [
-            (label, f"{self._slugs[label]}-{seed}", variant.experiment(seed, pilots_on)) for seed in seeds
+            (label, f"{self._slugs[label]}-{seed}", variant.experiment(seed, pilots_on))
+            for label, variant in variants.items()
+            for seed in range(variant.written.seed, variant.written.seed + self.seeds)
         ]
+
+    def count_runs(self, label: str) -> int:
+        """Return the compared runs of a label, with those of its ablations and sensitivity."""
+        return len(self._family(label)) * self.seeds
 
     def _root(self, folder: str | Path | None) -> Path | str | None:
         return Path("runs") / self.name if folder == "auto" else None if folder is None else as_place(folder)
@@ -579,7 +705,7 @@ class Study:
             search has ``settled``.
         """
         if format == "latex":
-            return write(self._tables().final_values(), format)
+            return write([*self._tables().final_values(), *self._tables().derived_tables()], format)
         if format is not None:
             return write(self._tables().all_tables(), format)
         numbers = self._tables().numbers()
@@ -617,14 +743,69 @@ class Study:
         tuning, runs = self._tuning, self._require_runs()
         margins = tuning.gains.margin if tuning else no_margins
         chosen = lambda: [tuning.chosen_values()] if tuning else []
-        shown = panels or self.panels, self.columns, self.grid, self.target, self.budget, self.baseline
-        variants = {
-            k: self._compared[k].written if self._is_offered(k) else v for k, v in self.variants.items()
-        }
-        meanings = self._meanings or comparable.Meanings(variants)
-        tuned_by, at = (tuning.metric, tuning.at) if tuning else (None, "last")
-        judged = meanings, tuned_by, at, self._remarks
-        return StudyTables(self.name, variants, runs, self.seeds, *shown, margins, chosen, *judged)
+        variants = {label: self._variant_of(label).written for label in self._labels()}
+        return StudyTables(
+            name=self.name,
+            variants=variants,
+            every_run=runs | self._derived_runs,
+            seeds=self.seeds,
+            panels=panels or self.panels,
+            columns=self.columns,
+            layout=self.grid or Grid.without_conditions(runs),
+            target=self.target,
+            budget=self.budget,
+            baseline=self.baseline,
+            margins=margins,
+            further=chosen,
+            meanings=self._meanings or comparable.Meanings(variants),
+            tuned_by=tuning.metric if tuning else None,
+            at=tuning.at if tuning else self.at or "last",
+            remarks=self._remarks,
+            transpose=self.transpose,
+            derived=self._derived,
+            order=self._order(),
+            best_by=self._best_by(),
+        )
+
+    def curves(self) -> pd.DataFrame:
+        """Return the metrics of all compared runs, with a row for each evaluation.
+
+        The first columns are ``role`` ("method", "ablation" or "sensitivity"), ``variant``, ``condition``, one for each
+        axis of the conditions, and ``seed``.
+        """
+        return tidy_curves(self._tables())
+
+    def write(
+        self,
+        folder: str | Path,
+        panels: tuple[Panel, ...] | None = None,
+        width: float | None = None,
+        **options: Unpack[Options],
+    ) -> list[Path]:
+        """Write the tables, figures, curves and protocol for a paper, and return the files.
+
+        Args:
+            folder: it may hold other files.
+            panels: panels to use instead of the study's.
+            width: of the figures in inches; None for 3.3, or 6.75 with more than two panels in a row.
+            options: for the curves of the methods, as for ``plot``.
+
+        Raises:
+            ConfigError: a file of one of these names exists, and raysim did not write it.
+        """
+        tables = self._tables(panels)
+        protocol = describe_protocol(tables, self._tuning.describe() if self._tuning else "Nothing is tuned.")
+        settings = self._tuning and self._tuning.settings_table(self.transpose)
+        further = functools.partial(self.further_figures, panels)
+        return write_paper(tables, expanded(Path(folder)), protocol, settings, further, width, options)
+
+    def further_figures(self, panels: tuple[Panel, ...] | None = None) -> dict[str, Figure]:
+        """Return the figures "ablations", "sensitivity" and "tuning", as far as the study has them.
+
+        Args:
+            panels: panels to use instead of the study's.
+        """
+        return draw_derived(self._tables(panels)) | ({"tuning": self.tuning.figure()} if self.tuning else {})
 
     def printed(self, panels: tuple[Panel, ...] | None = None) -> Any:
         """Return the table for rich to print; with conditions, a two-way table of each panel's metric.
@@ -637,26 +818,16 @@ class Study:
         return Group(*self._tables(panels).all_tables())
 
     def figure(self, panels: tuple[Panel, ...] | None = None, **options: Unpack[Options]) -> Figure:
-        """Draw curves of all variants, each in a band from its lowest to its highest seed; with conditions, heat maps.
+        """Draw curves of all variants, each in a band from its lowest to its highest seed.
+
+        Each condition has its own panels. A plain list of conditions gets heat maps, unless a panel names its axis.
 
         Args:
             panels: panels to use instead of the study's.
             options: as for ``plot``.
         """
-        if self.grid is None:
-            pairs = [(p.metric or self.headline, x) for p in panels or self.panels for x in p.against]
-            return summary.figure(self._require_runs(), pairs, list(self.variants), self.target, **options)
-        view = View.of(options)
-        if view != View(title=view.title):
-            raise ConfigError(
-                "A study with conditions is drawn as heat maps, which take a title but no scales, limits or labels. "
-                "For curves, give the folders of its runs to raysim plot."
-            )
         tables = self._tables(panels)
-        figure = summary.heat_maps(tables.runs, self.grid, tables.metrics(), tables.last)
-        if view.title:
-            figure.suptitle(literal(str(view.title)), fontsize="large")
-        return figure
+        return draw_panels(tables, tables.pairs(), options)
 
     def plot(
         self, metric: str | None = None, against: str | list[str] = "round", **options: Unpack[Options]
@@ -669,7 +840,7 @@ class Study:
         Args:
             metric: a column of the metrics; None for the ``headline``.
             against: columns for the horizontal axes, such as "round", "bits_up" or "sim_seconds". "bandwidth" draws
-                the time to the study's target at each of ``Devices.bandwidths``.
+                the time to the study's target at each of ``Devices.bandwidths``, and "condition" a heat map.
             options: xscale and yscale, "linear" or "log"; xlim and ylim, such as (0.9, None) for an accuracy from 90 %;
                 xlabel, ylabel and title; labels, with a name for each line.
 
@@ -686,7 +857,10 @@ class Study:
 
 
 def _build_variants(
-    tree: dict[str, Any], changes: Mapping[str, tuple[dict[str, Any], ...]], tune: dict[str, Any] | None
+    tree: dict[str, Any],
+    changes: Mapping[str, tuple[dict[str, Any], ...]],
+    tune: dict[str, Any] | None,
+    grid: Grid | None,
 ) -> tuple[dict[str, Simulation], dict[str, Any] | None]:
     """Return the variants of a study's file, and the fields of its tuning with their spaces."""
     split = {label: written.split_spaces(label, both) for label, both in changes.items()}
@@ -698,9 +872,5 @@ def _build_variants(
         label: for_study.complete_variant(tree, label, both, tune, over)
         for label, (both, over) in split.items()
     }
-    own = {label: {"over": over} for label, (_, over) in split.items() if over}
-    if own and not isinstance(tune.get("variants", {}), dict):
-        raise ConfigError(
-            "study.tune.variants must be a mapping. Leave it out: each variant has its own over."
-        )
-    return made, tune | {"variants": own | tune.get("variants", {})} if own else tune
+    spaces = {label: over for label, (_, over) in split.items()}
+    return made, spaces_by_cell(tune, grid, spaces) if grid else written.with_own_spaces(tune, spaces)

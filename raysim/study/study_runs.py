@@ -16,6 +16,7 @@ from raysim.runtime.listeners.logged_runs import Loggers
 from raysim.simulation import Simulation
 from raysim.stored.manifest import CheckpointError
 from raysim.study import colours, run_folders, summary
+from raysim.study.kept_code import KeptCode
 from raysim.study.variants import naming_variant
 
 
@@ -24,21 +25,24 @@ class StudyRuns:
 
     Args:
         name: the study's.
-        labels: those of its variants.
+        labels: those of its runs, each with the number of its variant's colour.
         root: its folder; None if it has none.
         loggers: its loggers.
         tell: called with a line for each run.
+        code: the user's modules.
     """
 
     def __init__(
         self,
         name: str,
-        labels: list[str],
+        labels: dict[str, int],
         root: Path | str | None,
         loggers: Loggers,
         tell: Callable[[str], object],
+        code: KeptCode,
     ) -> None:
         self._name, self._labels, self._root, self._loggers, self._tell = name, labels, root, loggers, tell
+        self._code = code
         self._known: resuming.FingerprintCache = {}
         self._tables: dict[str, dict[int, pd.DataFrame]] = {label: {} for label in labels}
         self._errors: list[Exception] = []
@@ -69,8 +73,8 @@ class StudyRuns:
             self._tell(f"{label}, seed {simulation.seed}: failed\n{error_text(error).rstrip()}")
             return
         table.attrs["seed"] = simulation.seed
-        if place:
-            colours.record(place, self._name, self._labels.index(label), label)
+        if place and self._root:
+            colours.record(place, self._name, self._labels[label], label, self._code.write(self._root))
         self._tell(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
         self._tables[label][simulation.seed] = table
 

@@ -13,15 +13,17 @@ from raysim.evaluation.evaluation import Evaluation
 from raysim.report.bandwidth import tables_of_times
 from raysim.report.headline import headline, headlines, notes, shown_first
 from raysim.report.judging import At, cost_unseen, rows_of, window_of
-from raysim.report.tables import Runs, all_tables, final_values, shown_columns, summarise_runs
-from raysim.report.units import PRIVACY, Mode, direction, is_total, label
-from raysim.report.written_table import WrittenTable
+from raysim.report.tables import Runs, all_tables, final_values, require_column, shown_columns, summarise_runs
+from raysim.report.units import PRIVACY, Mode, direction, is_cost, is_total, label
+from raysim.report.written_table import WrittenTable, cross_table, transpose
 from raysim.simulation import Simulation
-from raysim.study import budgets, summary
+from raysim.study import budgets, validation
+from raysim.study.cells import Cells
 from raysim.study.comparable import Meanings
-from raysim.study.differences import Comparison, Margin, Margins
-from raysim.study.summary import Grid
-from raysim.study.variants import Panel
+from raysim.study.derived import Derived
+from raysim.study.differences import Comparison, Margin, Margins, no_margins
+from raysim.study.grid import Grid
+from raysim.study.variants import HEAT_MAP, Panel
 
 
 @dataclass(frozen=True)
@@ -30,21 +32,26 @@ class StudyTables:
 
     Args:
         variants: the experiments as they are written, within the budget.
+        layout: the variants and conditions that are shown.
+        every_run: the metrics by label, also those of ablations and sensitivity.
         margins: what the variants might still gain by tuning.
         further: returns tables that follow the final values, such as the chosen values.
         meanings: tells which variants can be compared by a column.
         tuned_by: the column that the user has named to tune by, and its direction.
         at: "last", "best", or a number of last evaluations, as in ``tune``.
         remarks: sentences on the runs, for the foot of the final values.
+        derived: its ablations and the variants of its sensitivity.
+        order: all variants; a variant's place decides its colour.
+        best_by: the column and direction by which each run's best round is chosen, if tuning has not chosen one.
     """
 
     name: str
     variants: Mapping[str, Simulation]
-    runs: Runs
+    every_run: Runs
     seeds: int
     panels: tuple[Panel, ...]
     columns: tuple[str, ...]
-    grid: Grid | None
+    layout: Grid
     target: dict[str, float] | None
     budget: dict[str, float] | None
     baseline: str
@@ -54,6 +61,48 @@ class StudyTables:
     tuned_by: tuple[str, Mode] | None
     at: At
     remarks: Sequence[str]
+    transpose: bool
+    derived: Sequence[Derived]
+    order: Sequence[str]
+    best_by: tuple[str, Mode] | None
+
+    @property
+    def grid(self) -> Grid | None:
+        """The layout, if it has conditions."""
+        return None if self.layout.conditions == ("",) else self.layout
+
+    @functools.cached_property
+    def curves(self) -> Runs:
+        """The whole runs that are shown."""
+        return {name: self.every_run[name] for name, _, _ in self.layout.cells() if name in self.every_run}
+
+    @functools.cached_property
+    def runs(self) -> Runs:
+        """The same, as far as they count."""
+        if (by := self.best_by) is None:
+            return self.curves
+        require_column(self.curves, by[0])
+        return {name: [validation.until_best(t, *by) for t in tables] for name, tables in self.curves.items()}
+
+    @functools.cached_property
+    def ablations(self) -> StudyTables | None:
+        """The ablations beside the variant that they start from."""
+        return self._of_derived("ablations", [each for each in self.derived if not each.field])
+
+    @functools.cached_property
+    def sensitivity(self) -> StudyTables | None:
+        """The same for the variants with one changed value."""
+        return self._of_derived("sensitivity", [each for each in self.derived if each.field])
+
+    def _of_derived(self, title: str, derived: list[Derived]) -> StudyTables | None:
+        """They compare settings as they are, so tuning gives no margins."""
+        if not derived:
+            return None
+        layout = replace(self.layout, variants=(derived[0].of, *(each.name for each in derived)))
+        tables = replace(
+            self, name=f"{self.name}, {title}", layout=layout, baseline=derived[0].of, derived=derived
+        )
+        return replace(tables, margins=no_margins, further=list, remarks=()) if tables.curves else None
 
     @property
     def last(self) -> int:
@@ -75,9 +124,10 @@ class StudyTables:
             columns = [name for name in columns if name != "seconds"]
             baselines = dict.fromkeys(runs, self.baseline)
         else:
-            labels = {(condition, variant): label for label, condition, variant in self.grid.cells()}
-            baselines = {label: labels[condition, self.baseline] for (condition, _), label in labels.items()}
-            columns, target = self._two_way_columns(), None
+            baselines = {
+                name: self.grid.label(self.baseline, c) for name, c, _ in self.grid.cells() if name in runs
+            }
+            columns = self._two_way_columns()
         differing = self.meanings.differing_fields
         return Comparison(
             runs, baselines, columns, target, self._margin, self.last, differing, self._direction
@@ -86,7 +136,7 @@ class StudyTables:
     def _margin(self, column: str, mode: Mode, worse: str, better: str) -> Margin:
         """That of tuning; and for the costs of a target, what variants with different periods leave unseen."""
         of_tuning = self.margins(column, mode, worse, better)
-        if not self.target or self.grid is not None or not is_total(column) or len(self._periods) < 2:
+        if not self.target or not is_total(column) or len(self._periods) < 2:
             return of_tuning
         rows = (rows_of(table, [*self.target, column]) for table in self.runs[worse])
         unseen = fmean(cost_unseen(each, self.target, column) for each in rows)
@@ -101,8 +151,8 @@ class StudyTables:
         comparison = self.comparison()
         title = f'{self.name}: difference to "{self.baseline}", paired by seed (95 % interval)'
         if self.grid is not None:
-            shown = [each for each in self.ranked_metrics().items() if each[0] in comparison.columns]
-            return comparison.difference_table(title, dict(shown[:1]))
+            mode = self._direction(main := self.main_column())
+            return comparison.difference_table(title, {main: mode} if mode else {})
         if not self.target:
             return comparison.difference_table(title, self.ranked_metrics())
         costs: dict[str, Mode] = {name: "min" for name in comparison.columns if is_total(name)}
@@ -145,6 +195,41 @@ class StudyTables:
         """Return the metric of each panel."""
         return [panel.metric or headline(all_tables(self.runs)) for panel in self.panels]
 
+    def pairs(self) -> list[tuple[str, str]]:
+        """Return the vertical and the horizontal column of each panel."""
+        return [(y, x) for y, panel in zip(self.metrics(), self.panels, strict=True) for x in panel.against]
+
+    def curve_pairs(self) -> list[tuple[str, str]]:
+        """Return the same with curves in the place of heat maps."""
+        return [(y, "round" if x == HEAT_MAP else x) for y, x in self.pairs()]
+
+    def main_column(self) -> str:
+        """Return the column of a paper's first table."""
+        if self.target:
+            return self._costs()[0]
+        comparable = self.ranked_metrics().keys() - self.incomparable_columns().keys()
+        return next((name for name in self._two_way_columns() if name in comparable), self.metrics()[0])
+
+    def _costs(self) -> list[str]:
+        """The costs of a target under conditions: that of tuning, those of the panels, and the usual ones."""
+        named = [*(self.tuned_by or ())[:1], *(x for _, x in self.pairs()), "round", "sim_seconds", "bits_up"]
+        return [
+            name
+            for name in dict.fromkeys(named)
+            if self.target and is_total(name) and self._is_measured(name)
+        ]
+
+    def cells(self, column: str) -> Cells:
+        """Return a column's values, and the best of them.
+
+        Raises:
+            ConfigError: no run has such a column.
+        """
+        for name in (column, *(self.target or ())):
+            require_column(self.runs, name)
+        target = self.target if is_cost(column) else None
+        return Cells(self.runs, self.layout, self.comparison().contest(column), self.baseline, target)
+
     def _named_columns(self) -> list[str]:
         """The columns that the study names anywhere."""
         return [*self.columns, *self.metrics(), *(self.target or ()), *self.ranked_metrics()]
@@ -155,7 +240,9 @@ class StudyTables:
         lacks_verdict = is_default and (self.incomparable_columns() or self.metrics()[0] == "train_loss")
         ranked = self.ranked_metrics() if self.tuned_by or lacks_verdict else ()
         private = [name for name in PRIVACY if any(name in table for table in all_tables(self.runs))]
-        return list(dict.fromkeys([*self.metrics(), *ranked, *self._rounds, *private]))
+        return list(
+            dict.fromkeys([*self.metrics(), *ranked, *self._costs(), *self._rounds, *self.columns, *private])
+        )
 
     @property
     def _rounds(self) -> tuple[str, ...]:
@@ -164,11 +251,10 @@ class StudyTables:
 
     def _groups(self) -> dict[str, list[str]]:
         """The labels that are compared with each other, by condition."""
-        if self.grid is None:
-            return {"": list(self.runs)}
         groups: dict[str, list[str]] = {}
-        for name, condition, _ in self.grid.cells():
-            groups.setdefault(condition, []).append(name)
+        for name, condition, _ in self.layout.cells():
+            if name in self.runs:
+                groups.setdefault(condition, []).append(name)
         return groups
 
     def incomparable_columns(self) -> dict[str, list[str]]:
@@ -190,14 +276,30 @@ class StudyTables:
         is_other = bool(self.tuned_by) or usual == ["train_loss"]
         reasons = [f"it goes by the {label(name)}" for name in decides if name not in usual and is_other]
         reasons += [f"the {label(name)} cannot be compared" for name in self.incomparable_columns()]
+        reasons += ["the target counts under conditions too"] if self.grid and self.target else []
         found = self.comparison().numbers()
         if (((found["low"] > 0) | (found["high"] < 0)) & ~found["clear"].astype(bool)).any():
             reasons.append("it allows for the number of comparisons, and for what tuning may have missed")
         return reasons + ([f"values are means of the last {self.last} evaluations"] if self.last > 1 else [])
 
     def all_tables(self) -> list[WrittenTable]:
-        """Return the final values, the times to the target, and the differences."""
-        *tables, last = [*self.final_values(), *tables_of_times(self.runs, self.target, self.name)]
+        """Return the final values, the times to the target, the differences, the ablations and the sensitivity."""
+        return [*self._of_methods(), *self.derived_tables()]
+
+    def derived_tables(self) -> list[WrittenTable]:
+        """Return a table of the ablations and one of the sensitivity, as far as there are any."""
+        return [next(iter(each.for_paper().values())) for each in (self.ablations, self.sensitivity) if each]
+
+    def times_to_target(self) -> list[WrittenTable]:
+        """Return the time at each bandwidth, for each condition."""
+        tables = []
+        for condition in self._groups():
+            runs = self.layout.under(condition, self.runs)
+            tables += tables_of_times(runs, self.target, self.layout.label(self.name, condition))
+        return tables
+
+    def _of_methods(self) -> list[WrittenTable]:
+        *tables, last = [*self.final_values(), *self.times_to_target()]
         if len(self.grid.variants if self.grid else self.runs) < 2:
             return [*tables, last]
         if self.seeds > 1:
@@ -206,26 +308,63 @@ class StudyTables:
 
     def final_values(self) -> list[WrittenTable]:
         """Return the final values with units, and the further tables."""
-        runs, named = all_tables(self.runs), self._named_columns()
         if self.grid is None:
-            tables = [final_values(self.numbers(), self.name, self.target, tables=runs, named=named)]
+            tables = [self._plain_table()]
         else:
-            tables = summary.tables(
-                self.runs, self.grid, self._two_way_columns(), self.name, self._mode_in, self.last
-            )
-        tables[-1] = replace(tables[-1], notes=(*notes(runs), *self._notes(), *self.remarks))
-        return [*tables, *self.further()]
+            tables = [self.cells(name).table(self.name, self.transpose) for name in self._two_way_columns()]
+        said = (*notes(all_tables(self.runs)), *self.measure_notes(), *self.remarks, *self._explain_marks())
+        return [*tables[:-1], replace(tables[-1], notes=said), *self.further()]
 
-    def _mode_in(self, column: str, condition: str) -> Mode | None:
-        is_comparable = not self.meanings.differing_fields(column, self._groups()[condition])
-        return self._direction(column) if is_comparable else None
+    def _plain_table(self) -> WrittenTable:
+        numbers = self.numbers()
+        runs = all_tables(self.runs)
+        table = final_values(numbers, self.name, self.target, tables=runs, named=self._named_columns())
+        rows = [list(row) for row in table.rows]
+        bold = set()
+        for j, column in enumerate(shown_columns(numbers, runs, self._named_columns()), 1):
+            if self._is_ranked(column):
+                cells = self.cells(column)
+                leaders = cells.leaders("")
+                bold |= {(i, j) for i, row in enumerate(rows) if row[0] in leaders}
+                for row in rows:
+                    row[j] += cells.speed_up(row[0], "")
+        table = replace(table, rows=tuple(map(tuple, rows)), bold=frozenset(bold))
+        return transpose(table) if self.transpose else table
 
-    def _notes(self) -> Iterator[str]:
+    def _is_ranked(self, column: str) -> bool:
+        return len(self.runs) > 1 and (column in self.ranked_metrics() or column in self._costs())
+
+    def for_paper(self) -> dict[str, WrittenTable]:
+        """Return the tables of results by column, the main one first. They have units in their headings."""
+        main = self.main_column()
+        columns = [self.cells(name) for name in dict.fromkeys([main, *self.comparison().columns])]
+        said = (*self.measure_notes(), *self.remarks, *self._explain_marks())
+        if self.grid is not None:
+            return {
+                c.contest.column: replace(c.table(self.name, self.transpose), notes=said) for c in columns
+            }
+        texts = {((v,), (c.heading,)): text for c in columns for v, text in c.texts("").items()}
+        bold = {
+            ((v,), (c.heading,)) for c in columns if self._is_ranked(c.contest.column) for v in c.leaders("")
+        }
+        title = f"{self.name}: final values, {columns[0].spread}"
+        return {
+            main: replace(cross_table(title, (("variant",), ("",)), texts, bold, self.transpose), notes=said)
+        }
+
+    def _explain_marks(self) -> Iterator[str]:
+        if self.grid and self.seeds > 1 and len(self.grid.variants) > 1:
+            yield f'Bold: the best, and all that cannot be told from it. Wins and losses are against "{self.baseline}".'
+
+    def measure_notes(self) -> Iterator[str]:
+        """Yield sentences on what a value is."""
         if self.budget:
-            yield budgets.describe_budget(self.budget, self.runs, self.variants)
+            yield budgets.describe_budget(self.budget, self.curves, self.variants)
         if self.last > 1:
             yield f"A final value is the mean of a run's last {self.last} evaluations."
-        if self.at == "best":
+        if self.best_by:
+            yield f"Each run counts up to its round with the best {label(self.best_by[0])}."
+        elif self.at == "best":
             yield "Each variant ends at the round that was its best in tuning."
         if found := self.incomparable_columns():
             fields = dict.fromkeys(path for paths in found.values() for path in paths)

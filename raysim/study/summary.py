@@ -1,11 +1,10 @@
-"""Curves, tables and heat maps of a study."""
+"""Curves and heat maps of a study."""
 
 from __future__ import annotations
 
 import functools
 import math
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -17,17 +16,18 @@ from raysim.core.plugin import ConfigError
 from raysim.report import plots
 from raysim.report.bandwidth import BANDWIDTH, draw_times
 from raysim.report.columns import KNOWN, descriptions_of
-from raysim.report.figures.good_range import ON_AN_AXIS, GoodRange, ink_on
+from raysim.report.figures.good_range import GoodRange, ink_on
 from raysim.report.headline import headlines
-from raysim.report.paired import equal
 from raysim.report.plots import literal
 from raysim.report.tables import Runs, has_diverged, require_column, summarise_runs
-from raysim.report.units import Mode, axis_label, direction, duration, scale, with_unit
+from raysim.report.units import axis_label, direction, duration, scale, with_unit
 from raysim.report.view import Options, View
-from raysim.report.written_table import WrittenTable
 from raysim.simulation import Simulation
 from raysim.spec.registry import suggestion
 from raysim.stopping import why_over
+from raysim.study.grid import Grid as Grid
+from raysim.study.panels import draw_grid
+from raysim.study.variants import HEAT_MAP
 
 if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
@@ -61,7 +61,7 @@ def require_possible(
     ):
         return
     for column in columns:
-        if column != BANDWIDTH and not descriptions_of(column):
+        if column not in (BANDWIDTH, HEAT_MAP) and not descriptions_of(column):
             raise ConfigError(
                 f"No run of the study has a column {column!r}. {suggestion(column, list(KNOWN))}"
             )
@@ -72,6 +72,7 @@ def figure(
     pairs: Sequence[tuple[str, str]],
     variants: Sequence[str] = (),
     target: Mapping[str, float] | None = None,
+    grid: Grid | None = None,
     **options: Unpack[Options],
 ) -> Figure:
     """Draw a curve for each variant: the mean over seeds, with a band from the smallest to the largest value.
@@ -83,6 +84,7 @@ def figure(
         pairs: vertical and horizontal column of each panel; against "bandwidth", it shows the time to the target.
         variants: all of the study's, if some have no runs; a variant's place decides its colour.
         target: the study's.
+        grid: its conditions, of which each gets its own panels.
         options: scales, limits and labels (see ``View``).
 
     Returns:
@@ -101,20 +103,33 @@ def figure(
         raise ConfigError(
             "A panel against bandwidth takes a title and labels, but no scales, limits or axis labels."
         )
-    names, order = view.names(list(runs)), list(dict.fromkeys([*variants, *runs]))
-    looks = [plots.line_style(order.index(v)) | {"label": name} for name, v in zip(names, runs, strict=True)]
+    lines = list(grid.variants if grid else runs)
+    order = list(dict.fromkeys([*variants, *lines]))
+    names = list(map(plots.typeset, view.names(lines)))
+    looks = {
+        v: plots.variant_style(order.index(v)) | {"label": name} for name, v in zip(names, lines, strict=True)
+    }
+
+    def draw(pair: tuple[str, str], panel: Any, condition: str = "") -> None:
+        shown = grid.under(condition, runs) if grid else runs
+        if shown and target and pair[1] == BANDWIDTH:
+            draw_times(panel, shown, target, [looks[variant] for variant in shown])
+        elif shown:
+            draw_curves(panel, shown, pair, [looks[variant] for variant in shown], view)
+
+    if grid:
+        return draw_grid(
+            grid, [functools.partial(draw, pair) for pair in pairs], view.title, band_caption(runs)
+        )
     from raysim.report.notebook_figure import Figure  # imported late, because it takes half a second
 
     out = Figure(figsize=(1.2 + 4.6 * len(pairs), 3.7), layout="constrained")
     panels = list(out.subplots(1, len(pairs), squeeze=False)[0])
-    for panel, (metric, against) in zip(panels, pairs, strict=True):
-        if target and against == BANDWIDTH:
-            draw_times(panel, runs, target, looks)
-            continue
-        draw_curves(panel, runs, (metric, against), looks, view)
+    for panel, pair in zip(panels, pairs, strict=True):
+        draw(pair, panel)
     # Use the legend of the panel with the most lines.
     panels.sort(key=lambda panel: -len(panel.get_legend_handles_labels()[0]))
-    plots.add_titles(out, panels, names, view.title, _band_caption(runs))
+    plots.add_titles(out, panels, names, view.title and plots.typeset(str(view.title)), band_caption(runs))
     return out
 
 
@@ -124,14 +139,18 @@ def draw_curves(
     """Draw each variant's mean and band into a panel, whose vertical and horizontal column are ``pair``."""
     metric, against = pair
     means = {variant: over_seeds(tables, "mean") for variant, tables in runs.items()}
-    for look, (variant, tables) in zip(looks, runs.items(), strict=True):
-        plots.draw_line(panel, means[variant], against, metric, means, look)
+    for turn, (look, (variant, tables)) in enumerate(zip(looks, runs.items(), strict=True)):
+        plots.draw_line(
+            panel, means[variant], against, metric, means, look, turn if "marker" in look else None
+        )
         if len(tables) > 1:
             _band(panel, tables, metric, against, means, look["color"])
     plots.finish_panel(panel, means, against, [metric], view)
+    if direction(metric) == "max" and view.xlim is None and view.ylim is None:
+        plots.show_differences(panel, means, metric)
 
 
-def _band_caption(runs: Runs) -> str:
+def band_caption(runs: Runs) -> str:
     """Return a caption that explains the figure's lines and bands; "" if there is no band."""
     fewest, most = (pick(map(len, runs.values())) for pick in (min, max))
     seeds = most if fewest == most else f"{fewest} to {most}"
@@ -185,25 +204,6 @@ def over_seeds(tables: list[pd.DataFrame], how: str) -> pd.DataFrame:
     return pd.DataFrame(getattr(np, how)(stack, axis=0), columns=shared)
 
 
-@dataclass(frozen=True)
-class Grid:
-    """Variants under conditions.
-
-    Args:
-        conditions: names of the rows.
-        variants: names of the columns.
-        fields: the paths that each condition sets, which tuning keeps; None for those in which conditions differ.
-    """
-
-    conditions: tuple[str, ...]
-    variants: tuple[str, ...]
-    fields: Mapping[str, Collection[str]] | None = field(default=None, compare=False, repr=False)
-
-    def cells(self) -> Iterator[tuple[str, str, str]]:
-        """Return (label of the run, condition, variant), row by row."""
-        return ((f"{v}, {c}", c, v) for c in self.conditions for v in self.variants)
-
-
 def final(
     runs: Runs, grid: Grid, metric: str, last: int = 1
 ) -> tuple[pd.DataFrame, pd.DataFrame, pd.DataFrame]:
@@ -218,60 +218,12 @@ def final(
     Raises:
         ConfigError: no run has such a column.
     """
-    table = summarise_runs(runs, [metric], last=last).loc[[name for name, _, _ in grid.cells()]]
+    table = summarise_runs(runs, [metric], last=last).reindex([name for name, _, _ in grid.cells()])
     shape = (len(grid.conditions), len(grid.variants))
     table = table.reindex(columns=[metric, f"{metric}_sd", "diverged"])  # wall time has no deviation
     parts = (table[name].to_numpy().reshape(shape) for name in table)
     mean, sd, diverged = (pd.DataFrame(p, grid.conditions, grid.variants) for p in parts)
     return mean, sd, diverged
-
-
-def tables(
-    runs: Runs,
-    grid: Grid,
-    metrics: Sequence[str],
-    title: str,
-    mode_of: Callable[[str, str], Mode | None] = lambda metric, _: direction(metric),
-    last: int = 1,
-) -> list[WrittenTable]:
-    """Return a two-way table for each metric, with the best mean of a row in bold.
-
-    Args:
-        runs: metrics by label.
-        grid: conditions and variants.
-        metrics: columns of the metrics.
-        title: title of each table.
-        mode_of: returns a metric's direction under a condition; None if no value is the best there.
-        last: see ``final``.
-    """
-    return [
-        _table(runs, grid, name, title, functools.partial(mode_of, name), last)
-        for name in dict.fromkeys(metrics)
-    ]
-
-
-def _table(
-    runs: Runs, grid: Grid, metric: str, title: str, mode_in: Callable[[str], Mode | None], last: int
-) -> WrittenTable:
-    (mean, sd, diverged), seeds = (
-        final(runs, grid, metric, last),
-        max(len(tables) for tables in runs.values()),
-    )
-    (divisor, unit), spread = _scale(mean, metric), f"mean ± standard deviation of {seeds} seeds"
-    title = f"{title}: final {axis_label(metric, unit)}, {spread if seeds > 1 else 'one seed'}"
-    decimals, rows, bold = _decimals(mean / divisor, metric), [], set()
-    for i, condition in enumerate(grid.conditions):
-        means, sds = mean.iloc[i] / divisor, sd.iloc[i] / divisor
-        texts = [_text(m, s, decimals) for m, s in zip(means, sds, strict=True)]
-        lost = diverged.iloc[i]
-        texts = [
-            f"{n} of {seeds} diverged" if 0 < n < seeds else "diverged" if n else t
-            for t, n in zip(texts, lost, strict=True)
-        ]
-        rows.append((condition, *texts))
-        best = {"max": means.max(), "min": means.min(), None: None}[mode_in(condition)]
-        bold |= {(i, j) for j, m in enumerate(means, 1) if best is not None and equal(m, best)}
-    return WrittenTable(title, ("condition", *grid.variants), tuple(rows), frozenset(bold))
 
 
 def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str], last: int = 1) -> Figure:
@@ -296,25 +248,29 @@ def heat_maps(runs: Runs, grid: Grid, metrics: Sequence[str], last: int = 1) -> 
 
     out = Figure(figsize=(width * len(metrics), height), layout="constrained")
     for panel, metric in zip(out.subplots(1, len(metrics), squeeze=False)[0], metrics, strict=True):
-        mean = final(runs, grid, metric, last)[0]
+        mean, _, diverged = final(runs, grid, metric, last)
         divisor, unit = _scale(mean, metric)
         shown = GoodRange.of(mean / divisor, direction(metric))
-        image = _draw_cells(panel, mean / divisor, shown)
+        image = _draw_cells(panel, mean / divisor, shown, diverged.to_numpy() > 0)
         shown.add_colour_bar(image, panel, literal(f"final {axis_label(metric, unit)}"), shrink=0.8)
     return out
 
 
-def _draw_cells(panel: Any, mean: pd.DataFrame, shown: GoodRange) -> Any:
+def _draw_cells(panel: Any, mean: pd.DataFrame, shown: GoodRange, diverged: np.ndarray) -> Any:
     values = np.ma.masked_invalid(mean.to_numpy(np.float64))
     panel.set_facecolor("0.85")
     image = panel.imshow(values, aspect="auto", **shown.colours())
     panel.set_xticks(
-        range(mean.shape[1]), map(literal, mean.columns), rotation=40, ha="right", rotation_mode="anchor"
+        range(mean.shape[1]),
+        map(plots.typeset, mean.columns),
+        rotation=40,
+        ha="right",
+        rotation_mode="anchor",
     )
-    panel.set_yticks(range(mean.shape[0]), map(literal, mean.index))
+    panel.set_yticks(range(mean.shape[0]), map(plots.typeset, mean.index))
     panel.tick_params(length=0)
     for (i, j), value in np.ndenumerate(values.filled(math.nan)):
-        text = shown.cell_text(value) if math.isfinite(value) else "diverged"
+        text = shown.cell_text(value) if math.isfinite(value) else "diverged" if diverged[i, j] else "–"
         look = {"color": ink_on(image, value), "size": 8 if math.isfinite(value) else 6}
         panel.text(j, i, text, ha="center", va="center", **look)
     return image
@@ -322,20 +278,6 @@ def _draw_cells(panel: Any, mean: pd.DataFrame, shown: GoodRange) -> Any:
 
 def _scale(mean: pd.DataFrame, metric: str) -> tuple[float, str]:
     return scale(metric, _largest(mean))
-
-
-def _decimals(mean: pd.DataFrame, metric: str) -> int:
-    """The decimals that show three digits of the largest value, unless that is far worse than the rest."""
-    largest = GoodRange.of(mean, direction(metric), ON_AN_AXIS).largest
-    if _scale(mean, metric)[1] == "%":  # shares cannot explode
-        largest = _largest(mean)
-    return min(6, max(0, 2 - math.floor(math.log10(largest)))) if largest else 0
-
-
-def _text(mean: float, sd: float, decimals: int) -> str:
-    style = f".{decimals}f" if abs(mean) < 1e7 else ".2e"
-    spread = f" ± {sd:{style}}" if math.isfinite(sd) else ""
-    return f"{mean:{style}}{spread}" if math.isfinite(mean) else "–"
 
 
 def _largest(mean: pd.DataFrame) -> float:

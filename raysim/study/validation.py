@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
+
+from pandas import DataFrame
 
 from raysim.core.plugin import ConfigError
 from raysim.core.traits import trait
 from raysim.privacy import GaussianMechanism
 from raysim.report.columns import known_column
 from raysim.report.headline import intended_column, validates
+from raysim.report.judging import deciding_rows, rows_of
+from raysim.report.units import Mode, direction_over_rounds
 from raysim.runtime.privacy.guarantee import NO_GUARANTEE
 from raysim.simulation import Simulation
 from raysim.stopping import Stop
@@ -59,6 +63,33 @@ def require_on_validation(column: str, experiment: Simulation) -> str:
         f"{column} is measured on test examples alone, which must not affect the choice of values. Tune by a "
         "metric such as loss or accuracy, which validation examples have too: study.tune.metric."
     )
+
+
+def column_for_best(metric: str | None, experiments: Collection[Simulation]) -> tuple[str, Mode]:
+    """Return the column that picks the best round of untuned runs, and its direction.
+
+    Raises:
+        ConfigError: they have no validation examples, or the metric has no direction.
+    """
+    if any(map(lacks_validation, experiments)):
+        raise ConfigError(
+            "study.at is best, but test examples must not choose a round. Hold some out: evaluation.validation=0.1."
+        )
+    first = next(iter(experiments))
+    column = metric or intended_column("loss", experiments)
+    held = column if has_no_test_set(first) else on_validation(column, first)
+    mode = first.evaluation.direction(column) or direction_over_rounds(column)
+    if not (held and mode):
+        raise ConfigError(
+            f"study.at is best, but {column} cannot choose a round. Put loss or accuracy first in plot."
+        )
+    return held, mode
+
+
+def until_best(table: DataFrame, column: str, mode: Mode) -> DataFrame:
+    """Return a run's metrics up to the evaluation with the best value; all of them if it diverged."""
+    best = deciding_rows(rows_of(table, [column]), column, mode, "best")
+    return table.loc[table["round"] <= best[0]["round"]] if best else table
 
 
 def for_tuning(experiment: Simulation, seeds: int) -> Simulation:

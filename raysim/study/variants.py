@@ -14,12 +14,7 @@ A study is an experiment's YAML with one more block:
       budget: {bits_up: 1e9}                              # or compare results at equal costs
       tune: true                                          # tune each variant first; a variant may have its own `over`
 
-With ``conditions``, changes of the same form, every variant runs under every condition. The final values of the panels'
-metrics then form a two-way table and a heat map.
-
-      conditions:
-        nobody hostile: {}
-        signs flipped: {uplink: [{name: SignFlip, hostile: 0.3}]}
+``grid.py`` reads its ``conditions``, and ``derived.py`` its ``ablations`` and ``sensitivity``.
 """
 
 from __future__ import annotations
@@ -40,6 +35,8 @@ from raysim.spec.fields import flat
 EXPERIMENTS = 10_000  # maximum experiments in a study, sweep or probe
 RUNS = 100_000  # maximum runs, counting all seeds
 LABEL = 200  # characters; it becomes the name of a folder
+HEAT_MAP = "condition"
+"""Stands for a column on the horizontal axis of a panel, to draw final values instead of curves."""
 
 
 def require_few(what: str, experiments: int, seeds: int) -> None:
@@ -82,7 +79,8 @@ class Panel(Plugin):
 
     Args:
         metric: column on the vertical axis; None for ``loss``, or ``client_loss`` where clients use their own models.
-        against: columns on the horizontal axes, with a panel for each; "bandwidth" for the time to the target.
+        against: columns on the horizontal axes, with a panel for each; "bandwidth" for the time to the target;
+            "condition" for a heat map of final values.
     """
 
     metric: str | None = None
@@ -95,8 +93,9 @@ class StudyConfig(Plugin):
 
     Args:
         variants: for each label, changes to the experiment, such as ``{local.optimizer.lr: 0.05}``; ``{}`` for none.
-        conditions: changes of the same form. Every variant then runs under every condition, and the final values form a
-            two-way table and a heat map. What a condition sets is not tuned.
+        conditions: changes of the same form, or named axes of them, such as ``{cohort size: {few: {cohort: 5}, many:
+            {cohort: 20}}}``. Every variant runs under every condition, or combination of axes. What a condition sets
+            is not tuned.
         seeds: runs of each variant, with seeds that count up from the experiment's.
         plot: the figure's ``Panel``, such as ``{metric: accuracy, against: [round, bits_up]}``, or a list of them.
         columns: more columns of the metrics for the table, such as those of probes.
@@ -108,6 +107,11 @@ class StudyConfig(Plugin):
         budget: a cost and its limit, such as ``{bits_up: 1e9}``, at which every run ends: rounds, bits_up, sim_seconds,
             epsilon, or another budget of ``Stop``.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
+        ablations: ``{of: LABEL, variants: {LABEL: CHANGES}}``: changes to a variant with its chosen values.
+        sensitivity: ``{of: LABEL, over: {FIELD: [VALUES]}}``: that variant with one field changed at a time.
+        at: a run's result: "last", the mean of its last evaluations such as ``{last: 5}``, or "best" by validation.
+            None for that of ``tune``, or "last".
+        transpose: swap the rows and columns of the tables of results.
     """
 
     variants: dict[str, Any]
@@ -120,6 +124,10 @@ class StudyConfig(Plugin):
     tune: bool | dict[str, Any] | None = None
     budget: dict[str, float] | None = None
     concurrent: Count | None = None
+    ablations: dict[str, Any] | None = None
+    sensitivity: dict[str, Any] | None = None
+    at: str | dict[str, Any] | None = None
+    transpose: bool = False
 
     def check(self) -> None:
         """Refuse a study without variants, and variants or conditions that are not mappings."""
@@ -127,15 +135,57 @@ class StudyConfig(Plugin):
             require_target("study.target", self.target)
         if not self.variants:
             raise ConfigError("variants is empty. Name at least one: variants: {plain: {}}.")
-        both = [("Variant", self.variants), ("Condition", self.conditions)]
-        for what, label, changes in ((w, *item) for w, changed in both for item in changed.items()):
-            if len(label) > LABEL:
-                raise ConfigError(f"{what} {shown(label)} needs a label of {LABEL} characters at most.")
-            if not isinstance(changes, dict):
-                raise ConfigError(
-                    f"{what} {label!r} must be a mapping of changes to the experiment, such as {{rule: {{name: "
-                    f"Averaging}}}} or {{local.optimizer.lr: 0.1}}, got {shown(changes)}."
-                )
+        changes_by_label("Variant", self.variants)
+        changes_by_label("Condition", self.conditions)
+
+
+def changes_by_label(what: str, written: Any) -> dict[str, dict[str, Any]]:
+    """Return variants, conditions or ablations, with texts as their labels and {} for no changes.
+
+    Raises:
+        ConfigError: a label is too long, or the changes are no mapping.
+    """
+    if not isinstance(written, Mapping):
+        raise ConfigError(f"{what}s must be changes to the experiment by label, got {shown(written)}.")
+    entries = {str(label): {} if changes is None else changes for label, changes in written.items()}
+    for label, changes in entries.items():
+        if len(label) > LABEL:
+            raise ConfigError(f"{what} {shown(label)} needs a label of {LABEL} characters at most.")
+        if not isinstance(changes, dict):
+            raise ConfigError(
+                f"{what} {label!r} must be a mapping of changes to the experiment, such as {{rule: {{name: "
+                f"Averaging}}}} or {{local.optimizer.lr: 0.1}}, got {shown(changes)}."
+            )
+    return entries
+
+
+def panels_for_list(block: dict[str, Any], panels: tuple[Panel, ...]) -> tuple[Panel, ...]:
+    """Return the panels under a plain list of conditions: heat maps, unless the written block names an axis."""
+    plot = block.get("plot") or []
+    if any("against" in panel for panel in ([plot] if isinstance(plot, dict) else plot)):
+        return panels
+    return tuple(Panel(panel.metric, (HEAT_MAP,)) for panel in panels)
+
+
+def read_at(at: Any, tune: dict[str, Any] | None, target: Any) -> dict[str, Any] | None:
+    """Check a study's ``at``, and return the fields of its tuning, which uses the same measure."""
+    if at is None:
+        return tune
+    is_window = isinstance(at, dict) and at.keys() == {"last"} and type(at["last"]) is int and at["last"] > 0
+    if not (is_window or at in ("last", "best")):
+        raise ConfigError(
+            f"study.at must be last, best, or a number of evaluations such as {{last: 5}}, got {shown(at)}. For a "
+            "cost, write study.budget or study.target."
+        )
+    if at == "best" and target:
+        raise ConfigError(
+            "study.at is best, which may end a run before its study.target. Leave one of them out."
+        )
+    if tune is not None and tune.get("at", at) != at:
+        raise ConfigError(
+            f"study.at is {shown(at)}, but study.tune.at is {shown(tune['at'])}. Leave one of them out."
+        )
+    return None if tune is None else tune | {"at": at}
 
 
 def block(tree: Any) -> StudyConfig:
@@ -184,6 +234,16 @@ def split_spaces(
     return [{path: value for path, value in each.items() if path != "over"} for each in changes], spaces
 
 
+def with_own_spaces(tune: dict[str, Any], spaces: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+    """Return the fields of a tuning with further spaces for some labels."""
+    own = {label: {"over": over} for label, over in spaces.items() if over}
+    if own and not isinstance(tune.get("variants", {}), dict):
+        raise ConfigError(
+            "study.tune.variants must be a mapping. Leave it out: each variant has its own over."
+        )
+    return tune | {"variants": own | tune.get("variants", {})} if own else tune
+
+
 def fields_set_by(condition: dict[str, Any]) -> list[str]:
     """Return the paths to which a condition gives values, but for those that it asks to tune."""
     [changes], spaces = split_spaces("a condition", (condition,))
@@ -192,11 +252,29 @@ def fields_set_by(condition: dict[str, Any]) -> list[str]:
     return [path for path in dict.fromkeys(paths) if path not in spaces]
 
 
+class StaleRuns(ConfigError):
+    """Stored runs are of other code or settings.
+
+    Args:
+        finding: what has changed.
+        cure: what to do, outside a study.
+        label: the variant, if it is known.
+    """
+
+    def __init__(self, finding: str, cure: str = "", label: str = "") -> None:
+        super().__init__(f"{finding} {cure}".rstrip())
+        self.finding = finding
+        self.cure = cure
+        self.label = label
+
+
 @contextlib.contextmanager
 def naming_variant(label: str) -> Iterator[None]:
     """Put a variant's label before the message of a ConfigError."""
     try:
         yield
+    except StaleRuns as error:
+        raise StaleRuns(f"Variant {label!r}: {error.finding}", error.cure, label) from None
     except ConfigError as error:
         raise ConfigError(f"Variant {label!r}: {error}") from None
     except RecursionError:

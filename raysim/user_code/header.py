@@ -43,6 +43,12 @@ def without_folders(text: str) -> str:
     return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(_FOLDER))
 
 
+def without_code(text: str) -> str:
+    """Return a stored experiment without the folders and the fingerprints of its code."""
+    lines = text.splitlines(keepends=True)
+    return "".join("#\n" if line.startswith((_FOLDER, _OWN_CODE)) else line for line in lines)
+
+
 def recorded_code(text: str) -> dict[str, str]:
     """Return the fingerprints in such comments, by the place of their code in the experiment."""
     lines = (line.partition(" = ") for line in _comments(text, _OWN_CODE))

@@ -13,7 +13,7 @@ import sys
 import sysconfig
 import traceback
 import warnings
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from importlib.machinery import PathFinder
 from pathlib import Path
@@ -24,6 +24,7 @@ from raysim.core.plugin import ConfigError, shown
 
 _FOLDERS: ContextVar[tuple[Path, ...]] = ContextVar("folders", default=())
 _REFUSAL: ContextVar[str] = ContextVar("refusal", default="")
+_BARRED: ContextVar[Path | None] = ContextVar("barred", default=None)
 _PATH = re.compile(r"(?:[^:]*\.py|[^\W\d]\w*(?:\.[^\W\d]\w*)*):[^\W\d]\w*(?:\.[^\W\d]\w*)*")
 _LINES = 12  # of a traceback, from its end
 
@@ -72,6 +73,32 @@ def imports_refused(reason: str) -> Iterator[None]:
         yield
     finally:
         _REFUSAL.reset(token)
+
+
+@contextlib.contextmanager
+def never_from(folder: Path | None) -> Iterator[None]:
+    """Refuse modules in or below a folder, inside a ``with`` block that only opens its results."""
+    token = _BARRED.set(folder and folder.resolve())
+    try:
+        yield
+    finally:
+        _BARRED.reset(token)
+
+
+def remember_imports() -> Callable[[], None]:
+    """Return a function that forgets the user's modules and folders that are imported from now on."""
+    modules = set(sys.modules)
+    paths = [(each, list(each)) for each in (sys.path, added)]
+
+    def forget() -> None:
+        is_in_file = lambda name: any(hasattr(sys.modules[name], mark) for mark in ("__file__", "__path__"))
+        for name in [name for name in sys.modules.keys() - modules if is_own(name) and is_in_file(name)]:
+            del sys.modules[name]
+        new = set(added) - set(paths[1][1])
+        for folders, before in paths:
+            folders[:] = [folder for folder in folders if folder in before or folder not in new]
+
+    return forget
 
 
 def import_by_path(path: str, where: str) -> Any:
@@ -191,6 +218,15 @@ def _has_module(folder: Path, module: str) -> bool:
 
 def _add_unless_shadowed(folder: Path, module: str) -> None:
     """Add a folder to ``sys.path``, unless another module of that name is loaded, which Python would use instead."""
+    barred = _BARRED.get()
+    if (
+        barred
+        and module not in sys.modules
+        and folder.joinpath(*module.split(".")).resolve().is_relative_to(barred)
+    ):
+        raise ConfigError(
+            f"The module {module} lies among the results in {barred}. Opening results runs no code of theirs."
+        )
     root = module.partition(".")[0]
     loaded = sys.modules.get(root)
     if loaded is not None:

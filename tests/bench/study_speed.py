@@ -2,9 +2,9 @@
 
     python -m tests.bench.study_speed [--alone] [FIELD=VALUE ...]
 
-It is examples/tuned_mnist.yaml with 16 trials. JAX gets as many runs of each method, each with as many rounds, so a
-run that diverges early is no advantage. With --alone JAX is left out, as it must be for another model. Downloading and
-compiling raysim's loops are not timed.
+It is examples/tuned_mnist.yaml with 16 trials, and FedProx for FedAvgM. JAX gets as many runs of each method, each
+with as many rounds, so a run that diverges early is no advantage. With --alone JAX is left out, as it must be for
+another model. Downloading and compiling raysim's loops are not timed.
 """
 
 import contextlib
@@ -48,7 +48,12 @@ def list_runs(study, folder):
 
 
 def main(arguments):
-    fields = {"study.tune": "{trials: 16}", "data.root": Path("data").absolute()}
+    variants = {"FedAvg": {}} | {name: {"rule": name} for name in ("FedProx", "SCAFFOLD", "FedAdam", "FedGA")}
+    fields = {
+        "study.variants": json.dumps(variants),
+        "study.tune": "{trials: 16}",
+        "data.root": Path("data").absolute(),
+    }
     given = dict(each.split("=", 1) for each in arguments if each != "--alone")
     overrides = [
         f"{path}={value}"

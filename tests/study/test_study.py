@@ -131,7 +131,7 @@ def test_a_study_with_conditions_is_a_two_way_table_and_a_heat_map():
     assert "s: final test accuracy, %, one seed" in " ".join(out.split())
     value = got.runs["slow, few examples"][0]["accuracy"].iloc[-1]
     assert f"{100 * value:.1f}" in next(line for line in out.splitlines() if "few examples" in line)
-    ticks = got.figure((Panel("loss"),)).axes[0].get_yticklabels()
+    ticks = got.figure().axes[0].get_yticklabels()
     assert [t.get_text() for t in ticks] == ["all", "few examples", "far off"]
     plain = study("{plain: }").run(None).printed()
     assert plain.renderables[0].columns[0] == "variant"

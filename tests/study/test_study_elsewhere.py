@@ -46,9 +46,10 @@ def test_reading_runs_nothing_and_leaves_out_what_has_not_ended(copied):
     found.figure()
 
 
-def test_conditions_are_compared_when_all_have_ended(tmp_path):
+def test_conditions_are_compared_before_all_have_ended(tmp_path):
     grid = TEXT + "  conditions: {calm: {}, wild: {local.optimizer.lr: 0.2}}\n"
     four = Study.from_yaml(grid, ["study.seeds=1"]).run(tmp_path)
     shutil.rmtree(tmp_path / four.experiments()[0][1])
-    with pytest.raises(rs.ConfigError, match=r"1 of .*4 runs .*conditions"):
-        four.read(tmp_path)
+    assert "| calm | – |" in four.read(tmp_path).table("markdown")
+    assert [len(panel.lines) for panel in four.plot().axes] == [1, 2]
+    assert four.figure().axes[0].texts[0].get_text() == "–"

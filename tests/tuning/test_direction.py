@@ -7,7 +7,7 @@ import pandas as pd
 import pytest
 
 import tuning
-from raysim.cli.plotting import compare_runs
+from raysim.cli.comparing import compare_runs
 from raysim.report.tables import comparison, comparison_table
 from raysim.report.units import direction
 from raysim.rules import Averaging
@@ -127,7 +127,7 @@ def test_a_comparison_asks():
 
 
 def test_the_command_takes_the_direction(monkeypatch, tmp_path, capsys):
-    monkeypatch.setattr("raysim.cli.plotting.tables", lambda folders: RUNS)
+    monkeypatch.setattr("raysim.cli.comparing.tables", lambda folders: RUNS)
     compare_runs(["good", "bad"], "fairness", "max", "round", tmp_path / "f.png")
     assert "≥" in capsys.readouterr().out
 

@@ -59,9 +59,9 @@ class Lockstep:
         self._host = StackedHost(ready.setup, ready.device, [s.local.optimizer for s in simulations], block)
         if not self._host.host.form.stacks:
             raise NotStackable("its network trains one client after the other on this device")
-        self._ready, start = replace(ready, block=block), Server(ready.initial())
+        self._ready = replace(ready, block=block)
         self.trials = [
-            Trial(replace(self._ready, simulation=s), i, start, plan, self._host)
+            Trial(replace(self._ready, simulation=s), i, Server(ready.initial()), plan, self._host)
             for i, s in enumerate(simulations)
         ]
         self.round = 0

@@ -169,7 +169,7 @@ class Trial:
     Args:
         ready: the prepared experiment.
         number: number of the trial.
-        start: the server with which all trials start.
+        start: its own copy of the first server.
         plan: returns the cohort of a round without simulated time, which is the same in all trials.
         stack: the clients of all trials.
     """

@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import math
 import re
+import warnings
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -106,6 +107,11 @@ def _declared_in(part: Any, where: str, experiment: Simulation) -> Iterator[tupl
         return
     names = [f.name for f in fields_of(type(part))]
     declared = trait(part, "tuned_fields")
+    if "tuned_fields" in names and isinstance(part.tuned_fields, dict):
+        name = type(part).__name__
+        warnings.warn(
+            f"{name}.tuned_fields is a field, so tuning ignores it. Remove its type annotation.", stacklevel=1
+        )
     if unknown := [name for name in declared if name not in names]:
         raise ConfigError(
             f"{type(part).__name__}.tuned_fields names {shown(unknown[0])}, which is no field of it."

@@ -18,8 +18,8 @@ from raysim.spec.sweep_overrides import read_tree
 from raysim.study.comparable import have_different_losses, shared_metric, with_same_evaluations
 from raysim.study.run_folders import slugs
 from raysim.study.variants import LABEL, naming_variant, require_few
-from raysim.user_code.header import code_folders
 from raysim.user_code.import_paths import looked_for_in
+from raysim.user_code.places import code_places
 
 from ..definition import SweepDefinition, base_experiment
 from ..search.declared import declared_spaces, fields_to_tune, number_inside
@@ -35,7 +35,7 @@ def of_text(text: str, overrides: list[str], name: str, folder: Path | None) -> 
     block = read_block(tree.pop("sweep"))
     spec.name_it(tree, name, "sweep")
     experiments, spaces = {}, {}
-    with looked_for_in(*([] if folder is None else [folder]), *code_folders(text)):
+    with looked_for_in(*([] if folder is None else [folder]), *code_places(text, folder or "")):
         for label, changes, own in _split_variants(block):
             with naming_variant(label):
                 base = base_experiment(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -11,9 +11,10 @@ from matplotlib.axes import Axes
 from matplotlib.ticker import MaxNLocator
 
 from raysim.report import plots
-from raysim.report.figures.legends import add_legend
 from raysim.report.notebook_figure import Figure
 from raysim.report.units import axis_label, scale
+from raysim.study.grid import Grid
+from raysim.study.panels import draw_grid
 
 from ..records import group_by_trial
 from ..results.figures import quiet
@@ -35,35 +36,43 @@ def best_so_far(found: Sweep) -> np.ndarray:
     return (np.fmax if definition.mode == "max" else np.fmin).accumulate(np.array(means, np.float64))
 
 
-def draw_trials(name: str, sweeps: Mapping[str, Sweep], labels: Sequence[str]) -> Figure:
-    """Draw a line for each variant; its place among ``labels`` decides its colour."""
+def draw_trials(name: str, sweeps: Mapping[str, Sweep], grid: Grid) -> Figure:
+    """Draw a line for each variant, in a panel for each condition."""
+    draw = lambda panel, condition: _draw_panel(panel, grid.under(condition, sweeps), grid)
+    return draw_grid(grid, [draw], name)
+
+
+def _draw_panel(panel: Axes, sweeps: Mapping[str, Sweep], grid: Grid) -> None:
+    if not sweeps:
+        return
     curves = {label: best_so_far(found) for label, found in sweeps.items()}
     definition = next(iter(sweeps.values())).definition
     late = np.concatenate([curve[len(curve) // 2 :] for curve in curves.values()])
     late = late[np.isfinite(late)]
     divisor, unit = scale(definition.block.metric, float(np.abs(late).max(initial=0)))
-    out = Figure(figsize=(6.4, 4.0), layout="constrained")
-    panel = out.subplots()
     most = max(map(len, curves.values()))
     for label, curve in curves.items():
         is_exhausted = not sweeps[
             label
         ].definition.block.is_open_ended  # more trials could not have helped it
         whole = np.pad(curve, (0, (most - len(curve)) * is_exhausted), "edge")
-        style: dict[str, Any] = {"marker": "o" if most == 1 else None} | plots.line_style(labels.index(label))
+        turn = grid.variants.index(label)
+        step = min(len(whole), max(len(curves), most // 5))
+        style: dict[str, Any] = plots.variant_style(turn) | {
+            "markevery": ((len(whole) - 1 - turn) % step, step)
+        }
         panel.step(
-            np.arange(1, len(whole) + 1), whole / divisor, where="post", label=plots.literal(label), **style
+            np.arange(1, len(whole) + 1), whole / divisor, where="post", label=plots.typeset(label), **style
         )
+    metric = axis_label(definition.block.metric, unit)
     panel.set(
-        xlabel="trials", ylabel=plots.literal(f"best {axis_label(definition.block.metric, unit)} so far")
+        xlabel="trials",
+        ylabel=plots.literal(f"best {metric} so far" if len(grid.conditions) == 1 else metric),
     )
-    panel.xaxis.set_major_locator(MaxNLocator(integer=True, min_n_ticks=1))
+    panel.xaxis.set_major_locator(MaxNLocator("auto", integer=True, min_n_ticks=1))
     if len(late):
         _cut_off_poor_starts(panel, late / divisor, definition.mode)
     quiet(panel)
-    out.suptitle(plots.literal(name), fontsize="large")
-    add_legend(out, *panel.get_legend_handles_labels())
-    return out
 
 
 def _cut_off_poor_starts(panel: Axes, late: np.ndarray, mode: str) -> None:

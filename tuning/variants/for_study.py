@@ -16,7 +16,7 @@ from raysim.core.plugin import ConfigError, shown
 from raysim.report import judging, units
 from raysim.report.columns import may_be_of_probe
 from raysim.report.headline import intended_column, validates
-from raysim.report.written_table import WrittenTable
+from raysim.report.written_table import WrittenTable, cross_table
 from raysim.runtime.jobs.searches import Search
 from raysim.simulation import Simulation
 from raysim.spec.dotted_paths import merge_changes
@@ -24,8 +24,9 @@ from raysim.spec.fields import field_at, value_text
 from raysim.stopping import Stop
 from raysim.study import validation
 from raysim.study.differences import quote_names
+from raysim.study.grid import Grid
+from raysim.study.protocol import join_words, span_text
 from raysim.study.run_folders import inside, slugs
-from raysim.study.summary import Grid
 from raysim.study.variants import naming_variant
 
 from ..definition import base_experiment
@@ -35,10 +36,11 @@ from ..results.best import Best, NoBest, end_at, why_no_best
 from ..results.progress import Tally
 from ..single_sweep import Sweep
 from ..sweep_block import SweepConfig, read_block
+from ..sweep_folder import Folder
 from . import definitions, tuned_fields
 from .possible_gains import PossibleGains
 from .special_cases import link_special_cases
-from .variant_sweep import EDGE_NOTE, VariantSweep, short_names
+from .variant_sweep import EDGE, EDGE_NOTE, VariantSweep, short_names
 
 UNSETTLED = "+"
 UNSETTLED_NOTE = f"{UNSETTLED} The search had not settled; more trials may find better values."
@@ -171,7 +173,7 @@ class StudyTuning:
         made = definitions.of_experiments(
             self._name, self._experiments, self._block, self._spaces, adds_declared=self._adds_declared
         )
-        sweep, self._gains = VariantSweep(self._name, made, folder), None
+        sweep, self._gains = VariantSweep(self._name, made, folder, self._grid), None
         for found in sweep.variants.values() if resumes and not self._has_trials else ():
             keep_trials(found.definition, found.folder)
         return sweep
@@ -207,6 +209,12 @@ class StudyTuning:
                 tell(line)
         with self.sweep.hold_open(self.sweep.exists and not fresh, fresh, tell, self.tally) as searches:
             yield searches
+
+    def require_idle(self, folder: Path) -> None:
+        """Refuse a folder in which another process is tuning."""
+        for each in (Folder(folder / slug) for slug in slugs(list(self._given)).values()):
+            with each.hold_lock() if each.exists else contextlib.nullcontext():
+                pass
 
     @property
     def varies_loss(self) -> bool:
@@ -305,6 +313,57 @@ class StudyTuning:
         heads = ("variant", *cells, "trials")
         return WrittenTable(title, heads, rows, numbers=False, notes=tuple(filter(None, sentences)))
 
+    def settings_table(self, transposed: bool) -> WrittenTable:
+        """Return the chosen values for a paper: by variant and field, and under each condition."""
+        grid = self._grid or Grid.without_conditions(self._given)
+        levels = grid.levels()
+        paths = (path for found in self.sweep.variants.values() for path in found.definition.spaces)
+        short = short_names(list(dict.fromkeys(paths)))
+        texts = {}
+        for label, condition, variant in grid.cells():
+            edges = self.sweep.edges(label)
+            for path, value in self.sweep.winner_runs(label)[0].values.items():
+                texts[variant, short[path], condition] = value_text(value) + (EDGE if path in edges else "")
+            mark = "" if self.gains.has_settled(label) else UNSETTLED
+            texts[variant, "trials", condition] = f"{len(self.sweep.variants[label].table())}{mark}"
+        fields = [*short.values(), "trials"]
+        if self._grid is None:
+            cells = {((v,), (f,)): texts.get((v, f, ""), "–") for v in grid.variants for f in fields}
+            names = ("variant",), ("field",)
+        else:
+            rows = [(v, f) for v in grid.variants for f in fields if any((v, f, c) in texts for c in levels)]
+            cells = {(row, levels[c]): texts.get((*row, c), "–") for row in rows for c in levels}
+            names = ("variant", "field"), tuple(grid.axes) or ("condition",)
+        listed = self.chosen_values()
+        title = ". ".join(
+            [listed.title, *(note[:-1] for note in listed.notes if note in (EDGE_NOTE, UNSETTLED_NOTE))]
+        )
+        notes = tuple(note for note in listed.notes if note not in (EDGE_NOTE, UNSETTLED_NOTE))
+        return replace(cross_table(title, names, cells, transposed=transposed), notes=notes)
+
+    def describe(self) -> str:
+        """Return the sentences of a paper on how the variants were tuned."""
+        sweeps = self.sweep.variants.values()
+        block = next(iter(sweeps)).definition.block
+        numbers = self.numbers()
+        paths = list(dict.fromkeys(path for found in sweeps for path in found.definition.spaces))
+        seeds = units.count_text(len({run.seed for run in self.sweep.runs}), "seed")
+        sentences = [
+            f"Each method is tuned{' under each condition' if self._grid else ''} with {span_text(numbers['trials'])} "
+            f"trials, by {ranking.measure_in_words(block.metric, block.at)}.",
+            f"The tuned fields are {join_words(short_names(paths).values())}, as far as a method has them."
+            if paths
+            else "",
+            f"That takes {len(self.sweep.runs):,} runs, on {seeds} that the comparison does not use.",
+            self._describe_held_out(),
+            ""
+            if numbers["settled"].all()
+            else f"Of {len(numbers)} searches, {(~numbers['settled']).sum()} had not settled.",
+            "A lead counts only beyond what further tuning might gain.",
+            self.sweep.missing(),
+        ]
+        return " ".join(filter(None, sentences))
+
     def _fixed_text(self, label: str) -> str:
         tuned = [path for found in self.sweep.variants.values() for path in found.definition.spaces]
         short = short_names(
@@ -334,10 +393,19 @@ class StudyTuning:
         return tuned_fields.describe_untuned(tuned_fields.untuned_numbers(self._given[label], known))
 
     def _describe_fields(self) -> Iterator[str]:
+        """Yield a line for each variant, or for each of its cells if they differ."""
+        texts = {}
         for label, found in self.sweep.variants.items():
-            tuned = f'"{label}" tunes {", ".join(found.definition.spaces) or "nothing"}.'
+            tuned = f"tunes {', '.join(found.definition.spaces) or 'nothing'}."
             fixed = f"Fixed: {self._fixed_text(label)}." if self.fixed[label] else ""
-            yield " ".join(filter(None, (tuned, fixed, self._describe_untuned(label))))
+            texts[label] = " ".join(filter(None, (tuned, fixed, self._describe_untuned(label))))
+        grid = self._grid or Grid.without_conditions(texts)
+        for variant in grid.variants:
+            own = {label: texts[label] for c in grid.conditions if (label := grid.label(variant, c)) in texts}
+            is_alike = len(set(own.values())) == 1
+            yield from dict.fromkeys(
+                f'"{variant if is_alike else label}" {text}' for label, text in own.items()
+            )
 
     def _describe_twins(self) -> Iterator[str]:
         tuned = {label: list(found.definition.spaces) for label, found in self.sweep.variants.items()}

@@ -12,7 +12,7 @@ from raysim.core.common.equality import same
 from raysim.core.plugin import ConfigError
 from raysim.simulation import Simulation
 from raysim.spec.fields import field_at, value_text
-from raysim.study.summary import Grid
+from raysim.study.grid import Grid
 
 from ..records import Run
 from ..search.declared import declared_spaces, number_inside

@@ -34,6 +34,8 @@ from raysim.stored import owner, storage
 from raysim.stored.digests import Digests
 from raysim.study.comparable import Meanings
 from raysim.study.differences import Contest
+from raysim.study.grid import Grid
+from raysim.study.panels import MOST
 from raysim.study.run_folders import inside, slugs
 from raysim.study.variants import naming_variant
 
@@ -66,6 +68,7 @@ class VariantSweep:
         name: name of the sweep.
         definitions: each variant's, by label.
         folder: a path or a URL; "auto" is ``runs/sweeps/<name>``, None writes nothing.
+        grid: the conditions of a study, of which each gets a panel in the figure.
 
     Attributes:
         variants: each variant's ``Sweep`` by label, with its own table, figure and winner.
@@ -73,8 +76,13 @@ class VariantSweep:
     """
 
     def __init__(
-        self, name: str, definitions: Mapping[str, SweepDefinition], folder: str | Path | None = "auto"
+        self,
+        name: str,
+        definitions: Mapping[str, SweepDefinition],
+        folder: str | Path | None = "auto",
+        grid: Grid | None = None,
     ) -> None:
+        self._grid = grid if grid and len(grid.conditions) <= MOST else Grid.without_conditions(definitions)
         if folder == "auto":
             require_folder_name("The sweep's name", name)
             folder = ROOT / name
@@ -367,7 +375,7 @@ class VariantSweep:
         """Draw each variant's best result so far against the number of trials."""
         from .figure import draw_trials
 
-        return draw_trials(self.name, self._begun(), list(self.variants))
+        return draw_trials(self.name, self._begun(), self._grid)
 
     def best(self, variant: str | None = None) -> Simulation:
         """Return the best experiment of a variant, or of all; see ``Sweep.best``."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -13,6 +14,7 @@ if TYPE_CHECKING:
 _COLUMNS = 6  # at most
 _HANDLE = 3.2  # length of a line in font sizes: dashes show on both sides of its marker
 _FEWEST_LETTERS = 8  # in a line of a label
+_FORMULA = re.compile(r"(?<!\\)\$")  # it must stay on one line
 
 
 def add_legend(figure: Figure, handles: Sequence[Any], labels: Sequence[str], note: str = "") -> None:
@@ -32,7 +34,7 @@ def add_legend(figure: Figure, handles: Sequence[Any], labels: Sequence[str], no
     whole, letters = labels, max(map(len, labels))
     while letters > _FEWEST_LETTERS and not fits(1):
         letters = int(0.85 * letters)
-        labels = [textwrap.fill(label, letters) for label in whole]
+        labels = [label if _FORMULA.search(label) else textwrap.fill(label, letters) for label in whole]
     columns = 1
     while columns < min(len(labels), _COLUMNS) and fits(columns + 1):
         columns += 1

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import zlib
 from pathlib import Path
 
 import pandas as pd
@@ -67,7 +68,12 @@ def _run_on_worker(
     simulation = launch.with_absolute_paths(simulation)
     text = origin.experiment_text(simulation)  # only this process is sure to know where the user's code is
     absolute = place.resolve() if isinstance(place, Path) else place
-    rank = 1 + abs(simulation.seed)  # runs with one seed share their prepared data
+    # Runs with one seed, data set and partition share their prepared data.
+    rank = (
+        1
+        + (abs(simulation.seed) << 32)
+        + zlib.crc32(ascii((type(simulation.data), simulation.partition)).encode())
+    )
     try:
         table = runner.call(functools.partial(_train, simulation, text, absolute), rank)
     except owner.Superseded:

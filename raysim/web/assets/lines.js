@@ -6,7 +6,7 @@ import {mean} from "./numbers.js";
 
 // Colours that colour-blind readers can distinguish (Petroff 2021, https://arxiv.org/abs/2107.02270).
 const COLOURS = [
-  "#3f90da", "#ffa90e", "#bd1f01", "#94a4a2", "#832db6", "#a96b59", "#e76300", "#b9ac70", "#717581", "#92dadd",
+  "#3f90da", "#ffa90e", "#bd1f01", "#009e73", "#832db6", "#a96b59", "#e76300", "#b9ac70", "#717581", "#92dadd",
 ];
 const DASHES = [[], [8, 4], [2, 3], [10, 3, 2, 3], [4, 7], [6, 2, 2, 2, 2, 2]]; // for the 60 lines that a chart may have
 

@@ -30,7 +30,7 @@ FOLDERS, DEPTH = 20_000, 8
 """Maximum number of folders to scan, and their depth: a home folder may be served by mistake."""
 
 LARGEST = 64 << 20  # bytes to read of a file at once
-_SKIPPED = {"checkpoints", "figures", "tried", "tune", "node_modules"}
+_SKIPPED = {"checkpoints", "figures", "tried", "tune", "node_modules", "kept_code", "set_aside"}
 
 Stamp = tuple[int, int, int]
 
