@@ -10,7 +10,7 @@ import contextlib
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar, cast
 
 from raysim.core.plugin import ConfigError, Plugin
 from raysim.files.file_paths import matching_paths, with_paths
@@ -61,8 +61,8 @@ def with_moved_code(read: Callable[[str], T], text: str, place: Path | str) -> T
     for folders in (near, code_folders(text)) if near else ():
         forget = remember_imports()
         with contextlib.suppress(ConfigError), looked_for_in(*folders):
-            found: Any = read(without_code(text))
-            if not changed_code(text, found if isinstance(found, Plugin) else found.base):
+            found = read(without_code(text))
+            if not changed_code(text, cast("Plugin", getattr(found, "base", found))):
                 return found
         forget()
     with looked_for_in(*near):
