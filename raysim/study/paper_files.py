@@ -106,7 +106,7 @@ def _list_tables(study: StudyTables, settings: WrittenTable | None) -> Iterator[
     for i, table in enumerate(study.times_to_target(), 1):
         yield f"table-bandwidth-{i}", table
     if study.seeds > 1 and len(study.layout.variants) > 1:
-        yield "table-differences", study.differences()
+        yield "table-differences", study.differences_for_paper()
     if settings:
         yield "settings", settings
     for name, each in (("ablations", study.ablations), ("sensitivity", study.sensitivity)):

@@ -21,7 +21,7 @@ from raysim.study import budgets, validation
 from raysim.study.cells import Cells
 from raysim.study.comparable import Meanings
 from raysim.study.derived import Derived
-from raysim.study.differences import Comparison, Margin, Margins, no_margins
+from raysim.study.differences import UNCLEAR, Comparison, Margin, Margins, no_margins
 from raysim.study.grid import Grid
 from raysim.study.variants import HEAT_MAP, Panel
 
@@ -160,6 +160,19 @@ class StudyTables:
         if ranked.keys().isdisjoint(costs):  # the target asks for costs in any case
             ranked |= costs
         return replace(comparison, columns=list(costs | ranked)).difference_table(title, ranked)
+
+    def differences_for_paper(self) -> WrittenTable:
+        """Return the differences; under conditions those of the main column, with a row for each condition."""
+        table = self.differences()
+        title = f"{table.title}. {UNCLEAR[:-1]}" if UNCLEAR in table.notes else table.title
+        heading = label(self.main_column())
+        if self.grid is None or heading not in table.columns or not table.rows:
+            return replace(table, title=title)
+        texts = {row[0]: row[table.columns.index(heading)] for row in table.rows}
+        levels = self.grid.levels()
+        cells = {(levels[c], (v,)): texts[name] for name, c, v in self.grid.cells() if name in texts}
+        names = tuple(self.grid.axes) or ("condition",), ("variant",)
+        return cross_table(f"{title}. Metric: {heading}", names, cells)
 
     def ranked_metrics(self) -> dict[str, Mode]:
         """Return the columns that decide which variant is the best, each with its direction."""
