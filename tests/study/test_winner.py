@@ -47,7 +47,9 @@ def first_number(markdown, label):
 
 
 def lines(figure):
-    return [line.get_ydata()[1:] for line in figure.axes[0].get_lines() if not line.get_label().startswith("_")]
+    return [
+        line.get_ydata()[1:] for line in figure.axes[0].get_lines() if not line.get_label().startswith("_")
+    ]
 
 
 def test_the_table_of_a_study(truth):

@@ -212,7 +212,8 @@ def _lines(regimes: RegimesResult, found: Finding) -> list[str]:
     lines, advice = [], ""
     if fit is not None:
         lines = [_regimes(regimes, found, fit, values), _sizes(fit, bool(regimes.in_tokens(found)))]
-        advice = _advice(regimes, found, _value_to_use(fit, values))
+        costs = {value: float(regimes.cost(found, value).mean()) for value in values}
+        advice = _advice(regimes, found, _value_to_use(fit, costs))
     elif block.target is not None:
         lines, advice = [_no_regimes(regimes, found, values)], _trade(regimes, found, values)
     else:
@@ -269,15 +270,20 @@ def _regimes(regimes: RegimesResult, found: Finding, fit: Fit, values: Sequence[
     )
 
 
-def _value_to_use(fit: Fit, values: Sequence[float]) -> float:
-    """Return the largest value that pays: near-linear gain with two critical sizes, else a quarter per doubling."""
-    two = len(fit.critical) == 2 and fit.apart
-    use = values[0]
-    for before, value in itertools.pairwise(values):
-        if fit.slope(before, value) > (_FIRST_KNEE if two else _KNEE):
-            break
-        use = value
-    return use
+def _value_to_use(fit: Fit, costs: dict[float, float]) -> float:
+    """Return the largest value that pays: near-linear gain with two critical sizes, else a quarter per doubling.
+
+    The fitted curve gives the place. The measured steps to it and beyond it must agree, since the table shows them.
+    """
+    knee = _FIRST_KNEE if len(fit.critical) == 2 and fit.apart else _KNEE
+    steps = list(itertools.pairwise(costs))
+    pays = [math.log(costs[b] / costs[a]) / math.log(b / a) <= knee for a, b in steps]
+    i = sum(fit.slope(*step) <= knee for step in steps)
+    while i < len(steps) and pays[i]:
+        i += 1
+    while i and not pays[i - 1]:
+        i -= 1
+    return list(costs)[i]
 
 
 def _advice(regimes: RegimesResult, found: Finding, use: float) -> str:

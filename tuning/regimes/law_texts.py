@@ -50,8 +50,8 @@ def _formula(name: str, setting: Setting, values: list[float]) -> str:
         return f"{name} = {law.factor:.3g} m^{shape:.2f}; exponent {low:.2f} to {high:.2f}"
     knee = lambda m0: "0" if m0 < values[0] / _FAR else "∞" if m0 > values[-1] * _FAR else f"{m0:.3g}"
     if knee(shape) == "0":
-        formula = f"{law.factor:.3g}"
-    elif knee(shape) == "∞":
+        return f"{name} = {law.factor:.3g}, with no growth over the measured values"
+    if knee(shape) == "∞":
         formula = f"{law.at(values[-1]) / values[-1]:.3g} m"
     else:
         formula = f"{law.factor:.3g} m / (m + {shape:.3g})"

@@ -38,6 +38,7 @@ class Law:
         levels_B: the best log c, or log y∞, with each.
         slack_B: how far that may move before the curve is rejected.
         squares: weighted mean of the best curve's squared residuals.
+        ends: the interval of b, or of log m0.
     """
 
     form: Form
@@ -46,6 +47,7 @@ class Law:
     levels_B: np.ndarray
     slack_B: np.ndarray
     squares: float
+    ends: tuple[float, float]
 
     def at(self, m: float) -> float:
         """Return y at a value of the axis."""
@@ -61,8 +63,8 @@ class Law:
 
     def shape(self) -> tuple[float, float, float]:
         """Return the exponent b, or m0, with the ends of its interval."""
-        numbers = self.shapes_B if self.form == "power" else np.exp(self.shapes_B)
-        return float(numbers[0]), float(numbers.min()), float(numbers.max())
+        best, low, high = map(float if self.form == "power" else math.exp, (self.shapes_B[0], *self.ends))
+        return best, low, high
 
     @property
     def factor(self) -> float:
@@ -74,6 +76,7 @@ def fit_law(m: Sequence[float], y: Sequence[float], form: Form, level: float, fa
     """Fit a law to at least ``FEWEST`` positive values; ``level`` is the confidence of its intervals.
 
     A value's weight is proportional to m. Predictions are for larger runs, and no form is exact over the whole axis.
+    But large runs need not scatter less, so the interval of b or m0 also covers that of a fit with equal weights.
     """
     m_K, logs_K = np.asarray(m, np.float64), np.log(y)
     weight_K = m_K / m_K.sum()
@@ -85,11 +88,15 @@ def fit_law(m: Sequence[float], y: Sequence[float], form: Form, level: float, fa
     levels_B = rest_BK @ weight_K
     squares_B = np.square(rest_BK - levels_B[:, None]) @ weight_K
     freedom = len(m_K) - 2
-    admitted = squares_B.min() * (1 + float(fdtri(1, freedom, level)) / freedom)
+    ratio = 1 + float(fdtri(1, freedom, level)) / freedom
+    admitted = squares_B.min() * ratio
     order_B = np.argsort(squares_B, kind="stable")
     kept_B = order_B[squares_B[order_B] <= admitted]
     slack_B = np.sqrt(admitted - squares_B[kept_B])
-    return Law(form, falls, shapes_B[kept_B], levels_B[kept_B], slack_B, float(squares_B.min()))
+    plain_B = rest_BK.var(1)
+    either = shapes_B[(squares_B <= admitted) | (plain_B <= plain_B.min() * ratio)]
+    ends = float(either.min()), float(either.max())
+    return Law(form, falls, shapes_B[kept_B], levels_B[kept_B], slack_B, float(squares_B.min()), ends)
 
 
 def best_law(

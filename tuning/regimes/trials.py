@@ -30,12 +30,14 @@ class Trial:
         rounds: the rounds until the target, interpolated, or those of the whole run; infinite without a result.
         scores: the costs; at a budget, the metric so that less is better. Infinite without a result.
         tables: the metrics.
+        limit: the rounds that its runs were given.
     """
 
     point: Point
     rounds: np.ndarray
     scores: np.ndarray
     tables: list[pd.DataFrame]
+    limit: float = math.inf
 
     @property
     def score(self) -> float:

@@ -53,7 +53,7 @@ class Runner:
         experiments = [self.make(value, point, seed, rounds) for point in points for seed in seeds]
         tables, n = self.run_all(experiments), len(seeds)
         return [
-            self.measure.trial(p, experiments[i * n], tables[i * n : (i + 1) * n])
+            replace(self.measure.trial(p, experiments[i * n], tables[i * n : (i + 1) * n]), limit=rounds)
             for i, p in enumerate(points)
         ]
 
@@ -152,13 +152,17 @@ class ValueSearch:
         return search.next_stage([trial.point for trial in ranked], scores, is_stuck=is_stuck)
 
     def _until_one_arrives(self, value: float, ranked: list[Trial], rounds: int) -> tuple[list[Trial], int]:
-        """Give the better half twice the rounds, repeatedly; return all trials, and the rounds for further ones."""
-        alive = [trial for trial in ranked if not trial.has_diverged]
-        while alive and math.isinf(ranked[0].score) and rounds < self._block.max_rounds:
+        """Give the better half twice the rounds, repeatedly; return all trials, and the rounds for further ones.
+
+        If those fail, the trials that were cut short are taken up again.
+        """
+        is_cut = lambda t: not t.has_diverged and t.limit < self._block.max_rounds
+        again = ranked
+        while math.isinf(ranked[0].score) and (cut := list(filter(is_cut, ranked))):
+            alive = [trial for trial in cut if trial in again] or cut
             rounds, better = self._limit(2 * rounds), alive[: (len(alive) + 1) // 2]
             again = self._runner.trials(value, [trial.point for trial in better], self._seeds, rounds)
             ranked = sorted([*again, *(t for t in ranked if t not in better)], key=self._runner.measure.rank)
-            alive = [trial for trial in ranked if trial in again and not trial.has_diverged]
         return ranked, self._rounds_after(ranked[0]) if math.isfinite(ranked[0].score) else rounds
 
     def _limit(self, rounds: int) -> int:

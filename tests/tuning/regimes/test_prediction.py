@@ -15,7 +15,7 @@ from tests.commands import call
 from tests.tuning.fakes import EXPERIMENT, laws, parabola
 from tests.tuning.parts import LR, refused, tiny
 from tuning.population import population
-from tuning.regimes import Regimes, fits
+from tuning.regimes import Regimes, advice, fits
 from tuning.regimes.laws import fit_law
 
 pytestmark = pytest.mark.usefixtures("blank_figures")
@@ -179,6 +179,34 @@ def test_a_fit_finds_its_law_and_covers_it(form):
     ]
     covered = np.mean([low <= true(500) <= high for low, high in (law.interval(500) for law in noisy)])
     assert covered == pytest.approx(0.95, abs=0.03)
+
+
+@pytest.mark.parametrize("form", ["saturating", "power"])
+def test_a_printed_interval_covers_the_truth_if_all_sizes_scatter_alike(form):
+    m, rng = np.array([1, 4, 16, 64, 256]), np.random.default_rng(0)
+    shape, y = (10, m / (m + 10)) if form == "saturating" else (0.5, m**0.5)
+    found = [fit_law(m, y * rng.lognormal(0, 0.1, 5), form, 0.95).shape() for _ in range(400)]
+    assert 0.93 < np.mean([low <= shape <= high for _, low, high in found]) < 0.995
+
+
+def test_a_slow_starter_is_taken_up_again_if_the_leaders_stall(monkeypatch):
+    def metrics(s):
+        rounds = np.arange(s.rounds + 1)
+        loss = 2 - rounds / 40 if s.local.optimizer.lr == 0.01 else 1 + 0.5**rounds
+        return pd.DataFrame(
+            {"round": rounds, "loss": loss, "val_loss": loss, "client_updates": rounds, "bits_up": 1}
+        )
+
+    monkeypatch.setattr(population, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    block = {"over": {LR: [0.01, 0.1, 0.3]}, "target": 0.5, "max_rounds": 70, "seeds": 1, "noise": False}
+    assert list(rs.tuning.regimes(tiny(), values=[2, 4], **block).table()["rounds"]) == [60, 60]
+
+
+@pytest.mark.parametrize(("costs", "use"), [([100, 60, 50, 32, 30], 16), ([100, 60, 52, 42, 40], 4)])
+def test_advice_agrees_with_the_measured_steps(costs, use):
+    values = [2, 4, 8, 16, 32]
+    fit = fits.fit(values, [1 + 5 / m for m in values], 1)  # by which 8 is the last that pays
+    assert advice._value_to_use(fit, dict(zip(values, costs, strict=True))) == use
 
 
 def test_the_laws_of_several_fields_are_found(monkeypatch, tmp_path):
