@@ -78,7 +78,7 @@ class Cells:
         if self.contest.column == "round" and not self.target:  # fewer rounds within a budget are no merit
             return []
         labels = {self.grid.label(v, condition): v for v in self.grid.under(condition, self.runs)}
-        return [labels[label] for label in self.contest.leaders(list(labels))]
+        return [labels[label] for label in self.contest.leaders(list(labels)) if len(labels) > 1]
 
     def texts(self, condition: str) -> dict[str, str]:
         """Return each variant's cell."""

@@ -74,9 +74,9 @@ def write_paper(
     tables = dict(_list_tables(study, settings))
     width = width or (COLUMN if count_columns(study.layout) <= 2 else PAGE)
     document = [_PREAMBLE]
-    texts = {"protocol.tex": to_latex(protocol), "protocol.md": to_markdown(protocol)}
+    texts = _in_both_formats("protocol", to_latex(protocol), to_markdown(protocol))
     for name, table in tables.items():
-        texts |= {f"{name}.tex": table.latex(), f"{name}.md": table.markdown()}
+        texts |= _in_both_formats(name, table.latex(), table.markdown())
         caption = table.title.removeprefix(study.name).lstrip(":, ").replace('"', "")
         document.append(_float("table*", rf"\input{{{name}}}", caption))
     files = {"curves.csv": csv(tidy_curves(study)).encode()}
@@ -94,6 +94,10 @@ def write_paper(
     texts["experiments.tex"] = "\n".join([*document, r"\end{document}"])
     files |= {name: f"{_SIGNS[Path(name).suffix]}{text}\n".encode() for name, text in texts.items()}
     return _write_files(folder, files)
+
+
+def _in_both_formats(name: str, latex: str, markdown: str) -> dict[str, str]:
+    return {f"{name}.tex": latex, f"{name}.md": markdown}
 
 
 def _file_name(*words: str) -> str:

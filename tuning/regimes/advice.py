@@ -28,6 +28,7 @@ NAMES = {"batch_size": "batch"}  # headings that are shorter than the axis in wo
 _BOUND = {"high": "≥ ", "low": "≤ "}  # marks a best learning rate at the edge of the search
 _KNEE = -0.4  # slope of log cost between linear scaling and saturation
 _FIRST_KNEE = -0.7  # slope between linear scaling and diminishing returns
+_SCATTER = 0.1  # of a measured slope, within which the fitted one counts
 
 
 def table(regimes: RegimesResult) -> pd.DataFrame:
@@ -277,11 +278,11 @@ def _value_to_use(fit: Fit, costs: dict[float, float]) -> float:
     """
     knee = _FIRST_KNEE if len(fit.critical) == 2 and fit.apart else _KNEE
     steps = list(itertools.pairwise(costs))
-    pays = [math.log(costs[b] / costs[a]) / math.log(b / a) <= knee for a, b in steps]
+    slopes = [math.log(costs[b] / costs[a]) / math.log(b / a) for a, b in steps]
     i = sum(fit.slope(*step) <= knee for step in steps)
-    while i < len(steps) and pays[i]:
+    while i < len(steps) and slopes[i] < knee - _SCATTER:
         i += 1
-    while i and not pays[i - 1]:
+    while i and slopes[i - 1] > knee + _SCATTER:
         i -= 1
     return list(costs)[i]
 

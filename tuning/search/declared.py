@@ -107,7 +107,7 @@ def _declared_in(part: Any, where: str, experiment: Simulation) -> Iterator[tupl
         return
     names = [f.name for f in fields_of(type(part))]
     declared = trait(part, "tuned_fields")
-    if "tuned_fields" in names and isinstance(part.tuned_fields, dict):
+    if "tuned_fields" in names and isinstance(vars(part).get("tuned_fields"), dict):
         name = type(part).__name__
         warnings.warn(
             f"{name}.tuned_fields is a field, so tuning ignores it. Remove its type annotation.", stacklevel=1
