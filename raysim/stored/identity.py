@@ -24,7 +24,7 @@ from raysim.spec.differences import Difference, is_count_for_share
 from raysim.stored import origin
 from raysim.stored.digests import READ_BY, Digests
 from raysim.stored.effects import NO_NUMBER, Effect, fields_without, has_effect
-from raysim.stored.moved_files import is_there
+from raysim.stored.moved_files import is_there, only_opening
 from raysim.user_code.fingerprint import but_for_module_names, fingerprint, same_prints
 from raysim.user_code.header import missing_parts, recorded_code
 
@@ -88,7 +88,8 @@ class ExperimentRecord:
         """
         if missing_parts(text):
             return cls.from_tree(spec.read_yaml(text, "experiment.yaml"), digested=digested)
-        return cls(origin.parse_experiment(text, place), digested=digested)
+        with only_opening(place):
+            return cls(origin.parse_experiment(text, place), digested=digested)
 
     @classmethod
     def from_tree(cls, tree: dict[str, Any] | None, digested: bool = False) -> ExperimentRecord:

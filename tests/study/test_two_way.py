@@ -9,9 +9,8 @@ import pytest
 from rich.console import Console
 
 from raysim.core.plugin import ConfigError
-from raysim.study.cells import Cells
-from raysim.study.differences import Comparison
 from raysim.study.summary import Grid, final, heat_maps
+from tests.study.small import tables
 
 GRID = Grid(("calm", "storm", "flood"), ("a", "b"))
 
@@ -27,11 +26,6 @@ def runs(**changed):
     """Two seeds of every cell; losses 1, 2, ..., 6 plus and minus a tenth."""
     two = lambda i: [metrics(i + e, 0.1 * i + e / 10) for e in (-0.1, 0.1)]
     return {name: two(i) for i, (name, _, _) in enumerate(GRID.cells(), 1)} | changed
-
-
-def tables(found, grid, columns, name):
-    comparison = Comparison(found, {label: grid.label("a", c) for label, c, _ in grid.cells()}, columns, None)
-    return [Cells(found, grid, comparison.contest(column), "a").table(name) for column in columns]
 
 
 def text(found, metric, styles=False):

@@ -11,7 +11,8 @@ from raysim.cli.comparing import compare_runs
 from raysim.report.tables import comparison, comparison_table
 from raysim.report.units import direction
 from raysim.rules import Averaging
-from raysim.study.summary import Grid, tables
+from raysim.study.summary import Grid
+from tests.study.small import tables
 from tests.tuning.fakes import EXPERIMENT
 from tests.tuning.parts import LR, TEXT, refused, shown, tiny
 from tuning.definition import SweepDefinition
