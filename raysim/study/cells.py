@@ -74,7 +74,7 @@ class Cells:
         return list(self.contest.values[label].values())
 
     def leaders(self, condition: str) -> list[str]:
-        """Return the best variant, and all that cannot be told from it."""
+        """Return the best variant, and those not significantly worse."""
         if self.contest.column == "round" and not self.target:  # fewer rounds within a budget are no merit
             return []
         labels = {self.grid.label(v, condition): v for v in self.grid.under(condition, self.runs)}

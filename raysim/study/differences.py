@@ -140,7 +140,7 @@ class Contest:
         return chance is not None and chance < LEVEL and chance < self._level
 
     def leaders(self, group: Sequence[str]) -> list[str]:
-        """Return the best of some variants, and those that several seeds cannot tell from it."""
+        """Return the best of some variants, and with several seeds those not significantly worse."""
         means = {variant: fmean(self.values[variant].values()) for variant in group}
         ranked = [variant for variant in group if math.isfinite(means[variant])]
         if not ranked or self.mode is None or not all(self._is_comparable(group[0], v) for v in group):

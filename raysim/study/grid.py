@@ -104,11 +104,11 @@ def apply_conditions(
     for label, condition, variant in grid.cells():
         changes, spaces[label] = split_spaces(label, conditions[condition])
         with naming_variant(label):
-            made[label] = variants[variant].replaced(_joined(changes))
+            made[label] = variants[variant].replaced(_join_changes(changes))
     return grid, made, spaces
 
 
-def _joined(changes: list[Changes]) -> Changes:
+def _join_changes(changes: list[Changes]) -> Changes:
     """Return the changes of all axes as one, since the experiment need not be valid in between."""
     joined: Changes = {}
     for path, value in (item for each in changes for item in each.items()):

@@ -105,7 +105,7 @@ def _on_results(study: StudyTables) -> Iterator[str]:
         yield "Bold marks the best value; one seed cannot tell a difference from chance."
         return
     yield (
-        f"Bold marks the best result and all that cannot be told from it, by two-sided t-tests at the "
+        f"Bold marks the best result and those not significantly worse, by two-sided t-tests at the "
         f"{100 * LEVEL:g} % level, paired where seeds are shared, with Holm's correction for all pairs."
     )
     if study.grid:

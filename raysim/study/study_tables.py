@@ -367,7 +367,7 @@ class StudyTables:
 
     def _explain_marks(self) -> Iterator[str]:
         if self.grid and self.seeds > 1 and len(self.grid.variants) > 1:
-            yield f'Bold: the best, and all that cannot be told from it. Wins and losses are against "{self.baseline}".'
+            yield f'Bold: the best, and those not significantly worse. Wins and losses are against "{self.baseline}".'
 
     def measure_notes(self) -> Iterator[str]:
         """Yield sentences on what a value is."""

@@ -1,4 +1,4 @@
-"""An author edits a rule, and a co-author gets a copy. Each command imports the user's modules anew."""
+"""An author edits a rule, and a co-author gets a copy. Each command reimports the user's modules."""
 
 import contextlib
 import io
