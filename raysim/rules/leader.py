@@ -33,7 +33,7 @@ class Leader(Rule):
 
     Clients form groups j of consecutive ids. In each round every client trains its own x for τ = ``Local.steps`` steps.
     Then x̃_j is the model with the smallest loss in the group, and x̃ that with the smallest loss of all. ``pull_at``
-    selects one of three forms:
+    selects one of four forms:
 
     - "communication" (the poster's algorithm): after the round x ← x - λ (x - x̃_j), and in every ``global_every``-th
       round then x ← x - λ_G (x - x̃).
@@ -41,11 +41,13 @@ class Leader(Rule):
       This follows the authors' code ("prox"). The poster's x ← x - η g(x) - λ (x - x̃_j) - λ_G (x - x̃) pulls from the
       start of the step; for plain SGD that is "objective" with λ / η.
     - "objective" (LGD in the theorems): clients minimise f_i(x) + λ/2 ‖x - x̃_j‖² + λ_G/2 ‖x - x̃‖².
+    - "both" (the authors' experiments): the pulls of "communication" before the next round's first step, and those of
+      "step" with λ / τ and λ_G / τ_G.
 
-    The authors' code pulls both at communication (0.1) and after every step (0.1 / τ). It scores a model by the mean of
-    its last τ mini-batch losses, which is ``score="running"`` with ``window=1``. With equal losses the lowest id leads.
+    The authors' code scores a model by the mean of its last τ mini-batch losses, which is ``score="running"`` with
+    ``window=1``. With equal losses the lowest id leads.
 
-    The evaluated model is the mean of all models after the pull; no messages are sent for it. Metrics: ``leader`` and
+    The evaluated model is the mean of all models after the round; no messages are sent for it. Metrics: ``leader`` and
     ``leader_loss``. With one local step and full batches this is LGD; ``groups=1`` has a single leader and no λ_G.
 
     Paper: Teng, Gao, Chalus, Choromanska, Goldfarb, Weller, Leader Stochastic Gradient Descent for Distributed
@@ -57,7 +59,7 @@ class Leader(Rule):
         global_pull: λ_G, strength of the pull towards the global leader; for more than one group.
         groups: number of groups, equal in size to within one client.
         global_every: rounds between pulls towards the global leader, τ_G / τ.
-        pull_at: "communication", "step" or "objective".
+        pull_at: "communication", "step", "objective" or "both".
         score: loss that determines the leaders: the "running" mean of training losses, or the "full" loss on all of a
             client's data.
         window: rounds in the running mean.
@@ -79,7 +81,7 @@ class Leader(Rule):
     global_pull: NonNegative = 0.0
     groups: Count = 1
     global_every: Count = 1
-    pull_at: Literal["communication", "step", "objective"] = "communication"
+    pull_at: Literal["communication", "step", "objective", "both"] = "communication"
     score: Literal["running", "full"] = "running"
     window: Annotated[int, Field(ge=1, le=1_000_000)] = 1
     global_link: Positive | None = None
@@ -101,7 +103,12 @@ class Leader(Rule):
             )
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """Refuse empty groups, and a running score without training loss."""
+        """Refuse empty groups, pulls without a number of steps to share them, and a running score without a loss."""
+        if self.pull_at == "both" and not local.steps:
+            raise ConfigError(
+                "Leader.pull_at='both' divides the pull of a step by Local.steps. Set that to 1 or more, or use "
+                "pull_at='step'."
+            )
         if self.groups > clients:
             raise ConfigError(
                 f"Leader.groups is {self.groups}, but there are only {clients} clients. Use at most {clients}."
@@ -182,9 +189,13 @@ def train(cohort: Cohort, rule: Leader, leader: Tensor | Table | None, top_P: Te
     near = of_clients(cohort, leader)
     if rule.pull_at == "objective":
         return cohort.train(x_CP, term=attraction(rule, near, top_P), inplace=True)
-    return cohort.train(
-        x_CP, pull=combine_pulls([(rule.global_pull, top_P), (rule.pull, near)]), inplace=True
-    )
+    pull, global_pull = rule.pull, rule.global_pull
+    if rule.pull_at == "both":
+        has_met = cohort.round % rule.global_every == 0
+        pull_to_leaders(cohort, rule, leader, top_P if has_met else None)
+        steps = cohort.local.steps or 1
+        pull, global_pull = pull / steps, global_pull / (steps * rule.global_every)
+    return cohort.train(x_CP, pull=combine_pulls([(global_pull, top_P), (pull, near)]), inplace=True)
 
 
 def train_and_score(
@@ -202,7 +213,9 @@ def train_and_score(
     return last_CW.sum(1) / min(cohort.round + 1, rule.window)
 
 
-def pull_to_leaders(cohort: Cohort, rule: Leader, leaders: Table | None, top_P: Tensor | None) -> Tensor:
+def pull_to_leaders(
+    cohort: Cohort, rule: Leader, leaders: Tensor | Table | None, top_P: Tensor | None
+) -> Tensor:
     """Pull the models towards the group's leader, then towards the global one, in one pass over memory."""
     x_CP = own(cohort)
     near = None if leaders is None else of_clients(cohort, leaders)

@@ -1,5 +1,7 @@
 """Leader against a naive LSGD from the poster and the authors' code; stationary points, bits and refusals."""
 
+import dataclasses
+
 import numpy as np
 import pytest
 import torch
@@ -35,7 +37,7 @@ def naive(sim, rule, optimizer):
         meets = (r + 1) % rule.global_every == 0
         top = workers[order[0]].flat if meets else top
         for i, w in enumerate(workers):
-            if rule.pull_at == "communication":
+            if rule.pull_at == "communication" or (rule.pull_at == "both" and r + 1 < sim.rounds):
                 w.flat = w.flat - rule.pull * (w.flat - near[i])
                 if meets:
                     w.flat = w.flat - rule.global_pull * (w.flat - top)
@@ -51,7 +53,8 @@ def train(w, rule, near, top):
         squared = lambda x, z: 0.5 * (x - z).square().sum()
         return w.train(3, lambda x: rule.pull * squared(x, near) + rule.global_pull * squared(x, top))
     to = lambda x, z, p: (1 - p) * x + p * z
-    return w.train(3, after_step=lambda x: to(to(x, top, rule.global_pull), near, rule.pull))
+    tau, tau_g = (3, 3 * rule.global_every) if rule.pull_at == "both" else (1, 1)
+    return w.train(3, after_step=lambda x: to(to(x, top, rule.global_pull / tau_g), near, rule.pull / tau))
 
 
 def groups_by_hand(clients, groups):
@@ -70,7 +73,7 @@ RULES = {
 SGD = {"lr": 0.05, "momentum": 0.9, "nesterov": True, "weight_decay": 1e-3}
 
 
-@pytest.mark.parametrize("pull_at", ["communication", "step", "objective"])
+@pytest.mark.parametrize("pull_at", ["communication", "step", "objective", "both"])
 @pytest.mark.parametrize("kind", RULES)
 def test_equals_naive_lsgd(kind, pull_at):
     rule = rs.rules.Leader(pull_at=pull_at, **RULES[kind])
@@ -195,11 +198,12 @@ def test_the_lowest_id_leads_with_equal_losses():
     assert run.server.state["groups"].tolist() == [0, 0, 0, 1, 1, 1]
 
 
-@pytest.mark.parametrize("pull_at", ["communication", "step", "objective"])
+@pytest.mark.parametrize("pull_at", ["communication", "step", "objective", "both"])
 def test_models_before_the_communication(pull_at):
     """What probes look at is what the round then combines; looking changes nothing."""
     rule = rs.rules.Leader(pull=0.5, pull_at=pull_at, groups=2, global_pull=0.2, window=2)
-    run, other = (Stepwise(few(rule, local=KEPT)) for _ in range(2))
+    local = dataclasses.replace(KEPT, steps=3, epochs=None) if pull_at == "both" else KEPT
+    run, other = (Stepwise(few(rule, local=local)) for _ in range(2))
     for _ in range(3):
         clients = run.clients()
         seen_CP = clients.rows(rule.models, run.server, measure=True)
@@ -228,6 +232,7 @@ def test_models_before_the_communication(pull_at):
         ({"groups": 3, "global_pull": 0.1, "global_every": 2}, 4 * 3, 1 + 4 + 2),
         # down: the first model, then in every round but the first what is followed through its steps
         ({"pull_at": "step"}, 4 * 1, 1 + 3),
+        ({"pull_at": "both"}, 4 * 1, 1 + 3),
         ({"pull_at": "objective", "groups": 3, "global_pull": 0.1, "score": "full"}, 4 * 3, 1 + 3 + 3),
     ],
 )

@@ -18,5 +18,5 @@ study:
     FedAvg, twice the rounds: {rounds: 500, evaluate_every: 20}
     FedProx, twice the rounds: {rule: {name: FedProx, mu: 0.1}, rounds: 500, evaluate_every: 20}
     SCAFFOLD, twice the rounds: {rule: Scaffold, rounds: 500, evaluate_every: 20}
-  tune: {trials: 10, recheck: 1, metric: accuracy, at: {last: 5}}
+  tune: {recheck: 1, metric: accuracy, at: {last: 5}}
   plot: {metric: accuracy}

@@ -15,4 +15,4 @@ study:
     Adam:
       local.optimizer: {name: Adam, lr: 0.0005}
       over: {local.optimizer.beta1: auto}
-  tune: {trials: 16, recheck: 1}
+  tune: {recheck: 1}
