@@ -1,19 +1,26 @@
 """Compare a prediction of `raysim regimes` with tuning at that value, and with two rules of thumb.
 
-    python examples/check_prediction.py examples/regimes_cohort.yaml [PATH=VALUE]...
+    python examples/check_prediction.py examples/regimes_width.yaml [PATH=VALUE]...
 
-It reuses the runs of that command. Tuning at the predicted value gets 16 trials, with as many seeds as the probe.
-Scaling multiplies the server's learning rate by the growth of the cohort, and divides it by that of any other axis.
+It reuses the runs of that command. Tuning at the predicted value gets as many trials and seeds as each measured one.
+The usual rule multiplies the last tuned field by the growth of the cohort, and divides it by that of any other axis.
 """
 
 import sys
 from pathlib import Path
 
+import pandas as pd
+
 import raysim as rs
 
 SEEDS = 5
 FIRST_SEED = 100  # the probe has not used these
-SERVER = "rule.server.lr"
+
+
+def work(ends):
+    """Parameters times training examples, from the last rows of runs that send whole models."""
+    return (ends["bits_up"] / 32 / ends["client_updates"] * ends["examples_seen"]).sum()
+
 
 file = Path(sys.argv[1])
 probe = rs.tuning.Regimes.from_yaml(file.read_text(), sys.argv[2:], file.stem)
@@ -24,16 +31,24 @@ probe.run(folder=f"runs/{file.stem}")
 predicted = probe.predict(value).replaced(seed=FIRST_SEED)
 kept = found.settings(largest)
 factor = value / largest if block.along == "cohort" else largest / value
+*_, rate = kept
 variants = {
     "tuned there": predicted.replaced(kept),
     "predicted": predicted,
     "kept": predicted.replaced(kept),
-    "scaled linearly": predicted.replaced(kept | {SERVER: factor * kept[SERVER]}),
+    "usual rule": predicted.replaced(kept | {rate: factor * kept[rate]}),
 }
 fixed = {label: {"over": dict.fromkeys(kept)} for label in list(variants)[1:]}
-tune = {"over": list(kept), "trials": 16, "seeds": block.seeds, "recheck": 0, "variants": fixed}
+tune = {
+    "over": list(kept),
+    "trials": block.trials_for(len(kept)),
+    "seeds": block.seeds,
+    "recheck": 0,
+    "variants": fixed,
+}
 target = None if block.target is None else {block.metric: block.target}
 study = rs.Study(f"{file.stem}-check", variants, SEEDS, target=target, tune=tune).run()
 print(study.table("text"))
-work = study.tuning.variants["tuned there"].trials()["client_updates"].sum()
-print(f"Client updates: {found.client_updates:,} for the prediction, {work:,} for tuning there.")
+small = pd.concat(pd.read_parquet(run).tail(1) for run in Path("runs", file.stem, "tried").glob("*.parquet"))
+large = study.tuning.variants["tuned there"].trials()
+print(f"Parameters times examples: {work(small):.3g} for the prediction, {work(large):.3g} for tuning there.")

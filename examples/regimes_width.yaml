@@ -1,17 +1,16 @@
-# Which learning rates suit FedAdam for a network of width 512, after 30 rounds? Tune narrow ones, and predict.
+# Which learning rate suits a transformer of width 256? Tune narrow ones on as many tokens, and predict.
 #
 #   raysim regimes examples/regimes_width.yaml
-data: {name: MNIST, download: true}
-partition: {name: Dirichlet, clients: 1000, alpha: 0.3}
-model: {name: MLP, hidden: [64]}
-local: {optimizer: {name: SGD, lr: 0.1}, epochs: 1, batch_size: 20}
-rule: {name: FedAdam, lr: 0.01}
-cohort: 20
-evaluate_every: 30
+#
+# It needs Tiny Shakespeare as tinyshakespeare.txt: data/tinyshakespeare/input.txt in github.com/karpathy/char-rnn.
+data: {name: Text, path: tinyshakespeare.txt, length: 32, test_fraction: 0.02, speakers: false}
+partition: {name: IID, clients: 1}
+model: {name: Transformer, layers: 1, heads: 2}
+local: {optimizer: {name: Adam, lr: 0.01}, steps: 20, batch_size: 8, keep_state: true}
+evaluate_every: 10
 regimes:
-  along: model.hidden.0
-  values: [8, 16, 32, 64, 128]
-  budget: {rounds: 30}
-  trials: 16
-  tolerance: 0.05
-  predict: [512]
+  along: model.width
+  values: [16, 24, 32, 48, 64]
+  budget: {rounds: 10}
+  trials: 10
+  predict: [256]

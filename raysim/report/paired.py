@@ -59,6 +59,12 @@ def spread_of_difference(values: Mapping[int, float], baseline: Mapping[int, flo
     return error * math.sqrt(seeds) if seeds > 1 and math.isfinite(error) else 0.0
 
 
+def interaction_spread(values_TS: np.ndarray) -> float:
+    """Return the standard deviation of runs about the sum of their trial's and their seed's effects; T, S ≥ 2."""
+    rest_TS = values_TS - values_TS.mean(0) - values_TS.mean(1, keepdims=True) + values_TS.mean()
+    return math.sqrt(np.square(rest_TS).sum() / math.prod(np.subtract(rest_TS.shape, 1)))
+
+
 def _estimate(values: Mapping[int, float], baseline: Mapping[int, float]) -> tuple[float, float, float, int]:
     """Return the mean difference, its standard error, the degrees of freedom, and the number of common seeds."""
     if values and baseline and not values.keys() & baseline.keys():

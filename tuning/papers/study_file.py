@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 import pandas as pd
@@ -95,7 +96,7 @@ class StudyFile:
         """Return about how many runs tune each experiment."""
         job = self.read(size)
         if isinstance(job, Regimes):
-            return job.block.trial_count * job.block.seeds
+            return round(fmean(trials for *_, trials in job.planned_trials()) * job.block.seeds)
         return 0 if job.tuning is None else job.tuning.total // len(job.variants)
 
     def run(self, size: Size, cache: RunCache, seeds: int) -> Runs:

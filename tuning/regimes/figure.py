@@ -18,12 +18,12 @@ from raysim.report.plots import literal
 from raysim.report.units import axis_label, scale
 from raysim.spec.fields import value_text
 
-from ..spaces import Range
 from . import fits
 from .advice import format_size, goal_words, table
 from .axis import axis_words
-from .prediction import near_best
+from .law_texts import percent
 from .result import Finding, RegimesResult
+from .setting_laws import is_complement, near_best, nearness
 from .trials import Measure
 
 if TYPE_CHECKING:
@@ -207,12 +207,13 @@ def _draw_setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str
     """The best values of a field and those that are nearly as good, with their law, and 1 / L_m if theory has it."""
     block, values, space = regimes.block, sorted(found.best), found.spaces.get(path)
     _axis(panel, _all_values(regimes), regimes.in_tokens(found))
-    is_complement = isinstance(space, Range) and space.complement
-    height = (lambda x: 1 - x) if is_complement else (lambda x: x)
-    panel.set_ylabel(textwrap.fill(literal(f"1 - {words}" if is_complement else words), 15))
+    height = (lambda x: 1 - x) if is_complement(space) else (lambda x: x)
+    panel.set_ylabel(textwrap.fill(literal(f"1 - {words}" if is_complement(space) else words), 15))
     if space is None or not values:
         return
-    near = [(v, t.point[path]) for v in values for t in near_best(found.chosen.tried[v], block.loss_allowed)]
+    tried = {value: found.chosen.tried.get(value, found.tried[value][:1]) for value in values}
+    tolerance = nearness(block, tried)
+    near = [(value, trial.point[path]) for value in values for trial in near_best(tried[value], tolerance)]
     if not all(type(x) in (int, float) and height(x) > 0 for _, x in near):
         panel.plot(
             values, [literal(value_text(found.settings(v)[path])) for v in values], "o", color=_MEASURED
@@ -221,16 +222,18 @@ def _draw_setting(panel: Axes, regimes: RegimesResult, found: Finding, path: str
     panel.set_yscale("log")
     heights = [height(x) for _, x in near]
     if len(near) > len(values):
-        label = f"within {block.loss_allowed:.0%} of the best"
+        label = f"within {percent(tolerance)} of the best"
         panel.plot([v for v, _ in near], heights, "o", color="0.75", markersize=3, label=label)
     best = [height(found.settings(v)[path]) for v in values]
     panel.plot(values, best, "o" if found.laws else "o-", color=_MEASURED, markersize=4.5, linewidth=1.4)
     grid = np.geomspace(_all_values(regimes)[0], _all_values(regimes)[-1], 100)
     if found.laws and found.laws.hold and (law := (setting := found.laws.settings[path]).law):
-        panel.plot(grid, [law.at(v) for v in grid], color=_MEASURED, linewidth=1.6, alpha=0.75, label="fit")
+        curve = [setting.factor(v) * law.at(v) for v in grid]
+        panel.plot(grid, curve, color=_MEASURED, linewidth=1.6, alpha=0.75, label="fit")
         for value in block.predict:
-            ends = [height(end) for end in setting.interval(value)]
-            _draw_prediction(panel, value, height(found.laws.point(value)[path]), ends)
+            middle = height(found.laws.point(value)[path])
+            ends = [middle, middle] if found.laws.keeps else [height(end) for end in setting.interval(value)]
+            _draw_prediction(panel, value, middle, ends)
             heights += ends
     if found.theory is not None and found.theory.exact and path == "local.optimizer.lr":
         rates = [found.theory.lr(v) for v in grid]

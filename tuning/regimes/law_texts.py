@@ -7,12 +7,12 @@ import math
 from raysim.report.field_labels import field_labels
 from raysim.spec.fields import value_text
 
-from ..spaces import Listed
 from .axis import axis_words, value_words
 from .laws import FEWEST
-from .prediction import Laws, Setting
+from .prediction import Laws
 from .regimes_config import RegimesConfig
 from .result import Finding
+from .setting_laws import Setting, is_complement
 from .trials import Measure, Point
 
 _FAR = 30.0  # an m0 this far outside the measured values stands for 0 or infinity
@@ -23,6 +23,11 @@ def point_words(point: Point) -> str:
     words = field_labels(point)
     *others, last = (f"{words[path]} {_number(value)}" for path, value in point.items())
     return f"{', '.join(others)} and {last}" if others else last
+
+
+def percent(share: float) -> str:
+    """Return a tolerance with two digits: "0.25%", "10%"."""
+    return f"{100 * share:.2g}%" if share < 0.1 else f"{share:.0%}"
 
 
 def _number(value: object) -> str:
@@ -41,10 +46,10 @@ def describe_laws(block: RegimesConfig, laws: Laws) -> list[str]:
 def _formula(name: str, setting: Setting, values: list[float]) -> str:
     law = setting.law
     if law is None:
-        return (
-            f"{name}: no law, since it is not always a positive number. {value_text(setting.last)} is kept."
-        )
-    name = f"1 - {name}" if not isinstance(setting.space, Listed) and setting.space.complement else name
+        kept = value_text(setting.kept_at(values[-1]))
+        return f"{name}: no law, since it is not always a positive number. {kept} is kept."
+    name = f"1 - {name}" if is_complement(setting.space) else name
+    name = f"{name} / (1 - momentum)" if setting.momentum else name
     shape, low, high = law.shape()
     if law.form == "power":
         return f"{name} = {law.factor:.3g} m^{shape:.2f}; exponent {low:.2f} to {high:.2f}"
@@ -66,7 +71,8 @@ def _describe_test(block: RegimesConfig, laws: Laws) -> str:
     return (
         f"Test on new seeds: fitted without {value_words(block.axis, laws.largest)}, the laws give "
         f"{point_words(by_law.point)} there, and {shown(by_law.score)}. The tuned settings give {shown(tuned.score)}"
-        f"{_lost_words(laws.left_out_loss)}."
+        f"{_lost_words(laws.left_out_loss)}. Keeping the settings of "
+        f"{value_words(block.axis, sorted(laws.tested)[-2])} gives {shown(laws.kept.score)}."
     )
 
 
@@ -86,11 +92,11 @@ def why_no_prediction(block: RegimesConfig, found: Finding) -> str:
         )
     if laws.hold:
         return ""
-    allowed, where = block.loss_allowed, value_words(block.axis, laws.largest)
+    allowed, where = laws.loss_allowed, value_words(block.axis, laws.largest)
     if laws.left_out_loss <= allowed:
         allowed, where = 2 * allowed, f"{axis_words(block.axis)} {' and '.join(map(str, laws.misfits))}"
     return (
-        f"No prediction: the laws do not hold, since their settings lose more than {allowed:.0%} at {where}. "
+        f"No prediction: the laws do not hold, since their settings lose more than {percent(allowed)} at {where}. "
         "More seeds show whether that is chance; or measure values nearer to the one that you need."
     )
 
@@ -103,6 +109,11 @@ def describe_prediction(block: RegimesConfig, laws: Laws, value: float) -> str:
         for path, setting in laws.settings.items()
     ]
     text = f"For {value_words(block.axis, value)}, use {' and '.join(settings)}."
+    if laws.keeps:
+        text = (
+            "The laws do no better than the measured settings, so keep them. "
+            f"For {value_words(block.axis, value)}, use {point_words(point)}."
+        )
     expected, *ends = map(Measure(block).as_shown, laws.expected_score(value))
     if math.isnan(expected):
         return text

@@ -108,6 +108,12 @@ def best_law(
     return rival if 4 * rival.squares < usual.squares else usual
 
 
+def widen(middle: float, ends: tuple[float, float], more: float) -> tuple[float, float]:
+    """Add an independent error of the logarithm to both sides of an interval."""
+    below, above = (math.hypot(math.log(end / middle), more) for end in ends)
+    return middle * math.exp(-below), middle * math.exp(above)
+
+
 def _shape(form: Form, falls: bool, shapes_B: np.ndarray, m_K: np.ndarray) -> np.ndarray:
     """The value of log y without its level: [B, K]."""
     if form == "power":

@@ -12,7 +12,7 @@ An experiment's YAML with one more block:
 At each value the fields are tuned (``value_search.py``; for blocks of earlier releases ``grid_search.py``), on
 validation examples, and the winners are tested (``variant_search.py``). Regimes are
 fitted to the costs (``fits.py``), and shown beside theory and the gradient noise scale. Laws are fitted to the
-settings, and tested (``prediction.py``).
+settings (``setting_laws.py``), and tested (``prediction.py``).
 
 For a language model, batch sizes are fitted and shown in tokens: those in one step of all clients of a round.
 
@@ -284,7 +284,9 @@ class Regimes:
             found = Finding(simulation, np.empty(0), spaces=self._spaces[label])
             for value in block.values:
                 more = COLD * len(found.spaces) if value == block.values[0] else 0
-                trials = block.steps.log_grid[2] if self._on_grid else block.trial_count + more
+                trials = (
+                    block.steps.log_grid[2] if self._on_grid else block.trials_for(len(found.spaces)) + more
+                )
                 yield label, value, self._first_run(found, value), trials + TESTS
 
     @property
@@ -313,6 +315,7 @@ class Regimes:
     def predict(self, value: float, variant: str | None = None) -> Simulation:
         """Return the experiment at any value of the axis, with the settings that the laws predict.
 
+        If the laws do no better in their test, it keeps the best settings of the largest measured value up to it.
         It ends at the target, and has rounds for the upper end of the expected cost and half as many again.
 
         Args:

@@ -31,6 +31,7 @@ from ..tune.given_objects import with_own_terms
 from .axis import PATHS, at_value, require_number, short_name, with_clients as with_clients
 from .stepsize import HOW, Grid
 
+PER_FURTHER_FIELD = 14  # fewer trials than in a study, since the search starts from the value before
 COSTS = {
     "iterations": "iterations",
     "rounds": "rounds",
@@ -71,14 +72,15 @@ class RegimesConfig(Plugin):
         variants: experiments to compare, as changes to this one.
         over: the fields to tune at each value: paths, or spaces by path as in a sweep. By default those of a tuned
             study; but only the learning rate, by the grid ``steps``, if the block could be one of raysim 0.5.
-        trials: configurations to try at each value, 16 if not given; at the first, three more for each field.
+        trials: configurations to try at each value, and at the first three more for each field. By default 16 for one
+            field, and 14 more for each further one.
         budget: a cost and its limit, such as ``{rounds: 100}`` or ``{tokens_seen: 1e7}``. The measure is then the
             metric at that budget.
         predict: values of the axis, for which the best settings are predicted and written as experiments.
         law: the form of the laws of the settings. "auto" is "saturating" along batch sizes, clients and the cohort, and
             else "power", unless the other form fits far better.
         tolerance: the share of the cost, loss or error that the settings of a law may lose against tuned ones; trials
-            that lose less enter the law. None is 0.1 for a cost, and 0.02 for a metric.
+            that lose less enter the law. None takes it from the noise of the seeds.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
     """
 
@@ -165,12 +167,16 @@ class RegimesConfig(Plugin):
 
     @property
     def trial_count(self) -> int:
-        """The configurations to try at each value."""
-        return self.trials or SAMPLES
+        """The configurations to try at each value, for one field."""
+        return self.trials_for(1)
+
+    def trials_for(self, fields: int) -> int:
+        """Return the configurations to try at each value, for so many fields."""
+        return self.trials or SAMPLES + PER_FURTHER_FIELD * (fields - 1)
 
     @property
     def loss_allowed(self) -> float:
-        """The share by which settings may be worse than the best, and still count as good."""
+        """The share by which settings may be worse than the best, if the seeds have no noise."""
         return self.tolerance or (0.02 if self.target is None else 0.1)
 
     def number(self, measured: float) -> str:

@@ -89,6 +89,10 @@ class Measure:
         ends = np.mean([self.goal.falling(table)[0][-1] for table in trial.tables])
         return (1, float(ends)) if math.isfinite(ends) else (2, 0.0)
 
+    def is_on_its_way(self, trial: Trial) -> bool:
+        """Return whether a trial has missed the target without diverging."""
+        return self.rank(trial)[0] == 1
+
     def share_of_way(self, trial: Trial) -> float:
         """Return the mean ``judging.share_of_way`` of a trial that missed the target, and was sound; else 1."""
         goal = self.goal

@@ -26,9 +26,13 @@ from ..spaces import Listed, Space
 from .regimes_config import RegimesConfig
 from .trials import Measure, Point, Trial
 
+Found = list[tuple[float, list[Trial]]]
+"""The values that have a result so far, each with its trials, the best first."""
+
 FIRST = 32  # the first value is tried for max_rounds / FIRST rounds at first
 MARGIN = 1.5  # runs end after so many times the rounds of the best so far
 COLD = 3  # further trials for each field at the first value, which has no neighbour to start from
+LEADS = 2  # trials of the value before that are taken along
 NEAR = 3.0  # positions, or a factor of 2, that a later value's ranges reach to either side at least
 
 
@@ -101,22 +105,21 @@ class ValueSearch:
 
     def each_value(self, tell: Callable[[float, str], object]) -> Iterator[tuple[float, list[Trial]]]:
         """Yield each value of the axis with its trials, the best first."""
-        found: list[tuple[float, Trial]] = []
+        found: Found = []
         for value in self._block.values:
             ranked = self._search(value, found, lambda line, v=value: tell(v, line))
-            found += [(value, ranked[0])] if math.isfinite(ranked[0].score) else []
+            found += [(value, ranked)] if math.isfinite(ranked[0].score) else []
             yield value, ranked
 
-    def _search(
-        self, value: float, found: list[tuple[float, Trial]], tell: Callable[[str], object]
-    ) -> list[Trial]:
+    def _search(self, value: float, found: Found, tell: Callable[[str], object]) -> list[Trial]:
         block, measure = self._block, self._runner.measure
         spaces, start = self._around_neighbours(value, found) if found else (self._spaces, self._start)
         is_on = lambda point: all(point[p] != 0 for p, space in spaces.items() if Axis(space).is_logarithmic)
         admits = lambda point: is_on(point) and self._runner.admits(value, point)  # no law has a place for 0
-        search = AdaptiveSearch(spaces, start, 0, admits, {} if found else self._neutral)
-        rounds = self._rounds_after(found[-1][1]) if found else self._limit(block.max_rounds // FIRST)
-        count = block.trial_count + (0 if found else COLD * len(spaces))
+        search = AdaptiveSearch(spaces, start, 0, admits, self._neutral, self._leads(value, found))
+        rounds = self._rounds_after(found[-1][1][0]) if found else self._limit(block.max_rounds // FIRST)
+        count = block.trial_count if self._runner.earlier else block.trials_for(len(spaces))
+        count += 0 if found else COLD * len(spaces)
         ranked = sorted(self._earlier_trials(value), key=measure.rank)
         points = [] if ranked else search.first_stage()
         while ranked or points:
@@ -171,11 +174,9 @@ class ValueSearch:
     def _rounds_after(self, best: Trial) -> int:
         return self._limit(math.ceil(MARGIN * best.rounds.max()) + 1)
 
-    def _around_neighbours(
-        self, value: float, found: list[tuple[float, Trial]]
-    ) -> tuple[dict[str, Space], Point]:
+    def _around_neighbours(self, value: float, found: Found) -> tuple[dict[str, Space], Point]:
         """Ranges around the best settings of the value before, as wide as if these might grow in proportion."""
-        before, best = found[-1]
+        before, (best, *_) = found[-1]
         reach = max(NEAR, log_position(value / before))
         spaces = dict(self._spaces)
         for path, space in self._spaces.items():
@@ -186,6 +187,20 @@ class ValueSearch:
             if low < high:
                 spaces[path] = replace(space, low=float(low), high=float(high))
         return spaces, best.point
+
+    def _leads(self, value: float, found: Found) -> list[Point]:
+        """The best trials of the value before, moved as far as the best settings have moved up to it."""
+        if len(found) < 2:
+            return []
+        (first, earlier), (before, ranked) = found[-3:][0], found[-1]
+        further = math.log(value / before) / math.log(before / first)
+        axes = {path: Axis(space) for path, space in self._spaces.items() if not isinstance(space, Listed)}
+        moved = [dict(trial.point) for trial in ranked[:LEADS] if math.isfinite(trial.score)]
+        for path, axis in axes.items():
+            step = further * (axis.position(ranked[0].point[path]) - axis.position(earlier[0].point[path]))
+            for point in moved:
+                point[path] = axis.nearest(axis.position(point[path]) + step, 1)
+        return moved
 
     def _describe(self, best: Trial) -> str:
         if math.isinf(best.score):

@@ -95,6 +95,7 @@ class VariantSearch:
         self, found: Finding, experiments: Experiments, run_all: RunAll, earlier: EarlierTrials | None = None
     ) -> None:
         self._earlier = earlier
+        self._missed: dict[float, list[Trial]] = {}
         self._first_rows: dict[bool, pd.DataFrame] = {}
         self._found, self._run_all, self._experiments = found, run_all, experiments
         self._for_tuning = experiments
@@ -171,6 +172,7 @@ class VariantSearch:
             best = ranked[0]
             if math.isinf(best.score):
                 found.partly[value] = math.nan, max(int(np.isfinite(trial.scores).sum()) for trial in ranked)
+                self._missed[value] = ranked
                 continue
             found.tried[value] = ranked
             found.best[value] = self._rate_of(best), best.rounds, best.tables
@@ -181,14 +183,23 @@ class VariantSearch:
         return trial.point.get(next(filter(is_learning_rate, self._found.spaces), ""), math.nan)
 
     def _test_winners(self) -> None:
-        """Run the best settings of each value on the experiment's own seeds and examples."""
+        """Run the best settings of each value on the experiment's own seeds and examples.
+
+        Where no trial has reached the target, the nearest runs: it may on the test set, and with all examples.
+        """
         found = self._found
         if found.tuning is None:
             return
         found.edges, found.partly = found.tuning.edges, dict(found.tuning.partly)
-        tried = found.tuning.tried
+        nearest = {
+            value: each for value, each in self._missed.items() if self._tuner.measure.is_on_its_way(each[0])
+        }
+        tried = dict(sorted((found.tuning.tried | nearest).items()))
         winners = current_runner().each(lambda value: self._first_sound(value, tried[value]), tried)
         for (value, ranked), tested in zip(tried.items(), winners, strict=True):
+            if value in nearest and math.isinf(tested.score):
+                continue
+            found.partly.pop(value, None)
             found.tried[value] = [tested, *(trial for trial in ranked if trial.point != tested.point)]
             if math.isfinite(tested.score):
                 found.best[value] = self._rate_of(tested), tested.rounds, tested.tables
@@ -206,7 +217,7 @@ class VariantSearch:
         usual = block.steps_at(value, self._found.simulation.local.steps) or 1
         rounds = block.max_rounds * usual // steps if steps else block.max_rounds
         tested = []
-        for trial in [trial for trial in ranked if math.isfinite(trial.score)][:RESERVES]:
+        for trial in [trial for trial in ranked if math.isfinite(trial.score)][:RESERVES] or ranked[:1]:
             tested += self._tester.trials(value, [trial.point], range(first, first + block.seeds), rounds)
             if not tested[-1].has_diverged:
                 return tested[-1]
@@ -218,7 +229,11 @@ class VariantSearch:
         if held is None or self._experiments.block.target is None:
             return
         cure = "Set evaluation.validation to measure all on them, with a target that suits them."
-        ratios = [held.best[value][1].mean() / rounds.mean() for value, (_, rounds, _) in found.best.items()]
+        ratios = [
+            held.best[value][1].mean() / rounds.mean()
+            for value, (_, rounds, _) in found.best.items()
+            if value in held.best
+        ]
         if held.partly:
             missed = ", ".join(f"{value:g}" for value in held.partly)
             found.remarks.append(f"At {missed}, it is the validation examples that miss the target. {cure}")
@@ -244,7 +259,8 @@ class VariantSearch:
     def fit_laws(self) -> None:
         """Fit the laws of the settings and test them, if there are enough values."""
         found, block = self._found, self._for_tuning.block
-        tried = {value: found.chosen.tried[value] for value in found.chosen.usable_values}
+        values = sorted(found.chosen.best) if block.target is None else found.chosen.usable_values
+        tried = {value: found.chosen.tried[value] for value in values}
         if len(tried) > FEWEST:
             seeds = range(found.simulation.seed + block.seeds, found.simulation.seed + 2 * block.seeds)
             tester = self._tester if found.tuning else None

@@ -56,6 +56,7 @@ class AdaptiveSearch:
         seed: seed of the draws.
         admits: returns whether a configuration is a valid experiment.
         neutral: by field, the values with which the method is its special case.
+        leads: configurations that did well on a similar problem; they take the place of the first draws.
     """
 
     def __init__(
@@ -65,8 +66,9 @@ class AdaptiveSearch:
         seed: int,
         admits: Callable[[Point], bool],
         neutral: Point | None = None,
+        leads: Sequence[Point] = (),
     ) -> None:
-        self._spaces, self._seed, self._admits = spaces, seed, admits
+        self._spaces, self._seed, self._admits, self._leads = spaces, seed, admits, leads
         self._axes = {path: Axis(space) for path, space in spaces.items()}
         self._free = Coordinates(spaces, []).paths
         self._start = {
@@ -89,7 +91,7 @@ class AdaptiveSearch:
             }
             for shares in (even_draws(self._free, number, self._seed, 0) if box else ())
         ]
-        wanted = [self._start, self._start | self.neutral, *drawn]
+        wanted = [self._start, self._start | self.neutral, *self._leads, *drawn]
         return self._take_new(itertools.chain(wanted, self._around(self._start)), [], number + 1)
 
     def next_stage(

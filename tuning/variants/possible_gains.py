@@ -10,6 +10,7 @@ import numpy as np
 
 from raysim.report import judging, units
 from raysim.report.headline import validates
+from raysim.report.paired import interaction_spread
 from raysim.study.differences import NO_MARGIN, Margin
 
 from ..records import Run, group_by_trial
@@ -144,10 +145,7 @@ class _Tuning:
         whole = (runs for runs in best if len(runs) == len(self._definition.seeds))
         rows = [[self._value(run, name) for run in runs] for runs in whole if self._definition.block.rechecks]
         values_FS = np.array([row for row in rows if all(map(math.isfinite, row))])
-        if len(values_FS) < 2:
-            return 0.0
-        rest_FS = values_FS - values_FS.mean(0) - values_FS.mean(1, keepdims=True) + values_FS.mean()
-        return math.sqrt(np.square(rest_FS).sum() / math.prod(np.subtract(rest_FS.shape, 1)))
+        return interaction_spread(values_FS) if len(values_FS) > 1 else 0.0
 
     def _gain(self, name: str, mode: units.Mode) -> float:
         block, gains = self._definition.block, [self._noise(name)]
