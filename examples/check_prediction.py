@@ -17,7 +17,7 @@ SEEDS = 5
 FIRST_SEED = 100  # the probe has not used these
 
 
-def work(ends):
+def work(ends: pd.DataFrame) -> float:
     """Parameters times training examples, from the last rows of runs that send whole models."""
     return (ends["bits_up"] / 32 / ends["client_updates"] * ends["examples_seen"]).sum()
 

@@ -7,6 +7,7 @@ data: {name: Text, path: tinyshakespeare.txt, length: 32, test_fraction: 0.02, s
 partition: {name: IID, clients: 1}
 model: {name: Transformer, layers: 1, heads: 2}
 local: {optimizer: {name: Adam, lr: 0.01}, steps: 20, batch_size: 8, keep_state: true}
+evaluation: {validation: 0.02}
 evaluate_every: 10
 regimes:
   along: model.width

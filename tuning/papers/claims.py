@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import pandas as pd
@@ -15,6 +15,8 @@ from raysim.report.paired import half_width
 from raysim.report.tables import counted_value, has_diverged
 from raysim.report.units import direction
 from raysim.study.summary import over_seeds
+
+from .better_tuning import GAIN
 
 Runs = Mapping[str, pd.DataFrame]
 """Metrics by label of the experiment, for one seed."""
@@ -59,6 +61,8 @@ class Claim:
         seed's number is infinite, the interval reaches from the lowest seed to the highest. For curves that are
         averaged first, the spread is that of the jackknife, which leaves out one seed at a time.
 
+        The verdict on tuned runs needs a wider interval, which also covers what better settings might gain.
+
         Args:
             seeds: runs of each seed.
         """
@@ -68,8 +72,7 @@ class Claim:
         else:
             numbers = [self.value(runs) for runs in seeds]
         each_S = self._on_scale(numbers)
-        with np.errstate(invalid="ignore"):  # infinities of both signs
-            mean = self._on_scale([self._of_means(seeds)])[0] if self.of_means else each_S.mean()
+        mean = self._mean(seeds)
         if count == 1:
             ends = (mean, mean) if self.exact else (-math.inf, math.inf)
         elif np.isfinite(each_S).all():
@@ -79,7 +82,32 @@ class Claim:
             ends = each_S.min(), each_S.max()
         back = np.exp if self.is_ratio else float
         low, high = ends if count == 1 and not self.exact else map(back, ends)
-        return Finding(self, float(back(mean)), float(low), float(high))
+        found = Finding(self, float(back(mean)), float(low), float(high))
+        if count == 1 or not np.isfinite(each_S).all():
+            return found
+        below, above = self._tuning_margins(seeds, float(each_S.std(ddof=1)))
+        wider = float(back(ends[0] - below)), float(back(ends[1] + above))
+        return replace(found, with_tuning=wider) if below or above else found
+
+    def _mean(self, seeds: Sequence[Runs]) -> float:
+        numbers = [self._of_means(seeds)] if self.of_means else [self.value(runs) for runs in seeds]
+        with np.errstate(invalid="ignore"):  # infinities of both signs
+            return float(self._on_scale(numbers).mean())
+
+    def _tuning_margins(self, seeds: Sequence[Runs], spread: float) -> tuple[float, float]:
+        """Return how far the mean falls and rises if the variants on one side of the claim gain their margins.
+
+        As in a study, settings suit the seeds that chose them, so a margin is at least the spread of their mean.
+        """
+        mean, moves, luck = self._mean(seeds), [], 0.0
+        for label, table in seeds[0].items():
+            if gain := table.attrs.get(GAIN):
+                moved = self._mean([{**runs, label: gain.apply(runs[label])} for runs in seeds])
+                if not math.isclose(moved, mean, rel_tol=1e-5, abs_tol=1e-12):
+                    moves.append(moved - mean)
+                    luck = max(luck, spread / math.sqrt(gain.seeds))
+        below, above = (sum(max(0.0, side * move) for move in moves) for side in (-1, 1))
+        return below and max(below, luck), above and max(above, luck)
 
     def _on_scale(self, numbers: Sequence[float]) -> np.ndarray:
         with np.errstate(divide="ignore"):
@@ -98,12 +126,14 @@ class Finding:
         value: mean over seeds.
         low: lower end of its interval.
         high: upper end.
+        with_tuning: the interval that also covers better settings; None if these would not change the number.
     """
 
     claim: Claim
     value: float
     low: float
     high: float
+    with_tuning: tuple[float, float] | None = None
 
     measured = old_names.Attribute("measured_text")
     refuted = old_names.Attribute("refuting_range")
@@ -111,9 +141,10 @@ class Finding:
     @property
     def answer(self) -> str:
         """Whether the whole interval supports the claim: "supported", "refuted" or "inconclusive"."""
-        if self.claim.holds(self.low) and self.claim.holds(self.high):
+        low, high = self.with_tuning or (self.low, self.high)
+        if self.claim.holds(low) and self.claim.holds(high):
             return "supported"
-        refuted = self.high <= self.claim.above or self.low >= self.claim.below
+        refuted = high <= self.claim.above or low >= self.claim.below
         return "refuted" if refuted else "inconclusive"
 
     @property
@@ -131,6 +162,17 @@ class Finding:
         if (self.low, self.high) == (-math.inf, math.inf):
             return f"{value} (no interval)"
         return value if self.claim.published and low == high else f"{value} ({low} to {high})"
+
+    @property
+    def tuning_text(self) -> str:
+        """``with_tuning`` as text; an end that is a million times beyond the seeds' has no limit."""
+        if self.with_tuning is None:
+            return "the same"
+        low, high = self.with_tuning
+        if self.claim.is_ratio:
+            low = low if low > self.low / 1e6 else 0
+            high = high if high < self.high * 1e6 else math.inf
+        return f"{_as_text(low)} to {_as_text(high)}"
 
     @property
     def refuting_range(self) -> str:

@@ -162,8 +162,11 @@ class Results:
                 (f.claim.text, f.claim.number, f.measured_text, f.refuting_range, f.answer)
                 for f in self.findings
             ]
+        if any(f.with_tuning for f in self.findings):
+            heads = (*heads, "with better tuning")
+            rows = [(*row, f.tuning_text) for row, f in zip(rows, self.findings, strict=True)]
         number = len(self.runs) * len(self.runs[0])
-        stacks = f" in {_many(self.stacks, 'stack')}" * bool(self.stacks)
+        stacks = f" in {_many(self.stacks, 'vectorised group')}" * bool(self.stacks)
         title = f"{_many(number, 'experiment')}{stacks}, {_many(len(self.runs), 'seed')}"
         return WrittenTable(title, heads, tuple(rows), numbers=False)
 

@@ -23,6 +23,7 @@ from raysim.user_code.import_paths import looked_for_in
 from ..regimes.axis import at_value
 from ..regimes.probe import Regimes
 from ..run_cache import RunCache
+from .better_tuning import GAIN, gain_of
 from .size import Size
 
 REAL_DATA = ("MNIST", "FashionMNIST", "CIFAR10", "CIFAR100")
@@ -38,6 +39,7 @@ class StudyFile:
 
     - "chosen": the chosen values by field, and "chosen_text", the same in short;
     - "tuning": in a study, the totals of all runs that tuned the variant, such as "sim_seconds";
+    - "possible_gain": in a study, what better settings might gain, which verdicts allow for;
     - "target": in a search of regimes, its target.
 
     Args:
@@ -152,7 +154,9 @@ def _with_tuning(study: Study) -> Runs:
         ends = pd.DataFrame([run.rows[-1] for run in sweep.variants[label].runs if run.rows])
         totals = {column: float(ends[column].sum()) for column in ends if is_total(column)}
         chosen = sweep.winner_runs(label)[0].values
+        gain = gain_of(sweep, label, tables)
         for table in tables:
+            table.attrs[GAIN] = gain
             table.attrs |= {"chosen": chosen, "chosen_text": sweep.values_text(label), "tuning": totals}
     return study.runs
 

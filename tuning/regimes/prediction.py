@@ -34,6 +34,14 @@ def _loss(by_law: Trial, tuned: Trial) -> float:
     return math.inf if math.isinf(by_law.score) else regret(by_law.score, tuned.score)
 
 
+def _is_ahead(trial: Trial, other: Trial) -> bool:
+    """Return whether a trial leads another by more than the standard error of their differences."""
+    if len(trial.scores) == 1 or math.isinf(trial.score + other.score):
+        return trial.score < other.score
+    lead_S = other.scores - trial.scores
+    return bool(lead_S.mean() > lead_S.std(ddof=1) / math.sqrt(len(lead_S)))
+
+
 class Laws:
     """The laws of one variant. Building them runs their test, on seeds that the search has not used.
 
@@ -68,8 +76,7 @@ class Laws:
         assert len(tried) > FEWEST
         self.block, self._runner, self.largest = block, runner, max(tried)
         is_earlier = runner.earlier is not None
-        self._noise = seed_noise(tried)
-        self.loss_allowed = block.tolerance or max(block.loss_allowed, self._noise)
+        self.loss_allowed = block.tolerance or max(block.loss_allowed, seed_noise(tried))
         self.settings = fit_settings(block, spaces, tried, is_earlier)
         smaller = {value: ranked for value, ranked in tried.items() if value != self.largest}
         unseen = self._valid_point(fit_settings(block, spaces, smaller, is_earlier), self.largest)
@@ -117,8 +124,8 @@ class Laws:
 
     @property
     def keeps(self) -> bool:
-        """True if keeping the settings passes the test, and the laws are not a standard error ahead or misfit."""
-        is_ahead = self.kept_loss - self.left_out_loss > self._noise / 2
+        """True if keeping the settings passes the test, unless the laws fit and are ahead."""
+        is_ahead = _is_ahead(self.left_out, self.kept)
         fits = len(self.misfits) <= 1 and self.largest not in self.misfits
         return self.kept_loss <= self.loss_allowed and not (is_ahead and fits)
 

@@ -29,6 +29,7 @@ _WIDTHS = 2.0  # a setting's interval covers so many standard deviations of the 
 _WIDEST_GAP = 0.2  # in logarithms; a trial further below says nothing on where the good learning rates end
 _LEADERS = 4  # the best trials of each value, which show the noise of the seeds
 _FINEST = 0.0025  # the least tolerance of a metric, which is Step Law's
+_FINEST_COST = 0.05  # the cheapest settings lie just before divergence; the middle of a wider band is safe
 
 
 @dataclass(frozen=True)
@@ -102,11 +103,8 @@ def seed_noise(tried: Tried) -> float:
 
 
 def nearness(block: RegimesConfig, tried: Tried) -> float:
-    """Return the share within which a trial counts as near the best.
-
-    The cheapest settings lie just before divergence. So for a cost the share is wide, and its middle is safe.
-    """
-    return block.tolerance or max(seed_noise(tried), _FINEST if block.target is None else block.loss_allowed)
+    """Return the share within which a trial counts as near the best."""
+    return block.tolerance or max(seed_noise(tried), _FINEST if block.target is None else _FINEST_COST)
 
 
 def fit_settings(

@@ -45,9 +45,13 @@ class PossibleGains:
         """Return by how much a variant may trail another in a column, and yet be no worse with its best settings."""
         if worse not in self._tunings or better not in self._tunings:
             return NO_MARGIN
-        tuning = self._tunings[worse]
-        if tuning.includes(self._tunings[better], column):
+        if self._tunings[worse].includes(self._tunings[better], column):
             return Margin(math.inf, "special case")
+        return self.margin_of(worse, column, mode)
+
+    def margin_of(self, label: str, column: str, mode: units.Mode) -> Margin:
+        """Return what a variant might gain in a column with its best settings."""
+        tuning = self._tunings[label]
         gain = tuning.possible_gain(column, mode)
         if not gain:
             return NO_MARGIN

@@ -7,6 +7,7 @@ import pytest
 from scipy import stats
 
 from tuning.papers import Claim, final, reached, slope
+from tuning.papers.better_tuning import GAIN, Gain
 
 
 def run(*losses):
@@ -101,3 +102,25 @@ def test_what_would_have_refuted_it_is_said():
     assert found_of([1, 2], above=3).refuting_range == "at most 3"
     assert found_of([1, 2], above=0, below=5).refuting_range == "at most 0 or at least 5"
     assert found_of([1, 1], above=0).measured_text == "1 (1 to 1)"
+
+
+@pytest.mark.parametrize(
+    ("gains", "answer", "ends"),
+    [
+        ({}, "supported", None),
+        ({"ours": 0.5}, "supported", (0.4, 0.8)),
+        ({"theirs": 0.9}, "supported", (0.8, 0.8 / 0.9)),
+        ({"ours": 0.9, "theirs": 0.5}, "inconclusive", (0.72, 1.6)),
+        ({"unused": 0.1}, "supported", None),
+    ],
+)
+def test_a_verdict_allows_for_what_better_settings_might_gain(gains, answer, ends):
+    losses = {"ours": 0.8, "theirs": 1.0, "unused": 3.0}
+    runs = {label: pd.DataFrame({"round": [0, 1], "loss": [4, loss]}) for label, loss in losses.items()}
+    for label, factor in gains.items():
+        runs[label].attrs[GAIN] = Gain("loss", factor, 0.0, 1)
+    ratio = lambda runs: final(runs["ours"]) / final(runs["theirs"])
+    found = Claim("", "", ratio, below=1, is_ratio=True).tested([runs] * 3)
+    assert (found.low, found.high) == pytest.approx((0.8, 0.8))
+    assert found.with_tuning == (ends and pytest.approx(ends))
+    assert found.answer == answer

@@ -56,7 +56,7 @@ def test_one_paper(here, capsys):
     said = capsys.readouterr().out
     assert "Steps of 0.1 learn faster" in said
     assert "supported" in said
-    assert "4 experiments in 2 stacks, 2 seeds" in said
+    assert "4 experiments in 2 vectorised groups, 2 seeds" in said
     assert Path("steps.png").exists()
     assert not Path("examples/RESULTS.md").exists()
 

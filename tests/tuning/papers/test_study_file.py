@@ -75,6 +75,9 @@ def test_claims_get_what_compare_gives(here):
     assert (finding.value, finding.low, finding.high) == pytest.approx(
         (-lead["difference"], -lead["high"], -lead["low"]), abs=1e-7
     )
+    low, high = finding.with_tuning
+    assert low < finding.low <= finding.high < high
+    assert finding.answer == "inconclusive"  # three trials cannot tell a method from its special case
     attrs = found.runs[1]["plain"].attrs
     assert attrs["seed"] == 1
     assert attrs["chosen"] == {LR: study.variants["plain"].local.optimizer.lr}
