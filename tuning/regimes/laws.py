@@ -102,10 +102,14 @@ def fit_law(m: Sequence[float], y: Sequence[float], form: Form, level: float, fa
 def best_law(
     m: Sequence[float], y: Sequence[float], expected: Form, level: float, falls: bool = False
 ) -> Law:
-    """Return the law of the expected form, unless the other leaves less than a quarter of its squared residuals."""
+    """Return the law of the expected form, unless the other leaves far smaller squared residuals.
+
+    A quarter is enough for a cost. A setting's must pass an F test: a wrong power law lets a large run diverge.
+    """
     other: Form = "power" if expected == "saturating" else "saturating"
     usual, rival = (fit_law(m, y, form, level, falls) for form in (expected, other))
-    return rival if 4 * rival.squares < usual.squares else usual
+    ratio = 4 if falls else float(fdtri(len(m) - 2, len(m) - 2, 0.95))
+    return rival if ratio * rival.squares < usual.squares else usual
 
 
 def widen(middle: float, ends: tuple[float, float], more: float) -> tuple[float, float]:
