@@ -125,10 +125,8 @@ def fit_settings(
         if not all(_is_positive(x) for heights in good for x in heights):
             continue
         logs = list(map(np.log, good))
-        rates = [
-            _heights(ranked, path, spaces[path], momentum) * is_learning_rate(path)
-            for ranked in tried.values()
-        ]
+        every = [_heights(ranked, path, spaces[path], momentum) for ranked in tried.values()]
+        rates = every if is_learning_rate(path) else [[] for _ in every]
         centres = [each.mean() for each in logs] if is_earlier else list(map(_middle, logs, rates))
         law = law_along(block, list(near), list(map(math.exp, centres)))
         width = math.sqrt(np.mean([each.var() for each in logs]))
@@ -160,13 +158,16 @@ def _heights(trials: Sequence[Trial], path: str, space: Space, momentum: str | N
 
 
 def _middle(logs: np.ndarray, rates: Sequence[Any]) -> float:
-    """Return the middle of the logarithms of good settings; their mean would follow where the search has dwelt.
+    """Return the median of the logarithms of good settings; for a learning rate, at most the middle of their range.
 
-    Good learning rates reach halfway down to the next of the ``rates`` that were tried. Above them lies a cliff.
+    The search dwells just below the cliff of divergence. The range reaches halfway down to the next of the ``rates``
+    that were tried, which are empty for other fields.
     """
+    if not rates:
+        return float(np.median(logs))
     gaps = [logs.min() - math.log(rate) for rate in rates if _is_positive(rate)]
     gap = min((gap for gap in gaps if gap > 1e-9), default=0.0)
-    return (logs.min() - min(gap, _WIDEST_GAP) / 2 + logs.max()) / 2
+    return min(float(np.median(logs)), (logs.min() - min(gap, _WIDEST_GAP) / 2 + logs.max()) / 2)
 
 
 def _is_positive(value: Any) -> bool:
