@@ -291,6 +291,7 @@ def _experiments() -> Iterator[str]:
         name: getattr(raysim, name)
         for name in ("run", "resume", "serve", "ConfigError", "DataError", "ClientError")
     }
+    others |= {f"flower.{name}": getattr(raysim.flower, name) for name in raysim.flower.__all__}
     yield markdown.paragraph(
         "These are in `raysim` itself. In YAML, the fields of `Simulation` stand at the top of the file, and its "
         "settings need no `name`: `local: {optimizer: {name: SGD, lr: 0.1}, steps: 5}`."

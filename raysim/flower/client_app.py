@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import inspect
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -21,11 +22,23 @@ from raysim.engine.own import passes
 from raysim.engine.own.client import Client
 from raysim.engine.own.returned_weights import weights_in
 from raysim.evaluation.evaluation import Evaluation
+from raysim.flower.file_changes import undo_file_changes
 from raysim.flower.messages import EVALUATE, TRAIN, WEIGHT, App, Arrays, Reply, Settings, array_record
 from raysim.simulation import Simulation
 from raysim.user_code.fingerprint import fingerprint
 
 Sizes = int | Sequence[int] | None
+Config = Mapping[str, Any] | Callable[[int], Mapping[str, Any]] | None
+_OF_STRATEGIES = {
+    "on_fit_config_fn": "Give it as train_config",
+    "on_evaluate_config_fn": "Give it as evaluate_config",
+    "fraction_fit": "Give it as cohort",
+    "fraction_train": "Give it as cohort",
+    "num_rounds": "Give it as rounds",
+    "initial_parameters": "Give a network with these weights as the model",
+    "fit_metrics_aggregation_fn": "Leave it out: the weighted means are columns",
+    "evaluate_metrics_aggregation_fn": "Leave it out: the weighted means are columns",
+}
 
 
 def simulation(
@@ -34,9 +47,9 @@ def simulation(
     clients: int,
     *,
     run_config: Mapping[str, Any] | None = None,
-    train_config: Mapping[str, Any] | None = None,
-    evaluate_config: Mapping[str, Any] | None = None,
-    evaluate_fn: Callable[[int, Any], Any] | None = None,
+    train_config: Config = None,
+    evaluate_config: Config = None,
+    evaluate_fn: Callable[..., Any] | None = None,
     sizes: Sizes = None,
     test_sizes: Sizes = None,
     **fields: Any,
@@ -53,7 +66,7 @@ def simulation(
 
     Clients are weighted by the "num-examples" of their replies. raysim needs these before round 1, so this function
     calls the handlers once for each client, and discards all else that they return. ``sizes`` and ``test_sizes`` save
-    these calls, except one that shows which arrays the app sends.
+    these calls, except one that shows which arrays the app sends. What they write to files is undone.
 
     The settings are fields of ``Local.train`` and ``Evaluation.function``, which sweeps can vary: the train handler's
     "lr" is ``local.train.config_lr``, and its "local-epochs" ``local.train.run_local_epochs``.
@@ -63,9 +76,10 @@ def simulation(
         model: the network whose ``state_dict`` the server holds, as in ``Simulation.model``.
         clients: the number of nodes.
         run_config: ``context.run_config``, as under ``[tool.flwr.app.config]``.
-        train_config: the "config" of messages for training.
+        train_config: the "config" of messages for training, or a function of the round such as ``on_fit_config_fn``.
         evaluate_config: the same for evaluation.
-        evaluate_fn: the server's function (round, ``ArrayRecord``) -> ``MetricRecord``; None for none.
+        evaluate_fn: the server's function (round, ``ArrayRecord``) -> ``MetricRecord``, or (round, list of arrays,
+            config) -> (loss, metrics); None for none.
         sizes: each client's number of training examples, or one for all; None asks the app.
         test_sizes: the same for its evaluation.
         fields: other fields of ``Simulation``, such as ``rounds``, ``rule`` and ``cohort``. ``evaluation`` gets
@@ -78,18 +92,24 @@ def simulation(
         raise ConfigError(
             f"A ClientApp loads each client's data and trains by itself. Leave out {min(taken)}."
         )
+    if given := sorted(fields.keys() & _OF_STRATEGIES.keys()):
+        raise ConfigError(f"{given[0]} belongs to Flower's server. {_OF_STRATEGIES[given[0]]}.")
     wrapped = App(app, clients)
     run = _flatten_table(run_config or {})
-    settings = {TRAIN: Settings(run, train_config or {}), EVALUATE: Settings(run, evaluate_config or {})}
+    settings = {
+        kind: Settings(run, {}, config) if callable(config) else Settings(run, config or {})
+        for kind, config in ((TRAIN, train_config), (EVALUATE, evaluate_config))
+    }
     # Runs record the fields, so a digest among them keeps a run from continuing with another app.
     local = Local(train=_as_part(train, OwnTraining, settings[TRAIN], wrapped.handlers))
     function = _as_part(evaluate, OwnEvaluation, settings[EVALUATE], evaluate_fn)
     evaluation = dataclasses.replace(fields.pop("evaluation", Evaluation()), function=function)
     bare = Simulation(data=Loaders(None, clients=clients), model=model, local=local, **fields)
     trial = _Trial(wrapped, bare.initial_model(), settings)
-    trained, tested = trial.sizes(
-        _for_each("sizes", sizes, clients), _for_each("test_sizes", test_sizes, clients)
-    )
+    with undo_file_changes():
+        trained, tested = trial.sizes(
+            _for_each("sizes", sizes, clients), _for_each("test_sizes", test_sizes, clients)
+        )
     if not (evaluate_fn or any(tested)):
         raise ConfigError(
             "Nothing would measure the model. Give the app a handler with @app.evaluate(), or give evaluate_fn."
@@ -117,7 +137,9 @@ def _flatten_table(table: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _as_part(function: Callable[..., Any], kind: Any, settings: Settings, code: Any) -> Any:
-    fields = settings.as_fields() | {"app": fingerprint(code)}
+    fields = settings.as_fields() | {
+        "app": fingerprint((code, settings.of_round) if settings.of_round else code)
+    }
     return part_class_for(function, kind, fields)(**fields)
 
 
@@ -161,8 +183,25 @@ def _node(
 class _Server:
     """The server's own evaluation."""
 
-    function: Callable[[int, Any], Any]
+    function: Callable[..., Any]
     sent: tuple[str, ...] | None
+
+    def evaluate(self, round: int, arrays: Arrays) -> Mapping[str, Any]:
+        """Call the function in the way of either of Flower's interfaces, and return its metrics."""
+        parameters = list(inspect.signature(self.function).parameters.values())
+        third = parameters[2] if len(parameters) > 2 else None
+        is_needed = third and third.kind is third.POSITIONAL_OR_KEYWORD and third.default is third.empty
+        if is_needed:
+            returned = self.function(round, [array.copy() for array in arrays.values()], {})
+        else:
+            returned = self.function(round, array_record(arrays))
+        if isinstance(returned, tuple) and len(returned) == 2:
+            return {**(returned[1] or {}), "loss": returned[0]}
+        if returned is not None and not isinstance(returned, Mapping):
+            raise ConfigError(
+                f"evaluate_fn must return a MetricRecord, or (loss, metrics), got {shown(returned)}."
+            )
+        return returned or {}
 
 
 def train(model: nn.Module, loader: _Node, client: Client, **fields: Any) -> dict[str, Any]:
@@ -179,7 +218,7 @@ def evaluate(model: nn.Module, loader: _Node | _Server, client: Client, **fields
     """Send the model's weights to a ClientApp's evaluate handler, or to the server's function; return the metrics."""
     arrays = _arrays_of(model, loader.sent if client.round else None)
     if isinstance(loader, _Server):
-        return _with_usual_names(loader.function(client.round, array_record(arrays)) or {})
+        return _with_usual_names(loader.evaluate(client.round, arrays))
     if not client.round:  # Flower asks no client before round 1, and handlers count on that
         return {}
     settings = loader.settings[EVALUATE].with_fields(fields)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 import types
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -36,28 +36,41 @@ class Reply(NamedTuple):
 
 
 class Settings(NamedTuple):
-    """What a handler reads besides the weights: ``context.run_config``, and the message's "config"."""
+    """What a handler reads besides the weights: ``context.run_config``, and the message's "config".
+
+    ``of_round`` returns further entries of the "config" for a round, from 1.
+    """
 
     run: Mapping[str, Any]
     config: Mapping[str, Any]
+    of_round: Callable[[int], Mapping[str, Any]] | None = None
+
+    def config_in(self, round: int) -> dict[str, Any]:
+        """Return the "config" of a message."""
+        entries = self.of_round(round) if self.of_round else {}
+        if not isinstance(entries, Mapping):
+            raise ConfigError(
+                f"The function for a round's config must return a dictionary, got {shown(entries)}."
+            )
+        return _with_lists({**self.config, **entries, "server-round": round})
 
     def as_fields(self) -> dict[str, Any]:
         """Return all entries under names that fields can have."""
-        return {field: self[part][key] for field, (part, key) in _places(self).items()}
+        return {field: self[:2][part][key] for field, (part, key) in _places(self).items()}
 
     def with_fields(self, fields: Mapping[str, Any]) -> Settings:
         """Return the same entries with the values of these fields."""
         parts: tuple[dict[str, Any], dict[str, Any]] = ({}, {})
         for field, (part, key) in _places(self).items():
             parts[part][key] = fields[field]
-        return Settings(*parts)
+        return Settings(*parts, self.of_round)
 
 
 def _places(settings: Settings) -> dict[str, tuple[int, str]]:
     """Return the part and key of each entry, by the name of its field."""
     places = {}
     for part, prefix in enumerate(("run", "config")):
-        for key in settings[part]:
+        for key in settings[:2][part]:
             field = prefix + "_" + re.sub(r"\W", "_", key)
             while field in places:
                 field += "_"
@@ -124,7 +137,7 @@ class App:
 
         word = _OF_CLIENT_FN[kind] if self._has_client_fn else ""
         keys = (f"{word}ins.parameters", f"{word}ins.config") if word else ("arrays", "config")
-        config = flower.ConfigRecord({**_with_lists(settings.config), "server-round": round})
+        config = flower.ConfigRecord(settings.config_in(round))
         content = flower.RecordDict(dict(zip(keys, (array_record(arrays), config), strict=True)))
         node = _SERVER + 1 + partition
         metadata = flower.Metadata(

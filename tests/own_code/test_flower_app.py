@@ -206,6 +206,46 @@ def test_an_app_from_a_client_fn():
     assert same(experiment(app).run(None), experiment(app_of()).run(None))
 
 
+def test_the_server_functions_of_a_client_fn():
+    def central(round, arrays, config):
+        return float(np.abs(arrays[0]).sum()), {"accuracy": round / 10}
+
+    class Told(Numpy):
+        def fit(self, parameters, config):
+            return super().fit(parameters, {"lr": 0.02 / config["server-round"]})
+
+    app = ClientApp(lambda context: Numpy(context).to_client())
+    result = experiment(app, train_config=lambda round: {"lr": 0.02 / round}, evaluate_fn=central).run(None)
+    assert torch.equal(
+        result.x_P, experiment(ClientApp(lambda context: Told(context).to_client())).run(None).x_P
+    )
+    last = result.metrics.iloc[-1]
+    first_layer = next(iter(result.model().state_dict().values()))
+    assert (last["loss"], last["accuracy"]) == pytest.approx((first_layer.abs().sum().item(), 0.3))
+    with pytest.raises(rs.ConfigError, match="Give it as train_config"):
+        experiment(app, on_fit_config_fn=dict)
+
+
+def test_the_calls_before_round_1_leave_no_trace_in_files(tmp_path):
+    def train(message, context):
+        folder = tmp_path / "state" / str(context.node_config["partition-id"])
+        folder.mkdir(parents=True, exist_ok=True)
+        visits = torch.load(folder / "visits.pt") if (folder / "visits.pt").exists() else 0
+        assert visits == message.content["config"]["server-round"] - 1
+        torch.save(visits + 1, folder / "visits.pt")
+        np.save(folder / "new.npy", visits)
+        os.replace(folder / "new.npy", folder / "visits.npy")
+        with open(tmp_path / "log", "a") as log:
+            log.write("+")
+        return user.train(message, context)
+
+    (tmp_path / "log").write_text("old")
+    simulation = experiment(app_of(train))
+    assert os.listdir(tmp_path) == ["log"]
+    simulation.run(None)
+    assert (tmp_path / "log").read_text() == "old" + "+" * CLIENTS * ROUNDS
+
+
 def test_an_app_that_replies_with_its_change():
     def train(message, context):
         before = message.content["arrays"].to_torch_state_dict()

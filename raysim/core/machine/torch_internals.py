@@ -19,6 +19,7 @@ _PATHS = {
     "inject_class": "torch.nn.utils.parametrize:_inject_new_class",
     "inject_property": "torch.nn.utils.parametrize:_inject_property",
     "mode_at": "torch._C:_get_function_stack_at",
+    "open_archive": "torch.serialization:_open_zipfile_writer",
     "pop_mode": "torch._C:_pop_torch_function_stack",
     "push_mode": "torch._C:_push_on_torch_function_stack",
     "set_mkldnn": "torch._C:_set_mkldnn_enabled",
