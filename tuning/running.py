@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import warnings
 from collections.abc import Sequence
-from typing import Any
 
 from raysim.report.judging import budget_of, rows_of
 from raysim.runtime.jobs.calls import error_text
@@ -127,7 +127,7 @@ def _as_run(definition: SweepDefinition, key: Key, outcome: Outcome, seconds: fl
         return Run(*key, values, "failed", seconds=seconds, error=error_text(outcome))
     rows = rows_of(outcome)
     if status_of(rows) == "finished":
-        definition.require_metric(_columns(rows))
+        definition.require_metric(outcome.columns)
     return Run(*key, values, status_of(rows), rows, seconds)
 
 
@@ -145,18 +145,11 @@ def try_metric(definition: SweepDefinition) -> None:
     is_usual = (is_held_out or metric in _USUAL) and (budget is None or budget[0] in (*_USUAL, "round"))
     if not is_usual and not place.actors and not on_workers(place):
         point = definition.first_point
-        rows: list[dict[str, Any]] = []
-        try:
+        metrics = None
+        with contextlib.suppress(Exception), warnings.catch_warnings():  # the runs report their own
+            warnings.simplefilter("ignore")
             one = definition.simulation(point).replaced(rounds=1, evaluate_every=1, loggers=())
-            with warnings.catch_warnings():
-                warnings.simplefilter("ignore")  # the runs give their own
-                rows = rows_of(one.run(None, progress=False).uninterrupted().metrics)
-        except Exception:  # the runs will fail in the same way, and report it
-            pass
-        if status_of(rows) == "finished":
-            definition.require_metric(_columns(rows))
+            metrics = one.run(None, progress=False).uninterrupted().metrics
+        if metrics is not None and status_of(rows_of(metrics)) == "finished":
+            definition.require_metric(metrics.columns)  # also those that are still undefined, as 0 / 0
     definition.require_direction()
-
-
-def _columns(rows: list[dict[str, Any]]) -> list[str]:
-    return list(dict.fromkeys(name for row in rows for name in row))

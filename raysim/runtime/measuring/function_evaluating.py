@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import warnings
 from collections.abc import Callable
 from dataclasses import replace
@@ -111,7 +112,9 @@ class FunctionEvaluator(Evaluator):
             replace(each, value_C=each.value_C[self.ids], examples_C=each.examples_C[self.ids])
             for each in numbers
         ]
-        return {each.metric: mean for each in numbers for mean in each.summary(None, spread=False).values()}
+        row = {each.metric: mean for each in numbers for mean in each.summary(None, spread=False).values()}
+        # A metric that is undefined for all clients keeps its column. A loss of NaN would mean divergence.
+        return row | {each.metric: math.nan for each in numbers if each.metric not in (*row, "loss")}
 
     def _training_clients(self, server: Server) -> list[ClientNumbers]:
         personal = [model for model in self.models if model != "server"]
