@@ -6,6 +6,7 @@ Only random numbers are raysim's, so that both drop the same units.
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import types
 from collections import OrderedDict, defaultdict
@@ -188,6 +189,11 @@ def _restore_module(module: nn.Module, frozen: bool) -> Iterator[None]:
     parameters = [(p, p.grad, p.requires_grad) for p in module.parameters()]
     changing = [*(p for p, _, trained in parameters if trained or frozen), *module.buffers()]
     values = [(t, t.detach().clone()) for t in changing if t.layout == torch.strided]
+    for layer in module.modules():  # a counter cannot be set back, so a copy of it counts
+        for name, value in list(vars(layer).items()):
+            if isinstance(value, Iterator):
+                with contextlib.suppress(TypeError):  # a generator has no copy
+                    vars(layer)[name] = copy.copy(value)
     try:
         yield
     finally:

@@ -11,12 +11,16 @@ plain copies (``runtime/preparation/network_choice.py``). What a few examples do
 from __future__ import annotations
 
 import dataclasses
+import itertools
+import math
+import operator
 import warnings
 import zlib
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -329,7 +333,7 @@ def _example_axes(few: list[tuple[int, ...]], more: list[tuple[int, ...]]) -> tu
 
 OF_TORCH = {"training", *vars(nn.Module())}
 """Attributes of every module: its parts, mode and hooks."""
-PLAIN = (bool, int, float, str, list, dict, set, tuple)
+PLAIN = (bool, int, float, str, list, dict, set, tuple, itertools.count)
 DEPTH, ENTRIES = 4, 200
 """Limits for nested attributes and for entries of a container."""
 
@@ -402,12 +406,19 @@ def _same_tensor(a: Tensor | int | None, b: Tensor | int | None) -> bool:
 
 
 def _summary(value: Any, depth: int) -> Any:
-    """Summarise a value: numbers and strings by value, containers by entry, tensors by type only.
+    """Summarise a value: numbers and strings by value, containers by entry, larger tensors by type only.
 
     A stored tensor does no harm unless a later call uses it, and then the outputs differ.
     """
     if value is None or isinstance(value, (bool, int, float, complex, str, bytes)):
         return repr(value)
+    if isinstance(value, Iterator):  # such as itertools.count, which shows its next number
+        return repr(value) if isinstance(value, itertools.count) else operator.length_hint(value)
+    if (
+        isinstance(value, (Tensor, np.ndarray, np.generic)) and math.prod(value.shape) == 1
+    ):  # perhaps a counter
+        with suppress(RuntimeError):  # it was stored inside of vmap
+            return repr(value.item())
     if isinstance(value, (Tensor, nn.Module)) or depth == 0:
         return type(value).__name__
     if isinstance(value, Mapping):
