@@ -197,7 +197,8 @@ def save_for_table(
         save_network(module, network, inputs)  # refuses if onnx is missing
         from raysim.data.tables import onnx_program
 
-        onnx_program.write(place, network, table, notes)
+        _, scores = new_rows.call_network(module, inputs(), notes)
+        onnx_program.write(place, network, table, notes, scores)
         program_check.require_same_predictions(place / "model.onnx", module, table, notes)
 
 

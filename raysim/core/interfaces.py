@@ -57,6 +57,9 @@ class Loss(Plugin):
     of_batch: ClassVar[bool] = False
     """True if clients train on ``whole_batch``, and ``per_example`` is used for evaluation."""
 
+    applies_sigmoid: ClassVar[bool] = False
+    """It applies a sigmoid to the outputs, so a network that ends in one is refused."""
+
     def whole_batch(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the loss of a batch, a single number that may depend on all of its examples together."""
         raise NotImplementedError
@@ -142,6 +145,7 @@ class Dataset:
         from_round: if attacks on data begin or end, the fields that differ in each period, by its first round.
         x_public: inputs that ``Simulation.public`` adds, or None.
         y_public: their labels or targets, or None.
+        sorts_owners: the owners have no order of their own, so ``ByGroup`` sorts them by name.
     """
 
     x_train: np.ndarray
@@ -164,6 +168,7 @@ class Dataset:
     x_public: np.ndarray | None = None
     y_public: np.ndarray | None = None
     from_round: Mapping[int, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
+    sorts_owners: bool = False
 
     def __post_init__(self) -> None:
         """Accept ``augment`` and ``optimum`` in their old positions, before ``owners`` existed."""

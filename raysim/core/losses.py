@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import itertools
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
 import torch
@@ -13,8 +13,14 @@ from pydantic import BeforeValidator
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from raysim.core.common.torch_hits import hits_under
-from raysim.core.interfaces import Loss
+from raysim.core.common.torch_losses import (
+    ELEMENTWISE,
+    hits_under,
+    takes_binary_logits,
+    takes_probabilities,
+    without_mean,
+)
+from raysim.core.interfaces import Dataset, Loss
 from raysim.core.plugin import ConfigError, Opaque
 
 
@@ -130,7 +136,8 @@ class OwnLoss(Loss):
 
     Args:
         function: (out [B, ...], y [B, ...]) -> loss of each example, [B] or [B, 1], such as torch's losses with
-            ``reduction="none"``. If the loss has weights to train, compute it in the network and use ModelLoss.
+            ``reduction="none"``. The usual modules, such as ``nn.BCELoss()``, need no such argument.
+            If the loss has weights to train, compute it in the network and use ModelLoss.
         labels: true if the targets are class labels.
     """
 
@@ -150,12 +157,38 @@ class OwnLoss(Loss):
             if any(t.device != out.device for t in tensors):
                 self.function.to(out.device)  # only if needed: compilers cannot trace it
         column = out.dim() == 1 and y.dim() == 2 and y.shape[1] == 1
-        loss = self.function(out.unsqueeze(1) if column else out, y)
+        out = out.unsqueeze(1) if column else out
+        if is_binary(self) and out.numel() == y.numel():
+            y = y.reshape(out.shape).to(out.dtype)
+        loss = self.function(out, y)
+        if type(self.function) in ELEMENTWISE and out.shape == y.shape and loss.dim() > 1:
+            return loss.flatten(1).mean(1)
         return loss.squeeze(1) if isinstance(loss, Tensor) and loss.shape == (len(out), 1) else loss
 
     def hits(self, out: Tensor, y: Tensor) -> Tensor | None:
         """Return hits for torch's losses of classes, and None for functions whose correct answers are unknown."""
         return hits_under(self.function, out, y)
+
+    def applied_to(self, data: Dataset) -> Dataset:
+        """Leave out the mean of torch's usual modules, and use a single output for the labels of a binary loss."""
+        has_labels = data.y_train.dtype.kind != "f"
+        if has_labels and data.y_train.ndim > 1:  # tokens may be ignored, and then torch weighs sequences
+            return super().applied_to(data)
+        if has_labels and is_binary(self):
+            if data.outputs > 2:
+                raise ConfigError(
+                    f"{name_of(self)} needs the labels 0 and 1, but there are {data.outputs} classes. Use CrossEntropy."
+                )
+            data = replace(data, outputs=1)
+        function = without_mean(self.function)
+        return replace(data, loss=self if function is self.function else replace(self, function=function))
+
+
+def is_binary(loss: Loss) -> bool:
+    """Return whether a loss is one of torch's binary cross-entropies."""
+    return isinstance(loss, OwnLoss) and (
+        takes_binary_logits(loss.function) or takes_probabilities(loss.function)
+    )
 
 
 def _as_loss(value: Any) -> Any:

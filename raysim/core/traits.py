@@ -38,12 +38,14 @@ Trait = Literal[
     "may_choose_nobody",
     "needs_smaller_cohort",
     "work_follows_cohort",
-    # data, tokenizers and losses
+    # data, tokenizers, losses and metrics
+    "applies_sigmoid",
     "defines_loss",
     "has_fixed_vocabulary",
     "has_standard_labels",
     "reads_all_labels",
     "reads_table",
+    "takes_logits",
     "tests_training_data",
     "vocabulary_from_path",
     # models, compressors and topologies

@@ -13,7 +13,8 @@ import torch
 
 from raysim.engine.examples.measured_sets import CLIENTS_TEST, UNSEEN, VALIDATION, EvalResults
 from raysim.engine.round_plan import Shards
-from raysim.evaluation.metric import Metric
+from raysim.evaluation.metric import Metric, outputs_for
+from raysim.network.function import NetworkFunction
 
 TENTH = 0.1  # share of the clients in "worst" and "best"
 _PREFIX = {CLIENTS_TEST: "", VALIDATION: "val_", UNSEEN: ""}
@@ -77,7 +78,7 @@ class ClientNumbers:
 
 
 def by_client(
-    scores: EvalResults, shards: Shards, y_n: np.ndarray, metrics: Iterable[Metric]
+    scores: EvalResults, shards: Shards, y_n: np.ndarray, metrics: Iterable[Metric], network: NetworkFunction
 ) -> dict[str, np.ndarray]:
     """Return loss, accuracy and metrics of each client, float64 [C], from a model's scores on every example.
 
@@ -86,6 +87,7 @@ def by_client(
         shards: each client's examples.
         y_n: labels or targets.
         metrics: metrics to measure besides loss and accuracy.
+        network: that which gave the scores.
     """
     start_N, sizes_N = shards.start_N - shards.start_N[0], shards.sizes_N
     has_N = sizes_N > 0
@@ -102,7 +104,8 @@ def by_client(
         out_n, y = torch.from_numpy(scores.out_n), torch.from_numpy(np.ascontiguousarray(y_n))
         pieces = [slice(a, b) for a, b in itertools.pairwise(start_N.tolist())]
         for metric in metrics:
-            each = (metric.measure(out_n[s], y[s]) if s.stop > s.start else math.nan for s in pieces)
+            taken_n = outputs_for(metric, network, out_n)
+            each = (metric.measure(taken_n[s], y[s]) if s.stop > s.start else math.nan for s in pieces)
             values[metric.column] = np.fromiter(each, float)
     return values
 

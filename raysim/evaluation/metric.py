@@ -12,7 +12,11 @@ from torch import Tensor
 from raysim.core.interfaces import Dataset, Loss
 from raysim.core.losses import CrossEntropy
 from raysim.core.plugin import ConfigError, Plugin
+from raysim.core.traits import trait
 from raysim.engine.machine import memory
+from raysim.network.function import NetworkFunction
+from raysim.network.scores import Scores
+from raysim.network.view import find_head
 
 COLUMNS: frozenset[str] = frozenset(
     (
@@ -35,6 +39,8 @@ class Metric(Plugin):
 
     better: ClassVar[Literal["max", "min"]] = "max"
     """The better direction: "max" for larger values, "min" for smaller ones."""
+    takes_logits: ClassVar[bool] = False
+    """True if ``measure`` needs logits, also from a network that ends in a softmax or a sigmoid."""
 
     @property
     def column(self) -> str:
@@ -56,6 +62,12 @@ class Metric(Plugin):
             y: labels or targets, [n, ...].
         """
         raise NotImplementedError
+
+
+def outputs_for(metric: Metric, network: NetworkFunction, out_n: Tensor) -> Tensor:
+    """Return a network's outputs, [n, ...], as a metric takes them."""
+    scores = find_head(network).scores if trait(metric, "takes_logits") else Scores.LOGITS
+    return scores.logits(out_n) if scores in (Scores.PROBABILITIES, Scores.SIGMOIDS) else out_n
 
 
 def needs_outputs(metrics: Sequence[Metric], dataset: Dataset, examples: int) -> bool:

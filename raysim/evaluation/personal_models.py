@@ -15,7 +15,7 @@ from raysim.engine.batches import whole
 from raysim.engine.cohort import Cohort
 from raysim.engine.rows.personal_layers import whole_model
 from raysim.evaluation.kind_models import model_of_kind
-from raysim.evaluation.metric import Metric
+from raysim.evaluation.metric import Metric, outputs_for
 from raysim.evaluation.prediction import Prediction, predictions
 from raysim.network.batch import Batch
 from raysim.rule import Rule
@@ -149,7 +149,10 @@ def _batch_metrics(
     for metric in metrics:
         assert out_CB is not None
         each = zip(out_CB, batch.y_CB.cpu(), size_C.tolist(), strict=True)
-        values = [metric.measure(out_n[:n], y_n[:n]) if n else torch.nan for out_n, y_n, n in each]
+        values = [
+            metric.measure(outputs_for(metric, network, out_n[:n]), y_n[:n]) if n else torch.nan
+            for out_n, y_n, n in each
+        ]
         by_metric[metric.column] = torch.tensor(values, dtype=torch.float64)
     return by_metric
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import dataclass
+from typing import ClassVar
 
 import torch
 from torch import Tensor
@@ -20,12 +21,13 @@ class BinaryCrossEntropy(Loss):
 
     For labels 0 and 1 the model has a single output. For several independent labels per example, targets are floats
     [n, outputs] of zeros and ones (or of probabilities), with one output each. Accuracy is the share of outputs on
-    the right side of 0.
+    the right side of 0. For a network that ends in a sigmoid, use ``nn.BCELoss()``.
 
     Paper: none; the logistic loss of the textbooks.
     """
 
     outputs_per_class = None
+    applies_sigmoid: ClassVar[bool] = True
 
     def per_example(self, out: Tensor, y: Tensor) -> Tensor:
         """Return the loss [B] of outputs and targets, [B] or [B, outputs] each."""

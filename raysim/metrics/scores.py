@@ -9,7 +9,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from raysim.core.interfaces import Loss
-from raysim.core.losses import HIDDEN, SquaredError, name_of
+from raysim.core.losses import HIDDEN, SquaredError, is_binary, name_of
 from raysim.core.plugin import ConfigError
 from raysim.evaluation.metric import Metric
 
@@ -21,6 +21,7 @@ class OfClasses(Metric):
     and z, which have the same probabilities.
     """
 
+    takes_logits: ClassVar[bool] = True
     of_probabilities: ClassVar[bool] = False
     """True if it uses softmax(scores), which needs outputs trained with cross-entropy."""
     several_labels: ClassVar[bool] = False
@@ -29,12 +30,13 @@ class OfClasses(Metric):
     def fit(self, loss: Loss, outputs: int) -> None:
         """Refuse losses with outputs that the metric cannot use."""
         name = type(self).__name__
-        if loss.outputs_per_class is False:
+        per_class = None if is_binary(loss) else loss.outputs_per_class
+        if per_class is False:
             raise ConfigError(
                 f"The metric {name} is for classes, but the loss {name_of(loss)} is for real numbers. Use R2 or "
                 "MeanAbsoluteError."
             )
-        if loss.outputs_per_class is None and outputs > 1 and not self.several_labels:
+        if per_class is None and outputs > 1 and not self.several_labels:
             raise ConfigError(
                 f"The metric {name} is for one label per example, but with {name_of(loss)} each has {outputs}. Use "
                 "MacroF1, AUROC or AveragePrecision."

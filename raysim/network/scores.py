@@ -5,10 +5,15 @@ Rules that shift scores or compare predictions are defined on logits, and would 
 
 from __future__ import annotations
 
+import contextlib
 import enum
+import functools
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F
 
 _LEAST = 1e-30  # of a probability, so that its logarithm and the gradient of that are finite
@@ -52,9 +57,35 @@ def labels_of(y_B: Tensor) -> Tensor:
     return y_B.reshape(-1).long()
 
 
+@dataclass
+class LastLayer:
+    """The name of the last ``nn.Linear`` that a network has called, and the outputs of that or a later convolution."""
+
+    name: str | None = None
+    out_B: Tensor | None = None
+
+
+@contextlib.contextmanager
+def watch_last_layer(module: nn.Module) -> Iterator[LastLayer]:
+    """Record the last layer of the calls in this context."""
+    last = LastLayer()
+
+    def note(name: str, layer: nn.Module, args: Any, out_B: Tensor) -> None:
+        last.name = name if isinstance(layer, nn.Linear) else last.name
+        last.out_B = out_B.clone()  # what follows may be in place
+
+    with contextlib.ExitStack() as hooks:
+        for name, layer in module.named_modules():
+            if isinstance(layer, (nn.Linear, nn.Conv1d, nn.Conv2d, nn.Conv3d)):
+                hooks.enter_context(layer.register_forward_hook(functools.partial(note, name)))
+        yield last
+
+
 def find_scores(out_B: Tensor, head_B: Tensor | None, tolerance: float) -> Scores:
     """Return the meaning of some outputs, given those of the last linear layer if there is one."""
     near = lambda a, b: bool(((a - b).abs() < tolerance).all())
+    if head_B is not None and torch.equal(head_B, out_B):
+        return Scores.LOGITS
     if not is_single(out_B) and near(out_B.logsumexp(-1), 0):
         return Scores.LOG_PROBABILITIES
     if not is_single(out_B) and near(out_B.sum(-1), 1) and out_B.min() >= 0:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import functools
 import weakref
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
@@ -22,7 +21,7 @@ from raysim.core.plugin import ConfigError
 from raysim.network.function import HALF, NetworkFunction, tensor_named
 from raysim.network.layers.undropped import Undropped
 from raysim.network.random_functions import KeyedRandomness
-from raysim.network.scores import Scores, find_scores
+from raysim.network.scores import Scores, find_scores, watch_last_layer
 
 NO_HEAD = (
     "This rule needs the model's head, which is the last nn.Linear that it calls, or the features that enter it. "
@@ -56,17 +55,9 @@ def find_head(network: NetworkFunction) -> Head:
 def _head_by_running(network: NetworkFunction) -> Head:
     if network.few is None or network.facts.uncalled or network.loss.of_network:
         return Head()
-    last: list[Any] = [None, None]
-
-    def note(name: str, layer: nn.Module, args: Any, out: Tensor) -> None:
-        last[:] = name, out.clone()  # what follows may be in place
-
-    with contextlib.ExitStack() as hooks:
-        for name, layer in network.module.named_modules():
-            if isinstance(layer, nn.Linear):
-                hooks.enter_context(layer.register_forward_hook(functools.partial(note, name)))
+    with watch_last_layer(network.module) as last:
         out_B = network.eval_outputs(network.initial(), network.few.to(network.device, copy=True))
-    return Head(last[0], find_scores(out_B, last[1], 2e-2 if network.dtype in HALF else 1e-4))
+    return Head(last.name, find_scores(out_B, last.out_B, 2e-2 if network.dtype in HALF else 1e-4))
 
 
 def head_names(network: NetworkFunction) -> list[str]:

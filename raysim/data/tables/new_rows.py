@@ -26,6 +26,7 @@ from raysim.files.tables.rows import without_fields
 from raysim.files.tables.sources import Progress
 from raysim.network.checks.errors import tensors_in
 from raysim.network.packed_inputs import arguments, unpack
+from raysim.network.scores import Scores, find_scores, watch_last_layer
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
@@ -88,9 +89,21 @@ def _predict_rows(
     network: nn.Module, x: np.ndarray, inputs: Sequence[Input], notes: Mapping[str, Any]
 ) -> np.ndarray:
     """Return numbers [n] or probabilities [n, classes] for encoded rows; NaN for those with a missing number."""
-    x_n = torch.from_numpy(x)
-    args, named = arguments(unpack(x_n, inputs) if inputs else {"": x_n})
-    with torch.no_grad():
+    x_n = torch.from_numpy(x).nan_to_num()
+    returned_n, scores = call_network(network, unpack(x_n, inputs) if inputs else {"": x_n}, notes)
+    out_n = (
+        scores.logits(returned_n).softmax(1) if "classes" in notes["y"] else returned_n.reshape(-1).clone()
+    )
+    out_n[np.isnan(x).any(1)] = np.nan
+    return out_n.numpy()
+
+
+def call_network(
+    network: nn.Module, inputs: Mapping[str, Tensor], notes: Mapping[str, Any]
+) -> tuple[Tensor, Scores]:
+    """Return a network's outputs for encoded rows, [n], [n, 1] or [n, classes], and what they mean."""
+    args, named = arguments(inputs)
+    with torch.no_grad(), watch_last_layer(network) as last:
         returned = tensors_in(network(*args, **named))
     outputs = len(notes["y"].get("classes", [0]))
     if len(returned) != 1 or returned[0].shape[1:] not in ((), (1,), (outputs,)):
@@ -98,9 +111,7 @@ def _predict_rows(
             "Predictions need a network that returns one tensor with an output for each class or number. Call "
             "result.model() yourself."
         )
-    out_n = _probabilities(returned[0]) if "classes" in notes["y"] else returned[0].reshape(-1).numpy().copy()
-    out_n[np.isnan(x).any(1)] = np.nan
-    return out_n
+    return returned[0], find_scores(returned[0], last.out_B, 1e-5)
 
 
 def require_one_encoding(notes: Mapping[str, Any]) -> None:
@@ -129,10 +140,3 @@ def _likely_type(classes: list[str]) -> dict[str, str]:
             if words.cast(kind).cast(pa.string()) == words:
                 return {"type": str(kind)}
     return {}
-
-
-def _probabilities(out_n: Tensor) -> np.ndarray:
-    """Return the probabilities of classes, [n, classes], from a network's outputs, [n], [n, 1] or [n, classes]."""
-    if out_n[0].numel() == 1:  # of BinaryCrossEntropy: the second class against the first
-        out_n = torch.stack([torch.zeros(len(out_n)), out_n.reshape(-1)], 1)
-    return out_n.softmax(1).numpy()

@@ -15,6 +15,7 @@ from raysim.data.tables.prediction_rows import free_name, predicted_name
 from raysim.data.tables.script_copy import write_script
 from raysim.files.tables.numerals import integer
 from raysim.files.tables.text_tables import MISSING
+from raysim.network.scores import Scores
 
 if TYPE_CHECKING:
     from raysim.data.tables.tabular_data import Table
@@ -53,7 +54,7 @@ class _Graph:
         return name
 
 
-def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any]) -> None:
+def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any], scores: Scores) -> None:
     """Write model.onnx, which takes a table's columns by name, and predict.py, which applies it to files.
 
     A column of numbers is an input float64 [rows], NaN where a value is missing; one of words is an input string
@@ -66,6 +67,7 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any]) -
         network: the network alone, as ONNX.
         table: the table it was trained on.
         notes: ``Dataset.notes`` of the training rows.
+        scores: what the network returns.
     """
     graph = _Graph([note["column"] for note in notes["features"]])
     net = compose.add_prefix(onnx.load(network), f"{graph.inner}network/")
@@ -92,7 +94,7 @@ def write(folder: Path, network: Path, table: Table, notes: Mapping[str, Any]) -
     numbers = graph.add("Cast", next(iter(joined.values())), to=TensorProto.FLOAT)
     is_nan = graph.add("Cast", graph.add("IsNaN", numbers), to=TensorProto.FLOAT)
     incomplete = graph.add("Cast", graph.add("ReduceMax", is_nan, np.array([1])), to=TensorProto.BOOL)
-    outputs = _name_outputs(graph, net.graph.output[0], incomplete, notes["y"])
+    outputs = _name_outputs(graph, net.graph.output[0], incomplete, notes["y"], scores)
     program = helper.make_model(
         helper.make_graph(graph.nodes, "table", inputs, outputs, graph.constants),
         opset_imports=[
@@ -135,7 +137,7 @@ def _category(graph: _Graph, table: Table, note: Mapping[str, Any]) -> str:
 
 
 def _name_outputs(
-    graph: _Graph, out: onnx.ValueInfoProto, incomplete: str, y_note: Mapping[str, Any]
+    graph: _Graph, out: onnx.ValueInfoProto, incomplete: str, y_note: Mapping[str, Any], scores: Scores
 ) -> list[onnx.ValueInfoProto]:
     """Add the prediction in words or the column's unit, and for classes their probabilities.
 
@@ -144,6 +146,7 @@ def _name_outputs(
         out: the network's output.
         incomplete: a mask [rows, 1] of rows without prediction.
         y_note: the notes about the predicted column.
+        scores: what the output means.
     """
     name = free_name(predicted_name(y_note), graph.columns)
     shares = free_name("probabilities", graph.columns)
@@ -156,6 +159,11 @@ def _name_outputs(
     classes = [str(word) for word in y_note["classes"]]
     width = [dim.dim_value for dim in out.type.tensor_type.shape.dim][1:]
     score = out.name
+    if scores is Scores.SIGMOIDS:  # as in ``Scores.logits``
+        score = graph.add("Clip", score, np.float32(1e-7), np.float32(1 - 1e-7))
+        score = graph.add("Div", score, graph.add("Sub", np.float32(1), score))
+    if scores in (Scores.SIGMOIDS, Scores.PROBABILITIES):
+        score = graph.add("Log", graph.add("Max", score, np.float32(1e-30)))
     if width in ([], [1]):  # of BinaryCrossEntropy: the second class against the first
         second = graph.add("Reshape", score, np.array([-1, 1]))
         score = graph.add("Concat", graph.add("Sub", second, second), second, axis=1)

@@ -12,11 +12,16 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from raysim.core.common.torch_losses import takes_binary_logits, takes_classes, takes_probabilities
 from raysim.core.interfaces import Dataset, Loss
-from raysim.core.losses import CrossEntropy, SquaredError
+from raysim.core.losses import CrossEntropy, OwnLoss, SquaredError, name_of
 from raysim.core.plugin import ConfigError
-from raysim.network.function import parts
+from raysim.core.traits import trait
+from raysim.network.function import NetworkFunction, parts
+from raysim.network.scores import Scores, is_single
+from raysim.network.view import find_head
 
+_ONE_OUTPUT = "With one output, use the loss BinaryCrossEntropy, or after a sigmoid nn.BCELoss()."
 LOGITS = "logits"
 CHANGE = 1e-6
 """Smallest change of outputs that is not rounding, relative to the largest output."""
@@ -126,6 +131,35 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
     _require_shape(dataset.loss, out, y_n, dataset)
 
 
+def require_last_layer(network: NetworkFunction, out: Tensor, y_n: Tensor) -> None:
+    """Refuse a last layer that does not fit a cross-entropy: in its number of outputs, or by a sigmoid.
+
+    Raises:
+        ConfigError: the message names the loss that fits.
+    """
+    loss = network.loss
+    function = loss.function if isinstance(loss, OwnLoss) else None
+    takes_logits = takes_binary_logits(function) or trait(loss, "applies_sigmoid", inherited=False)
+    has_labels = y_n.dim() == 1 and not y_n.is_floating_point()
+    if has_labels and is_single(out) and takes_classes(function) and y_n.max() > 0:
+        raise ConfigError(f"The loss {name_of(loss)} needs an output for each class. {_ONE_OUTPUT}")
+    if has_labels and not is_single(out) and (takes_logits or takes_probabilities(function)):
+        raise ConfigError(
+            f"{name_of(loss)} needs outputs of the targets' shape, but the model returns {type_and_shape(out)}. Give "
+            "its last layer a single output, or use the loss CrossEntropy."
+        )
+    if takes_probabilities(function) and (out.min() < 0 or out.max() > 1):
+        raise ConfigError(
+            f"The loss {name_of(loss)} needs probabilities, but the model returns numbers from {out.min():.3g} to "
+            f"{out.max():.3g}. End the network in a sigmoid, or use the loss BinaryCrossEntropy, which takes logits."
+        )
+    if takes_logits and find_head(network).scores is Scores.SIGMOIDS:
+        raise ConfigError(
+            f"The model ends in a sigmoid, and the loss {name_of(loss)} would apply another, so every example would "
+            "count as class 1. Remove the sigmoid, or use loss=nn.BCELoss() (in YAML: torch.nn:BCELoss)."
+        )
+
+
 def type_and_shape(t: Tensor) -> str:
     """Return a tensor's dtype and shape, for messages."""
     return f"{str(t.dtype).removeprefix('torch.')} {list(t.shape)}"
@@ -152,10 +186,13 @@ def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
     what, axes = (
         ("labels", "[examples, classes]") if y_n.dim() == 1 else ("tokens", "[examples, length, classes]")
     )
+    binary = ""
+    if largest == 1 and out.numel() == len(y_n):
+        binary = f" {_ONE_OUTPUT}"
     if fits:
         raise ConfigError(
             f"The model returns {out.shape[-1]} logits, {type_and_shape(out)}, but the {what} go up to {largest}, "
-            f"which needs at least {largest + 1}. Give its last layer {dataset.outputs} outputs."
+            f"which needs at least {largest + 1}. Give its last layer {dataset.outputs} outputs.{binary}"
         )
     advice = "Flatten the remaining axes with x.flatten(1), or average over them, before the last layer."
     if y_n.dim() == 2 and out.dim() == 3 and out.shape[2] == y_n.shape[1]:
@@ -169,7 +206,7 @@ def _require_scores(out: Tensor, y_n: Tensor, dataset: Dataset) -> None:
         )
     raise ConfigError(
         f"The loss of {what} {list(y_n.shape)} needs logits {axes}, here {[*y_n.shape, dataset.outputs]}, but the "
-        f"model returns {type_and_shape(out)}. {advice}"
+        f"model returns {type_and_shape(out)}. {advice}{binary}"
     )
 
 

@@ -29,6 +29,7 @@ from raysim.network.checks.outputs import (
     find_output,
     require_classes_last,
     require_fit,
+    require_last_layer,
     require_output,
     type_and_shape,
 )
@@ -234,6 +235,7 @@ def _check_fit(network: NetworkFunction, dataset: Dataset, x_n: Tensor, y_n: Ten
     if loss.of_network:
         labels: str = vars(loss)["labels"]  # the name of the network's input
         check_labels(dataset, x_n, labels, functools.partial(outside, named))
+    require_last_layer(network, out, y_n)
     _check_loss(loss, out, y_n)
     _check_hits(loss, out, y_n)
     if dataset.x_test.shape[1:] != dataset.x_train.shape[1:] and len(dataset.x_test):  # such as larger images

@@ -52,7 +52,7 @@ from raysim.evaluation.kind_models import (
     without_statistics,
 )
 from raysim.evaluation.label_skew import label_skew
-from raysim.evaluation.metric import COLUMNS, needs_outputs
+from raysim.evaluation.metric import COLUMNS, needs_outputs, outputs_for
 from raysim.evaluation.probe import Probe
 from raysim.network.function import FEW, NetworkFunction
 from raysim.network.running_statistics import VARIANCE
@@ -304,7 +304,10 @@ class Evaluator:
         if scores.hits_n is not None:
             metrics["accuracy"] = float(scores.hits_n.mean(dtype=np.float64))
         out = torch.from_numpy(scores.out_n)
-        return metrics | {m.column: float(m.measure(out, y)) for m in self.settings.metrics}
+        return metrics | {
+            m.column: float(m.measure(outputs_for(m, self.ready.network, out), y))
+            for m in self.settings.metrics
+        }
 
     def _targets(self, part: str) -> np.ndarray:
         data = self.ready.setup.dataset
@@ -317,7 +320,7 @@ class Evaluator:
         """Metrics of the global model on each client's examples in a set."""
         scores = self.fleet.scores(x_P, part, bool(self.settings.metrics))
         y_n = self._targets(part) if self.settings.metrics else np.empty(0)
-        scores_by_client = by_client(scores, self.held[part], y_n, self.settings.metrics)
+        scores_by_client = by_client(scores, self.held[part], y_n, self.settings.metrics, self.ready.network)
         chosen = slice(None) if part == UNSEEN else self.ids
         sizes_C = self.held[part].sizes_N[chosen]
         return of_model(

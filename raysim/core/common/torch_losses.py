@@ -1,7 +1,8 @@
-"""Which outputs are right under the usual losses of torch, for the column accuracy."""
+"""The usual losses of torch: which outputs they take, and which of these are right, for the column accuracy."""
 
 from __future__ import annotations
 
+import copy
 import functools
 from collections.abc import Callable
 from typing import Any
@@ -19,11 +20,39 @@ _OF_LOGITS = (
     (F.binary_cross_entropy_with_logits, F.soft_margin_loss, F.multilabel_soft_margin_loss),
 )
 _OF_PROBABILITIES = (nn.BCELoss,), (F.binary_cross_entropy,)
+ELEMENTWISE = (nn.BCELoss, nn.BCEWithLogitsLoss, nn.MSELoss, nn.L1Loss, nn.SmoothL1Loss, nn.HuberLoss)
+"""Losses of each output, whose mean is that of an example."""
+
+
+def takes_classes(loss: Any) -> bool:
+    """Return whether a function is one of torch's losses with an output for each class."""
+    return _is_one_of(loss, *_OF_LABELS)
+
+
+def takes_binary_logits(loss: Any) -> bool:
+    """Return whether a function is torch's binary cross-entropy of logits."""
+    return _is_one_of(loss, (nn.BCEWithLogitsLoss,), (F.binary_cross_entropy_with_logits,))
+
+
+def takes_probabilities(loss: Any) -> bool:
+    """Return whether a function is torch's binary cross-entropy of probabilities."""
+    return _is_one_of(loss, *_OF_PROBABILITIES)
+
+
+def without_mean(loss: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a module of torch with ``reduction="none"``, if its mean is that over the examples; others as they are."""
+    is_plain = type(loss) in (nn.CrossEntropyLoss, nn.NLLLoss) and vars(loss)["ignore_index"] < 0
+    is_plain = is_plain and getattr(loss, "weight", None) is None
+    if not (is_plain or type(loss) in ELEMENTWISE) or vars(loss)["reduction"] != "mean":
+        return loss
+    loss = copy.deepcopy(loss)
+    vars(loss)["reduction"] = "none"
+    return loss
 
 
 def hits_under(loss: Callable[..., Any], out: Tensor, y: Tensor) -> Tensor | None:
     """Return the share of each example's outputs that are right, [B]; None if the loss does not tell."""
-    if _is_one_of(loss, *_OF_LABELS):
+    if takes_classes(loss):
         if out.dim() != 2:
             return None
         label_B = y.argmax(1) if y.shape == out.shape else y  # the targets may be probabilities of classes
