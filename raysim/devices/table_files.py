@@ -84,7 +84,9 @@ def _read(file: Path, clients: str, _: tuple[int, int]) -> DeviceTable:
     from raysim.files.tables.sources import Progress
 
     with without_fields():
-        source = open_file(file, CsvFormat(y=clients, strict=False, short_rows=True), Progress())
+        source = open_file(
+            file, CsvFormat(y=clients, strict=False, short_rows=True, keys_are_names=True), Progress()
+        )
     header = header_of(source, clients)
     rows = _rows(source.verbatim(), header, as_text=True)  # 007 is not 7, and NA is a name
     column = _series(rows, header, missing=("",))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import functools
 import os
+import re
 import warnings
 from dataclasses import dataclass
 from typing import Any
@@ -15,7 +16,9 @@ from scipy.sparse import csr_array
 from raysim.core.interfaces import Topology
 from raysim.core.named import ClientNames
 from raysim.core.plugin import ConfigError, shown
-from raysim.topologies.edge_lists import Node, edges_in_file, edges_of
+from raysim.files.tables.names import natural_order
+from raysim.topologies.edge_files import edges_in_file
+from raysim.topologies.edge_lists import Node, edges_of
 from raysim.topologies.weights import metropolis, read_only
 
 
@@ -35,8 +38,8 @@ class Graph(Topology):
 
     Args:
         edges: a list of at most 100,000 pairs of nodes, which are integers or names; or a text file with a pair on each
-            line, separated by spaces, a tab, a comma or a semicolon, where a header and comments after # or % are
-            skipped. In Python also a networkx graph, an array or a DataFrame.
+            line, an adjacency list or an adjacency matrix. Separators, titles, a header, a line of counts and comments
+            after # or % are recognised. In Python also a networkx graph, an array or a DataFrame.
     """
 
     example_fields = ({"edges": [[0, 1], [1, 2], [2, 3], [3, 0], [0, 2]]},)
@@ -92,6 +95,7 @@ class Graph(Topology):
             vars(matched)["_weights"] = self._weights_for([self._nodes[i] for i in node_N])
             return matched
         if not roster.lists or self._nodes == list(range(len(self._nodes))):
+            _warn_of_order(roster)
             return self
         if node_N is not None:
             raise ConfigError(
@@ -108,7 +112,8 @@ class Graph(Topology):
     @functools.cached_property
     def _nodes(self) -> list[Node]:
         nodes: set[Any] = {node for edge in self.edges for node in edge}
-        return sorted(nodes, key=lambda node: (isinstance(node, str), node))
+        names = sorted(node for node in nodes if isinstance(node, str))
+        return [*sorted(nodes.difference(names)), *(names[i] for i in natural_order(names))]
 
     @functools.cached_property
     def _weights(self) -> csr_array:
@@ -119,3 +124,17 @@ class Graph(Topology):
         client = {node: i for i, node in enumerate(nodes)}
         client_E2 = np.array([[client[node] for node in edge] for edge in self.edges])
         return read_only(metropolis(len(nodes), client_E2[:, 0], client_E2[:, 1]))
+
+
+def _warn_of_order(roster: ClientNames) -> None:
+    """Warn if the user has given numbered clients in another order than that of their numbers."""
+    names = [name for each in roster.lists[:1] for name in each if name]
+    if len({re.sub("[0-9]+", "", name) for name in names}) != 1:
+        return
+    node = next((node for node, i in enumerate(natural_order(names)) if node != i), None)
+    if node is not None:
+        warnings.warn(
+            f"Node {node} of Graph.edges is client {names[node]!r}, since numbered nodes follow the order of the "
+            "clients. If that is wrong, give the nodes the clients' names.",
+            stacklevel=3,
+        )

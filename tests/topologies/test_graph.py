@@ -55,6 +55,10 @@ def lines(form, first=""):
     return first + "".join(form.format(*pair) + "\n" for pair in PAIRS)
 
 
+def neighbours(graph, first, between):
+    return "".join(f"{node}{first}{between.join(map(str, graph[node]))}\n" for node in graph)
+
+
 FILES = {
     "networkx": lambda file: nx.write_edgelist(KITE, file),
     "networkx with commas": lambda file: nx.write_edgelist(KITE, file, delimiter=","),
@@ -69,6 +73,20 @@ FILES = {
         lines('"St Ives, {}", "St Ives, {}"  # a link', '"from","to"\n\n')
     ),
     "Gephi": lambda file: file.write_text(lines("{},{},Undirected,1.0", "Source,Target,Type,Weight\n")),
+    "titles": lambda file: file.write_text(lines("{};{}", "sep=;\nOur network, 2025;\n\nnode a;node b\n")),
+    "bars": lambda file: file.write_text(lines("{} | {}", "Links of the sites\n")),
+    "index": lambda file: nx.to_pandas_edgelist(KITE).to_csv(file),
+    "nodes first": lambda file: file.write_text(lines("{} {}", "5\n")),
+    "both counts": lambda file: file.write_text(lines("{} {}", "5 6\n")),
+    "counts in two lines": lambda file: file.write_text(lines("{},{}", "5\n6\n")),
+    "counts in words": lambda file: file.write_text(lines("{} {}", "Nodes: 5\n6 edges\n")),
+    "Matrix Market": lambda file: file.write_text(lines("{} {}", "%%MatrixMarket matrix\n5 5 6\n")),
+    "adjacency list": lambda file: nx.write_adjlist(KITE, file),
+    "all neighbours": lambda file: file.write_text(neighbours(KITE, " ", " ")),
+    "colons": lambda file: file.write_text(neighbours(KITE, ": ", ", ")),
+    "matrix": lambda file: np.savetxt(file, nx.to_numpy_array(KITE, range(5))),
+    "matrix with names": lambda file: nx.to_pandas_adjacency(KITE).to_csv(file),
+    "matrix with a header": lambda file: nx.to_pandas_adjacency(KITE).to_csv(file, index=False),
 }
 
 
@@ -76,6 +94,24 @@ FILES = {
 def test_files_as_people_write_them(write, tmp_path):
     write(tmp_path / "edges")
     require_weights(Graph(tmp_path / "edges"), KITE)
+
+
+@pytest.mark.filterwarnings("ignore:Graph.edges has weights", "ignore:.*is read as an edge")
+def test_edges_and_neighbours_are_not_confused(tmp_path):
+    file, rng = tmp_path / "edges", np.random.default_rng(0)
+    for graph in filter(nx.is_connected, nx.graph_atlas_g()[2:209]):  # all of two to six nodes
+        edges = lambda more, graph=graph: "".join(f"{a} {b} {more()}\n" for a, b in graph.edges)
+        texts = [edges(str), edges(lambda: 1), edges(rng.random), neighbours(graph, ",", ",")]
+        for text in [*texts, "\n".join(["# networkx", *nx.generate_adjlist(graph)])]:
+            file.write_text(text)
+            assert set(map(frozenset, Graph(file).edges)) == set(map(frozenset, graph.edges)), text
+
+
+@pytest.mark.parametrize("text", ["0 -> 1\n1 -> 2\n2 -> 0\n", "0,1,0\n0,0,1\n1,0,0\n"])
+def test_a_directed_graph_names_its_cure(text, tmp_path):
+    (tmp_path / "edges").write_text(text)
+    with pytest.raises(rs.ConfigError, match="ExplicitMixing"):
+        Graph(tmp_path / "edges")
 
 
 def test_weights_are_not_dropped_in_silence(tmp_path):
@@ -94,7 +130,7 @@ def test_weights_are_not_dropped_in_silence(tmp_path):
         (5, "must be a networkx graph"),
         ([(0, 1), (2, 3)], "the nodes 0 and 2 never agree"),
         (nx.Graph({0: [1], 7: []}), "the node 7 has no neighbour"),
-        (nx.DiGraph(PAIRS), "none back"),
+        (nx.DiGraph(PAIRS), "none back.*ExplicitMixing"),
         (nx.to_numpy_array(KITE), "from_numpy_array"),
         (np.array(PAIRS).T, "transpose"),
         ([(0.5, 1)], "integers or names"),

@@ -16,6 +16,7 @@ from raysim.core.plugin import DataError
 from raysim.files.tables.decoding import BLOCK, UNDECODED, UNREADABLE, encoding_of, is_utf8, lines, open_bytes
 from raysim.files.tables.dialect import (
     ABOVE,
+    SEPARATORS,
     CsvFormat,
     Record,
     filled_positions,
@@ -28,7 +29,6 @@ from raysim.files.tables.numerals import is_number
 from raysim.files.tables.sources import Progress
 from raysim.files.tables.text_tables import TextTable
 
-_SEPARATORS = {",": "','", ";": "';'", "\t": "'\\t' (a tab)", "|": "'|'"}
 _SPACES = "spaces"  # in place of a separator: any run of spaces and tabs
 _CALLED = {",": "commas", ";": "semicolons", "\t": "tabs", _SPACES: "spaces"}
 _EVEN = 0.9  # share of rows that must agree for a text to count as a table
@@ -93,7 +93,7 @@ class CsvFile(TextTable):
         form = self.form
         excel = _EXCEL.fullmatch(next(lines(self.file, form.encoding, self._progress)))
         self._declared = bool(excel)
-        tried = [excel[1]] if excel else dict.fromkeys([form.separator, *_SEPARATORS])
+        tried = [excel[1]] if excel else dict.fromkeys([form.separator, *SEPARATORS])
         first = {separator: self._top(separator) for separator in tried}
         naming = [
             s
@@ -163,8 +163,8 @@ class CsvFile(TextTable):
             if not any(names(other, self.form.y) for _, other in records):
                 raise DataError(
                     f"{self.name}, line {line}, has a single column {cells[0][:80]!r}, so the separator is not "
-                    f"{_SEPARATORS.get(given, given)}. Leave Table.separator out, or set Table.separator="
-                    f"{_SEPARATORS[best]}."
+                    f"{SEPARATORS.get(given, given)}. Leave Table.separator out, or set Table.separator="
+                    f"{SEPARATORS[best]}."
                 )
 
     def _fit_header(self) -> None:

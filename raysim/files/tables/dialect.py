@@ -12,6 +12,8 @@ from raysim.files.tables.numerals import is_number
 Record = tuple[int, list[str]]
 """A row's first line, counted from 1, and its cells."""
 
+SEPARATORS = {",": "','", ";": "';'", "\t": "'\\t' (a tab)", "|": "'|'"}
+"""Those that are detected, with their spelling in messages."""
 ABOVE = 30
 """Most rows above the header, such as a title or the date of an export."""
 COMMENTS = ("#", "%", "|")
@@ -36,6 +38,7 @@ class CsvFormat:
             of a column, are then allowed too, as by pandas.
         width: number of columns of the training rows, if they had no header; else 0.
         predicted: the column of those that new rows may lack.
+        keys_are_names: the keys of the rows in a JSON object are the column ``y``, if there is no other.
     """
 
     separator: str = ","
@@ -49,6 +52,7 @@ class CsvFormat:
     short_rows: bool = False
     width: int = 0
     predicted: str = ""
+    keys_are_names: bool = False
 
 
 def filled_positions(cells: Sequence[str]) -> set[int]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -10,6 +11,12 @@ from raysim.core.plugin import DataError
 from raysim.files.tables.decoding import UNDECODED
 from raysim.files.tables.first_row import holds_values
 from raysim.files.tables.json_lines import JsonLines
+from raysim.files.tables.names import position_of
+
+_MEASURE = re.compile(
+    r"(?i)^(up|down|start|end|comput|communic)|bps|bit|speed|latency|second|flops|bandwidth"
+)
+"""Names a column of a table of devices, which may have more columns than rows."""
 
 
 class JsonDocument(JsonLines):
@@ -67,12 +74,18 @@ class JsonDocument(JsonLines):
         """Return the rows of an object of columns or of rows. Numeric keys, or else the more numerous, are rows."""
         inner = dict.fromkeys(key for value in content.values() for key in value)
 
-        def like_rows(keys: dict[str, Any]) -> tuple[bool, bool, int]:
-            return self.form.y not in keys, all(map(str.isdecimal, keys)), len(keys)
+        lacks_names = self.form.keys_are_names and position_of(self.form.y, [*content, *inner]) is None
 
-        if like_rows(content) > like_rows(inner):
-            return list(content.values())
-        return [{name: column.get(key) for name, column in content.items()} for key in inner]
+        def like_rows(keys: dict[str, Any]) -> tuple[bool, float, bool, int]:
+            measures = (
+                sum(bool(_MEASURE.search(key)) for key in keys) / max(1, len(keys)) if lacks_names else 0
+            )
+            return self.form.y not in keys, -measures, all(map(str.isdecimal, keys)), len(keys)
+
+        rows = content
+        if like_rows(content) <= like_rows(inner):
+            rows = {key: {name: column.get(key) for name, column in content.items()} for key in inner}
+        return [{self.form.y: key, **row} if lacks_names else row for key, row in rows.items()]
 
     def _rows_of_lists(self, rows: list[list[Any]]) -> list[dict[str, Any]]:
         """Return lists as records. The first list may hold the names."""

@@ -1,4 +1,4 @@
-"""Spellings of a name or word that count as the same."""
+"""Spellings of a name or word that count as the same, and the order of names."""
 
 from __future__ import annotations
 
@@ -7,10 +7,13 @@ import unicodedata
 import warnings
 from collections import defaultdict
 from collections.abc import Sequence
+from decimal import Decimal
 
 TOTAL = re.compile(r"(grand |sub)?(total|sum|all|summe|gesamt|insgesamt|somme|suma)\b", re.IGNORECASE)
 """Begins the label of a row of totals."""
 
+_NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?")
+_DIGITS = re.compile("0*([0-9]+)")
 _SHOWN = 3  # groups of words listed in a warning
 # Invisible characters, and NUL, which pads fixed-width exports:
 _INVISIBLE = dict.fromkeys(map(ord, "\ufeff\u200b\u2060\u00ad")) | {0: " "}
@@ -24,6 +27,14 @@ def tidy(word: str) -> str:
 def folded(name: str) -> str:
     """Return a name tidied and without letter case."""
     return tidy(name).casefold()
+
+
+def natural_order(names: Sequence[str]) -> list[int]:
+    """Return the positions of names as people sort them: client_2 comes before client_10, and -2 before -1."""
+    if all(map(_NUMBER.fullmatch, names)):
+        return sorted(range(len(names)), key=lambda i: Decimal(names[i]))
+    with_length = lambda digits: f"{len(digits[1]):04}{digits[1]}"
+    return sorted(range(len(names)), key=lambda i: _DIGITS.sub(with_length, names[i]))
 
 
 def position_of(name: str, names: Sequence[str]) -> int | None:

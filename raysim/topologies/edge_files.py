@@ -1,0 +1,192 @@
+"""The edges in a text file: an edge list, an adjacency list or an adjacency matrix."""
+
+from __future__ import annotations
+
+import csv
+import re
+import warnings
+from collections import Counter
+from collections.abc import Sequence
+
+import numpy as np
+
+from raysim.core.plugin import ConfigError, DataError, shown
+from raysim.files.file_paths import are_paths_ruled, existing, matching_paths, whole
+from raysim.files.tables.dialect import ABOVE, SEPARATORS, Record, filled_positions
+from raysim.files.tables.names import folded
+from raysim.files.tables.numerals import is_number
+from raysim.files.text_files import decode_text
+from raysim.topologies.edge_lists import DIRECTED, MOST, Edges, edges_of
+from raysim.user_code.import_paths import experiment_folders
+
+Rows = list[list[str]]
+
+_MOST_BYTES = 200 * MOST
+_NO_EDGE = re.compile(r"^\s*[#%].*|\s[#%].*")
+_ATTRIBUTES = re.compile(r"\W\{.*\}\s*$")  # as networkx writes them after the nodes
+_COLON = re.compile(r"^([^:,;|\t]+):(\s+|$)")  # after the node of an adjacency list
+_COUNT = re.compile(r"nodes|vertices|clients|edges|links|.*[:=]", re.IGNORECASE)
+_ENDS = ("source", "src", "from"), ("target", "dst", "dest", "destination", "to")
+
+
+def edges_in_file(path: str) -> Edges:
+    """Return the edges in a text file, which may lie beside the experiment's file.
+
+    Raises:
+        ConfigError: the file is missing or too large, or a line is no edge.
+    """
+    lines = [_NO_EDGE.sub("", line).strip() for line in _text(path).splitlines()]
+    filled = [_ATTRIBUTES.sub("", line) for line in lines if line]
+    lower = filled[len(filled) // 2 :]  # it is free of titles
+    separator = _separator(lower)
+    has_colons = all(map(_COLON.match, lower)) and not any(line.count(": ") > 1 for line in lower)
+    split = lambda line: _cells(_COLON.sub(rf"\1{separator}", line) if has_colons else line, separator)
+    records = [(number, split(line)) for number, line in enumerate(lines, 1) if line.strip(separator)]
+    if edges := _of_matrix([cells for _, cells in records], path):
+        return edges_of(edges)
+    named = _named_columns(records)
+    records = named or _without_counts(_without_titles(records), path)
+    rows = [cells for _, cells in records]
+    if not named and (has_colons or _is_adjacency_list(rows)):
+        return edges_of(_pairs(rows))
+    for number, row in records:
+        if (
+            len(row) < 2
+            or not all(row[:2])
+            or "->" in row
+            or (separator == " " and not all(map(is_number, row[2:])))
+        ):
+            cure = DIRECTED if "->" in lines[number - 1] else "Separate names that have spaces by commas."
+            raise ConfigError(
+                f"Graph.edges: {path}, line {number}, is {shown(lines[number - 1])}, but an edge is two nodes. {cure}"
+            )
+    return edges_of([row[:3] for row in rows])
+
+
+def _separator(lines: Sequence[str]) -> str:
+    """Return the separator that most lines have. A comma comes last, since names and numbers may hold one."""
+    unquoted = [re.sub('"[^"]*"', "", line) for line in lines]
+    uses = {mark: sum(mark in line for line in unquoted) for mark in sorted(SEPARATORS, key="\t;,|".index)}
+    best = max(uses, key=uses.__getitem__)
+    return best if 2 * uses[best] >= sum(" " in line for line in unquoted) and uses[best] else " "
+
+
+def _named_columns(records: list[Record]) -> list[Record]:
+    """Return the rows below a header that names both ends of an edge, as these and the weight; else none."""
+    for at, (_, cells) in enumerate(records[:ABOVE]):
+        header = list(map(folded, cells))
+        ends = [next((i for i, name in enumerate(header) if name in names), -1) for names in _ENDS]
+        below = records[at + 1 :]
+        if min(ends) >= 0 and not any(cells[ends[0]] in row or len(row) > len(cells) for _, row in below):
+            weight = header.index("weight") if "weight" in header else max(ends) + 1
+            return [(number, [row[i] for i in (*ends, weight) if i < len(row)]) for number, row in below]
+    return []
+
+
+def _without_titles(records: list[Record]) -> list[Record]:
+    """As an edge, a line whose words occur nowhere else would be cut off from the graph."""
+    below = Counter(cell for _, cells in records for cell in cells)
+    for at, (_, cells) in enumerate(records[: min(ABOVE, len(records) - 1)]):
+        below.subtract(cells)
+        words = list(filter(None, cells[:2]))
+        counts = any(_COUNT.fullmatch(word) and not below[word] for word in words)
+        if not counts and (all(map(is_number, words)) or any(below[word] for word in words)):
+            return records[at:]
+    return records[-1:] if len(records) == 2 else records
+
+
+def _without_counts(records: list[Record], path: str) -> list[Record]:
+    """Leave out first lines with the number of nodes or edges."""
+    for top in (2, 1):
+        first = [cell for _, cells in records[:top] for cell in cells]
+        rows = [cells for _, cells in records[top:]]
+        nodes = {cell for row in rows for cell in row[:2]}
+        n, edges = str(len(nodes)), str(len(rows))
+        if first not in ([n], [edges], [n, edges], [n, n, edges]):
+            continue
+        if len(records[0][1]) != 2 or edges not in nodes or n == edges:
+            return records[top:]
+        warnings.warn(
+            f"Graph.edges: {path}, line {records[0][0]}, is read as an edge. If it counts the nodes and edges, begin "
+            "it with #.",
+            stacklevel=5,
+        )
+    return records
+
+
+def _pairs(rows: Rows) -> list[tuple[str, str]]:
+    return [(row[0], other) for row in rows for other in row[1:] if other]
+
+
+def _is_adjacency_list(rows: Rows) -> bool:
+    """Return whether lines are nodes with their neighbours, and not edges with weights or times."""
+    nodes, widths = {row[0] for row in rows if row}, set(map(len, rows))
+    if len(nodes) < len(rows):
+        return False
+    links = set(_pairs(rows))
+    if max(widths, default=0) < 3:
+        return nodes == {node for link in links for node in link}
+    if all((b, a) in links for a, b in links):
+        return True
+    are_nodes = all(cell in nodes or cell.isdecimal() for row in rows for cell in row[2:])
+    return (
+        are_nodes and len(widths) > 1 and widths != {2, 3} and all(len(set(row)) == len(row) for row in rows)
+    )
+
+
+def _of_matrix(rows: Rows, path: str) -> list[tuple[object, ...]]:
+    """Return the edges of an adjacency matrix, whose rows and columns may have names; none for any other rows."""
+    n = len(rows[-1]) if rows else 0
+    names: list[str] | range = [row[0] for row in rows[1 - n :] if row]
+    if (
+        3 < n <= len(rows)
+        and rows[-n][1 - n :] == names
+        and (len(rows[-n]) < n or not is_number(rows[-n][0]))
+    ):
+        rows = [row[1:] for row in rows[1 - n :]]
+    elif len(rows) == n + 1 and len(set(rows[0])) == n:
+        names, *rows = rows
+    else:
+        names = range(n)
+    try:
+        weight_NN = np.array(rows[-len(names) :], float)
+    except ValueError:
+        return []
+    is_square = weight_NN.shape == (len(names),) * 2 and not any(len(row) == n for row in rows[: -len(names)])
+    if len(names) < 3 or not is_square or (weight_NN.max() > 1 and weight_NN.diagonal().any()):
+        return []
+    if not np.allclose(weight_NN, weight_NN.T):
+        if weight_NN.max() > 1:
+            return []
+        raise ConfigError(f"Graph.edges: {path} is a matrix that is not symmetric. {DIRECTED}")
+    return [(names[a], names[b], weight_NN[a, b]) for a, b in np.argwhere(np.triu(weight_NN, 1)).tolist()]
+
+
+def _text(path: str) -> str:
+    if (
+        are_paths_ruled()
+    ):  # messages quote lines, and nothing may be opened while such an experiment is checked
+        raise ConfigError(
+            "Graph.edges is a file, which a browser may not read. List the edges, or use a terminal."
+        )
+    folder = next((folder for folder in experiment_folders() if matching_paths(folder / path)), None)
+    try:
+        file = existing(whole(path, "Graph.edges", folder), "Give a text file with two nodes on each line.")
+        if file.stat().st_size > _MOST_BYTES:
+            raise ValueError(f"it is too large for {MOST:,} edges, which is the limit.")
+        return decode_text(file.read_bytes())
+    except (DataError, ValueError, OSError) as error:
+        raise ConfigError(f"Graph.edges cannot be read from {shown(path)}: {error}") from None
+
+
+def _cells(line: str, separator: str) -> list[str]:
+    """Split a line into its nodes and, if it has one, its weight."""
+    weight = re.search(r"\{.*'weight': ([^,}]+)", line)
+    line = _ATTRIBUTES.sub("", line)
+    line = " ".join(line.split()) if separator == " " else line
+    try:
+        cells = next(csv.reader([line], delimiter=separator, skipinitialspace=True))
+    except csv.Error:
+        return []
+    cells = cells[: max(filled_positions(cells), default=0) + 1]
+    return [cell.strip() for cell in cells] + ([weight[1]] if weight else [])
