@@ -7,6 +7,7 @@ from pathlib import Path
 
 PACKAGE = Path(__file__).absolute().parents[1]
 """The folder of the package ``raysim``."""
+_MARKER = "part_of_raysim.py"
 
 
 def tuning_folder() -> Path:
@@ -18,7 +19,7 @@ def tuning_folder() -> Path:
         ModuleNotFoundError: it is not installed.
     """
     for parent in (PACKAGE.parent, *sys.path):
-        if Path(parent, "tuning", "sweep_outline.py").is_file():
+        if Path(parent, "tuning", _MARKER).is_file():
             return Path(parent, "tuning").absolute()
     raise ModuleNotFoundError(
         f"raysim's folder tuning is missing from {PACKAGE.parent}. Install raysim again.",
