@@ -29,6 +29,7 @@ from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError, Count, CountOrZero, NonNegative, Plugin
 from raysim.core.traits import trait
 from raysim.data.common import loading, test_sets
+from raysim.data.leaks import warn_of_leaks
 from raysim.data.own_function import OwnData, as_data
 from raysim.data.partitions import ByGroup
 from raysim.data.partitions.names import with_names
@@ -369,6 +370,7 @@ def _load_data(sim: Simulation, read: Dataset | None) -> tuple[Dataset, Shards]:
 
 def _complete_data(sim: Simulation, read: Dataset) -> tuple[Dataset, own_items.Items | None]:
     """Return the data with their loss, test sets and public examples; and the items for the user's functions."""
+    warn_of_leaks(sim.data, read)
     dataset = dataclasses.replace(read, items=None, test_items=None)
     dataset = loading.with_loss(dataset, sim.loss, type(sim.data).__name__)
     trains = getattr(sim.local, "train", None) is not None

@@ -17,7 +17,12 @@ from raysim import spec
 from raysim.core.placement import Placement
 from raysim.core.plugin import ConfigError
 from raysim.files.file_paths import paths, with_paths
-from raysim.runtime.earlier.reused_runs import may_be_wrong, ran_as_written, warn_of_reused
+from raysim.runtime.earlier.reused_runs import (
+    may_be_wrong,
+    ran_as_written,
+    warn_of_other_clients,
+    warn_of_reused,
+)
 from raysim.runtime.folder.run_folder import storable
 from raysim.runtime.jobs.checkpoints import remove_checkpoints
 from raysim.runtime.jobs.hardware import ManyRuns
@@ -228,9 +233,10 @@ class RunCache:
         format = _format_of(file)
         if not format:
             self._earlier.warn_if_wrong(simulation)
-        if may_be_wrong(format) and not self._has_warned:  # a probe's runs differ only in sizes
+        if ran_as_written(format) and not self._has_warned:  # a probe's runs differ only in sizes
             self._has_warned = True
-            warn_of_reused(self._earlier.where, [simulation])
+            warn_of_reused(self._earlier.where, [simulation] if may_be_wrong(format) else [])
+            warn_of_other_clients(self._earlier.where, simulation)
         return table
 
     def _earlier_names(self, simulation: Simulation) -> Iterator[str]:

@@ -116,7 +116,7 @@ class Arrays(Data):
             loss = self.loss or (MarkedCrossEntropy() if hidden else CrossEntropy())
             outputs = self.classes or _needed_classes(self)
         groups = None if self.groups is None else np.array(self.groups)
-        more |= {"owners": names_of(self.groups)}
+        more |= {"owners": names_of(self.groups), "sorts_owners": True}
         made = Dataset(x_train, y_train, x_test, y_test, loss=loss, outputs=outputs, groups=groups, **more)
         return with_augmentation(made, self.augment)
 

@@ -97,6 +97,7 @@ class Text(Data):
             outputs=tokens,
             groups=owner if len(speeches) > 1 else None,
             owners=list(kept) if len(speeches) > 1 else (),
+            sorts_owners=True,
             notes=notes,
         )
         spoken = sum(map(len, speeches))

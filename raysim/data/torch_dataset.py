@@ -128,7 +128,7 @@ class TorchDataset(Data):
             made = when_needed.with_all_examples(made, reader, trains_n)
         if names is not None:
             owners = () if isinstance(names, range) else [str(name) for name in names]
-            made = dataclasses.replace(made, groups=client_n, owners=owners)
+            made = dataclasses.replace(made, groups=client_n, owners=owners, sorts_owners=False)
         columns = {} if reader.keys.y is None else {reader.keys.y: "y_train"}
         items = OwnItems.of(made, trains_n, reader, tester)
         tests = OwnTests.of(made, dataclasses.replace(items, reader=tester, at_n=tests_n))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from typing import Literal
 
@@ -78,6 +79,12 @@ def owner_rank(name: str) -> int | None:
     """Return the position in ``OWNERS`` of whom a column names, as "store_id" does but "store_size" does not."""
     about = [word for word in words(name) if word not in (*IDS, *NUMBERINGS, "name", "code")]
     return OWNERS.index(about[-1]) if about and about[-1] in OWNERS else None
+
+
+def names_client(name: str) -> bool:
+    """Return whether a name has an owner with a number or a letter, as "client_3" and "hospital_a" do."""
+    pairs = itertools.pairwise(words(name))
+    return any(owner in OWNERS and (mark.isdecimal() or len(mark) == 1) for owner, mark in pairs)
 
 
 def are_pieces(files: list[str]) -> bool:

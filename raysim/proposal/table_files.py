@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import os
 from collections import defaultdict
@@ -12,6 +13,7 @@ from typing import NamedTuple
 
 from raysim.core.interfaces import DataError
 from raysim.data.tables.fields import PARQUET, TABLES
+from raysim.data.tables.training_files import held_out_files
 from raysim.files.file_paths import matching_paths
 from raysim.files.tables.structure import NO_TABLES, structure_of
 from raysim.proposal import names
@@ -111,20 +113,36 @@ def within(folder: Path, files: Sequence[Path]) -> TableFiles:
     folder = Path(os.path.commonpath([file.parent for file in files]))
     part = {file: names.part_of(_spelled_out(str(file.relative_to(folder)))) for file in files}
     train = [file for file in files if part[file] == "train"]
+    numbered = [file for file in files if not part[file] and names.names_client(file.name)]
+    if 0 < len(train) < len(numbered) and not any(names.names_client(file.name) for file in train):
+        train = numbered  # they were cut from the others
     if not train:
         plain = [file for file in files if not part[file] and not names.has(file.name, ("submission",))]
-        train = [file for file in plain if file.parent == folder] or plain or list(files)
+        of_clients = [file for file in plain if names.names_client(str(file.relative_to(folder)))]
+        top = [file for file in plain if file.parent == folder]
+        is_below = len(of_clients) > len(top) and set(top).isdisjoint(
+            of_clients
+        )  # such as their source above them
+        train = of_clients if is_below else top or plain or list(files)
     endings = sorted(set(map(_ending, train)))
     ending = next(e for e in (*sorted(TABLES, key=lambda e: ".txt" in e), *endings) if e in endings)
     same = [file for file in files if _ending(file) == ending]
     train = sorted(set(same) & set(train))
     tests = [sorted({f for f in same if part[f] == name} - set(train)) for name in ("test", "validation")]
     used = {*train, *tests[0], *tests[1]}
-    return TableFiles(
-        _pattern(folder, train),
-        [_pattern(folder, t) for t in tests if t],
-        [f for f in files if f not in used],
-    )
+    held = [pattern for each in tests if each for pattern in _test_patterns(folder, each, train)]
+    return TableFiles(_pattern(folder, train), held, [f for f in files if f not in used])
+
+
+def _test_patterns(folder: Path, tests: Sequence[Path], train: Sequence[Path]) -> list[Path]:
+    """Return the candidates for the test set. The clients' own files are one, apart from other test files."""
+    rest = lambda file: tuple(names.without_part(str(file)))
+    known = set(map(rest, train))
+    own = [file for file in tests if rest(file) in known]
+    if len(own) > 1:
+        return [_pattern(folder, own), *(file for file in tests if rest(file) not in known)]
+    is_series = len({len(rest(file)) for file in tests}) == 1 or len(tests) > 2
+    return [_pattern(folder, tests)] if is_series else sorted(tests, key=lambda file: len(file.name))
 
 
 def _pattern(folder: Path, files: Sequence[Path]) -> Path:
@@ -137,15 +155,35 @@ def _pattern(folder: Path, files: Sequence[Path]) -> Path:
     patterns = [
         base.joinpath(*map(_common, levels[:-1]), f"*{ending}"),
         base.joinpath(*map(_common, levels)),
+        base.joinpath(*map(_common, levels[:-1]), _numbered(levels[-1])),
         base / "**" / f"*{ending}",
     ]
-    for pattern in patterns:
-        if set(matching_paths(pattern)) == set(files):
-            return pattern
+    matches = {pattern: list(map(str, matching_paths(pattern))) for pattern in patterns}
+    for left_out in (
+        lambda _: (),
+        held_out_files,
+    ):  # a table leaves out the test files that its pattern matches
+        for pattern, matched in matches.items():
+            if set(matched).difference(left_out(matched)) == set(map(str, files)):
+                return pattern
     raise DataError(
         f"{folder} has other tables among {list_names([file.name for file in files])}. Give one file, or move "
         "those that belong together into a folder of their own."
     )
+
+
+def pattern_of(files: Sequence[str]) -> Path | None:
+    """Return a path that matches just these files; None if there is none."""
+    with contextlib.suppress(DataError):
+        return _pattern(
+            Path(os.path.commonpath([os.path.dirname(file) for file in files])), list(map(Path, files))
+        )
+    return None
+
+
+def _numbered(texts: Sequence[str]) -> str:
+    """Return the pattern of ``_common`` for names whose difference begins with a digit."""
+    return _common(texts).replace("*", "[0-9]*", 1)
 
 
 def _common(texts: Sequence[str]) -> str:

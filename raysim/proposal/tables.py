@@ -15,11 +15,13 @@ import numpy as np
 from raysim.core.interfaces import DataError, Dataset
 from raysim.core.plugin import ConfigError
 from raysim.data import Table
+from raysim.data.common.repeated_rows import hash_rows, were_copied
 from raysim.data.common.spelling import tidy
 from raysim.data.tables.columns import Numbers
 from raysim.data.tables.fields import is_path
 from raysim.data.tables.file_clients import FILE, clients_by_file, means_files
 from raysim.data.tables.rows import Rows, open_sources
+from raysim.data.tables.training_files import held_out_files
 from raysim.files.tables.dialect import CsvFormat
 from raysim.files.tables.libsvm_files import LibsvmFile
 from raysim.files.tables.numerals import is_number
@@ -27,8 +29,9 @@ from raysim.files.tables.sources import Progress, Source
 from raysim.files.tables.text_tables import TextTable
 from raysim.proposal import roles, texts
 from raysim.proposal.draft import Choice, Draft, Request, at_random, fedavg_training, list_names
+from raysim.proposal.names import names_client
 from raysim.proposal.survey import FEW, TEXT, SurveyedColumn, missing_words, survey
-from raysim.proposal.table_files import TableFiles
+from raysim.proposal.table_files import TableFiles, pattern_of
 
 _WHY = {
     "y": "the column to predict",
@@ -83,8 +86,10 @@ class _Plan:
             self.left_out[column.name] = cause
 
 
-def table(files: TableFiles, request: Request) -> Draft:
+def table(files: TableFiles, request: Request, left_out: Mapping[Path, str] | None = None) -> Draft:
     """Propose an experiment for a table, with the first file of test rows that can be used.
+
+    ``left_out`` has the cause for each file that an earlier attempt has found unfit.
 
     Raises:
         DataError: the table cannot be read, or has no target or no input.
@@ -96,6 +101,9 @@ def table(files: TableFiles, request: Request) -> Draft:
             files.others, "not named like the training or test files, or of another format"
         )
         sources = _open_table(files.train, request)
+        unused |= left_out or {}
+        if draft := _without_files(files, sources, _with_other_columns(sources), request, unused):
+            return draft
         header = _header(sources)
         unlabelled, found = set[str](), None
         for test in files.tests:
@@ -118,7 +126,33 @@ def table(files: TableFiles, request: Request) -> Draft:
         if not found:
             plan = _plan(files.train, None, request, unlabelled)
             found = plan, *_split_or_share(plan, files.train)
-    return _draft(*found, unused, request, sources[0].format_text)
+    unfit = {Path(name): cause for name, cause in found[2].notes.get("not trained on", {}).items()}
+    draft = _without_files(files, sources, unfit, request, unused)
+    return draft or _draft(*found, unfit | unused, request, sources[0].format_text)
+
+
+def _without_files(
+    files: TableFiles,
+    sources: Sequence[Source],
+    unfit: dict[Path, str],
+    request: Request,
+    unused: dict[Path, str],
+) -> Draft | None:
+    """Propose the experiment for a pattern without the unfit files; None if there are none, or there is no pattern."""
+    others = [source.name for source in sources if Path(source.name) not in unfit]
+    pattern = pattern_of(others) if 0 < len(others) < len(sources) else None
+    return pattern and table(files._replace(train=pattern), request, unused | unfit)
+
+
+def _with_other_columns(sources: Sequence[Source]) -> dict[Path, str]:
+    """Return the files beside numbered clients that have other columns, such as a summary or the raw data."""
+    headers = {Path(source.name): frozenset(map(_fold_name, source.names)) for source in sources}
+    of_clients = [header for file, header in headers.items() if names_client(file.name)]
+    if len(of_clients) < 2 or len(set(of_clients)) > 1:
+        return {}
+    return {
+        file: "it has other columns than the clients" for file in headers if headers[file] != of_clients[0]
+    }
 
 
 # ---- reading ---------------------------------------------------------------------------------------------------------
@@ -128,7 +162,9 @@ def _open_table(path: Path, request: Request, missing: Sequence[str] | None = No
     # A number would make a header of the first row that has it as a value.
     y = "" if request.target is None or is_number(request.target) else request.target
     form = CsvFormat(missing_words=None if missing is None else tuple(missing), y=y)
-    return open_sources(str(path), form, Progress())
+    sources = open_sources(str(path), form, Progress())
+    held = held_out_files([source.name for source in sources])
+    return [source for source in sources if source.name not in held]
 
 
 def _fold_name(name: str) -> str:
@@ -393,6 +429,10 @@ def _draft(
         ),
         *(("check", text) for text in _leaks(plan)),
     ]
+    if len(notes["files"]) > 2 and were_copied(hash_rows([data.x_train, data.y_train])):
+        chosen.append(
+            ("check", "many rows occur several times; if the files split one table in several ways, keep one")
+        )
     choices = [Choice(name, value, _WHY.get(name, "")) for name, value in {**fields, **shown}.items()]
     choices = [Choice("name", "Table"), *choices]
     if plan.texts:

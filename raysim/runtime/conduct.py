@@ -25,7 +25,7 @@ from raysim.runtime import restarts
 from raysim.runtime.actors.local_fleet import HostLost, LocalFleet, NoHosts
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.earlier.checkpoint_choices import read_choices, with_rounds_as_begun
-from raysim.runtime.earlier.reader_corrections import text_to_resume_on
+from raysim.runtime.earlier.reader_corrections import data_to_resume_on
 from raysim.runtime.folder.run_folder import RunFolder, RunRecord
 from raysim.runtime.listeners.events import EventLog, Watch
 from raysim.runtime.listeners.telemetry import Telemetry
@@ -80,7 +80,7 @@ def conduct(
                 folder = None if place is None else RunFolder(place, resume)
                 stack.callback(_close, folder, log)
                 last = folder.open(simulation) if folder else None
-                read = text_to_resume_on(place or "", simulation, last)
+                read = data_to_resume_on(place or "", simulation, last)
                 begun = with_rounds_as_begun(simulation, last)
             run = Conductor(begun, log, folder, telemetry, reserved, reuse_memory)
             stack.callback(run.close)
@@ -110,7 +110,9 @@ def reuse_memory() -> Iterator[None]:
 
 
 class Conductor:
-    """Drives one run: prepares it, starts its hosts, and runs its rounds. It begins again if its rows must grow.
+    """Drives one run: prepares it, starts its hosts, and runs its rounds.
+
+    It restarts if training changes a buffer that clients did not share yet.
 
     Args:
         simulation: the experiment.

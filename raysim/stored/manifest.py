@@ -88,6 +88,7 @@ class Origin(TypedDict):
     outputs: Fingerprint
     machine: dict[str, str]
     corrected: NotRequired[bool]  # data and outputs are today's, since the run's release got them wrong
+    format: NotRequired[int]  # that of the release which began the run, from 7 on
 
 
 class Network(TypedDict):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 import json
 import os
@@ -240,7 +241,9 @@ class NetworkSource:
         if self._simulation is None:
             return []
         with contextlib.suppress(ConfigError, DataError), _quiet():
-            dataset, shards = self._simulation.load()
+            # Runs without an outline are older than the sorting of owners by the numbers in their names.
+            read = dataclasses.replace(loading.read(self._simulation.data), sorts_owners=False)
+            dataset, shards = self._simulation.load(read)
             if json.loads(json.dumps(dataset.notes.get("clients"))) == self._notes.get("clients"):
                 names_N = client_names(dataset, shards)
                 return [] if names_N is None else [str(name) for name in names_N]

@@ -58,7 +58,7 @@ from raysim.simulation import Simulation
 from raysim.spec.yaml_text import read_yaml, write_yaml
 from raysim.stopping import written
 from raysim.stored.effects import NO_NUMBER, has_effect
-from raysim.stored.manifest import Fingerprint, Origin
+from raysim.stored.manifest import FORMAT, Fingerprint, Origin
 from raysim.stored.moved_files import with_moved_code, with_moved_paths
 from raysim.user_code.fingerprint import fingerprint, module_of
 from raysim.user_code.header import code_lines
@@ -108,6 +108,7 @@ def origin_of(
         "weights": of_weights(setup.module),
         "outputs": of_arrays([]) if setup.facts.uncalled else of_outputs(setup.module, setup.dataset),
         "machine": machine(),
+        "format": FORMAT,
     }
 
 

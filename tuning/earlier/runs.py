@@ -18,7 +18,7 @@ from raysim.models.custom import is_users
 from raysim.network.checks.proof import prove_network
 from raysim.network.copying import copy_network
 from raysim.runtime.earlier import corrections
-from raysim.runtime.earlier.reused_runs import LAST_FAULTY, warn_of_reused
+from raysim.runtime.earlier.reused_runs import LAST_FAULTY, warn_of_other_clients, warn_of_reused
 from raysim.simulation import Simulation
 
 from ..definition import SweepDefinition
@@ -96,6 +96,8 @@ def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
     for run, simulation in _up_to(UNRECORDED, definition, kept):
         earlier.warn_if_wrong(simulation, may_stack=not run.history)  # only Ray Tune writes a history
     warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(LAST_FAULTY, definition, kept)))
+    if first := next(_up_to(6, definition, kept), None):
+        warn_of_other_clients(earlier.where, first[1])
 
 
 def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) -> None:

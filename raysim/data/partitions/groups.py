@@ -10,13 +10,23 @@ from raysim.core.interfaces import Dataset, Partition
 from raysim.core.plugin import ConfigError, Count
 from raysim.data.partitions.dealing import index_vectors
 from raysim.engine.round_plan import IndexVectors
+from raysim.files.tables.names import natural_order
+
+
+def places_by_name(data: Dataset) -> np.ndarray | None:
+    """Return each owner's place in the order of the names; None if that is the order of their numbers."""
+    if not data.sorts_owners or data.groups is None or data.groups.max() >= len(data.owners):
+        return None
+    order = natural_order([str(name) for name in data.owners])
+    return None if order == list(range(len(order))) else np.argsort(order)
 
 
 @dataclass(frozen=True)
 class ByGroup(Partition):
     """One client per natural owner in the data (speaker, writer, synthetic client).
 
-    Clients come in the order of their owners' ids.
+    Clients come in the order of their owners' ids or names, client_2 before client_10. A list or mapping of data
+    sets keeps its own order.
 
     Args:
         clients: number of owners to keep, those with the most examples (the first ones if equal); None keeps all.
@@ -33,16 +43,20 @@ class ByGroup(Partition):
                 "ByGroup needs data with natural owners (Leaf, TFF, Text, or others with the field clients or groups "
                 "set), but this data set has none. Set Simulation.partition to IID, Dirichlet or another partition."
             )
-        if self.clients is None and (data.groups[1:] >= data.groups[:-1]).all():  # sorting takes much memory
+        place_K = places_by_name(data)
+        is_as_numbered = self.clients is None and place_K is None
+        if is_as_numbered and (data.groups[1:] >= data.groups[:-1]).all():  # sorting takes much memory
             first = np.flatnonzero(data.groups[1:] != data.groups[:-1]) + 1
             return IndexVectors(np.arange(len(data.groups)), np.concatenate([[0], first, [len(data.groups)]]))
-        _, owner, size = np.unique(data.groups, return_inverse=True, return_counts=True)
+        present, owner, size = np.unique(data.groups, return_inverse=True, return_counts=True)
         clients = self.clients or len(size)
         if clients > len(size):
             raise ConfigError(
                 f"ByGroup.clients is {clients}, but the data have only {len(size)} owners. Lower it."
             )
         kept = np.sort(np.argsort(-size, kind="stable")[:clients])
+        if place_K is not None:
+            kept = kept[np.argsort(place_K[present[kept]])]
         client = np.full(len(size), -1)
         client[kept] = np.arange(clients)
         return index_vectors(client[owner], clients)

@@ -127,6 +127,7 @@ def dataset(
         outputs=_outputs(y_note),
         groups=None if split.client_n is None else split.client_n[split.train_m],
         owners=split.clients,
+        sorts_owners=True,
         inputs=x.inputs,
         categories=x.categories,
         notes={

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -67,7 +68,8 @@ class Table(Data):
         features: the columns to predict from; None for all others.
         test: rows for the test: a share of them (of each client's, label by label; each label keeps a training row),
             the name of a column that says train or test, or true for a test, or a path to separate files. Begin it with
-            ./ if its ending is unusual, as in "./adult.test".
+            ./ if its ending is unusual, as in "./adult.test". With the default, files of ``path`` such as test.csv, or
+            north_test.csv beside north.csv, are the test set.
         categories: columns that hold names although they look like numbers, such as postcodes.
         encode: categories "one-hot", or as "integers" from 1, with 0 for unknown ones, which the model ``Tabular``
             embeds.
@@ -171,13 +173,17 @@ class Table(Data):
 
     def load(self) -> Dataset:
         """Read the table, choose training and test rows, and encode them."""
+        return self._load(checks_files=True)
+
+    def _load(self, checks_files: bool) -> Dataset:
+        """Without ``checks_files``, all files of the pattern train, as in the runs of releases up to 0.6."""
         from raysim.data.tables import encoding  # imports pyarrow, which takes a while
         from raysim.data.tables.splits import split
 
-        columns = self._columns()
+        columns, aside = self._read(checks_files)
         rows = split(
             columns,
-            self.test if isinstance(self.test, (float, str)) else None,
+            self.test if isinstance(self.test, (float, str)) and not columns.tested_n.any() else None,
             missing=self.missing,
             min_rows=self.min_rows,
             per_client=self.standardize == "per client",
@@ -188,6 +194,8 @@ class Table(Data):
         else:
             inputs = partial(encoding.encode_texts, columns, rows, self._texts, self.tokenizer, self.length)
         made = encoding.dataset(columns, rows, inputs, self.missing, self.standardize, self.standardize_y)
+        if aside:
+            made = replace(made, notes={**made.notes, "not trained on": aside})
         return self._with_files_counted(made)
 
     def _with_files_counted(self, made: Dataset) -> Dataset:
@@ -199,7 +207,7 @@ class Table(Data):
         below = {file: file.relative_to(place) for place in places for file in files_below(place)}
         if not below:
             return made
-        read = set(map(Path, made.notes["files"]))
+        read = set(map(Path, [*made.notes["files"], *made.notes.get("not trained on", ())]))
         others = [inner for file, inner in below.items() if file not in read]
         notes = sum(f.suffix == ".md" or any(part.startswith("_") for part in f.parts) for f in others)
         advice = "If they hold rows, save them as Parquet with that ending."
@@ -219,7 +227,7 @@ class Table(Data):
         if self.clients is None:
             raise ConfigError("the rows have no clients. Set Table.clients to the column that names them.")
         form = replace(self, missing_words=self.missing_words or ())._form()  # NA may be a region
-        sources = open_sources(self.path, form, Progress())
+        sources = self._sort_files(open_sources(self.path, form, Progress()), [])[0]
         by_file = means_files(self.clients, sources[0])
         names = [column] if by_file else list(dict.fromkeys([self.clients, column]))
         rows = Rows(sources, names, as_text=names)
@@ -252,13 +260,34 @@ class Table(Data):
                 "other files, or hold out a share of the rows with Table.test=0.2."
             )
 
-    def _columns(self) -> Columns:
-        """Read the columns that are needed."""
-        from raysim.data.tables.columns import Columns, as_target
-        from raysim.data.tables.file_clients import clients_by_file, means_files
-        from raysim.data.tables.rows import default_features, open_sources
-        from raysim.files.tables.columns import WordColumn, as_column, as_texts, as_words
-        from raysim.files.tables.rows import Rows
+    def _sort_files(
+        self, sources: list[RowSource], tests: list[RowSource]
+    ) -> tuple[list[RowSource], list[RowSource], dict[str, str]]:
+        """Return the training and the test files, and the cause for each that the user may expect to train."""
+        from raysim.data.tables.training_files import held_out_files
+
+        held = held_out_files([source.name for source in sources])
+        if (
+            isinstance(self.test, (str, float)) and self.test != Table.test
+        ):  # the user has chosen another split
+            if isinstance(self.test, float):
+                _warn_of_files(dict.fromkeys(held, "Table.test is a share of all files"), "trains on")
+            return sources, tests, {}
+        given = {os.path.abspath(source.name) for source in tests}
+        has_target = lambda source: position_of(self.y, source.names) is not None
+        tests = tests or [
+            source for source in sources if held.get(source.name) == "test" and has_target(source)
+        ]
+        causes = {name: f"it is named as {part} data" for name, part in held.items()}
+        causes |= {source.name: "it is part of the test set, by its name" for source in tests}
+        aside = {name: causes[name] for name in held if os.path.abspath(name) not in given}
+        return [source for source in sources if source.name not in held], tests, aside
+
+    def _read(self, checks_files: bool) -> tuple[Columns, dict[str, str]]:
+        """Return the columns of the files that are used, and why each other file of the pattern does not train."""
+        from raysim.data.tables.file_clients import means_files
+        from raysim.data.tables.rows import open_sources
+        from raysim.data.tables.training_files import POOLED, unfit_files
         from raysim.files.tables.sources import Progress
 
         form = self._form()
@@ -267,6 +296,24 @@ class Table(Data):
         tests = (
             open_sources(self.test, form, progress) if isinstance(self.test, (TestFile, DataFrame)) else []
         )
+        if not checks_files:
+            return self._columns(sources, tests), {}
+        sources, tests, aside = self._sort_files(sources, tests)
+        columns = self._columns(sources, tests)
+        aside |= unfit_files(columns, len(sources), means_files(self.clients, sources[0]))
+        if POOLED in aside.values():
+            columns = self._columns([source for source in sources if aside.get(source.name) != POOLED], tests)
+        _warn_of_files(aside, "does not train on")
+        return columns, aside
+
+    def _columns(self, sources: list[RowSource], tests: list[RowSource]) -> Columns:
+        """Read the columns that are needed."""
+        from raysim.data.tables.columns import Columns, as_target
+        from raysim.data.tables.file_clients import clients_by_file, means_files
+        from raysim.data.tables.rows import default_features
+        from raysim.files.tables.columns import WordColumn, as_column, as_texts, as_words
+        from raysim.files.tables.rows import Rows
+
         self._check_test(sources, tests)
         by_file = means_files(self.clients, sources[0])
         clients = [self.clients] if self.clients and not by_file else []
@@ -286,3 +333,11 @@ class Table(Data):
             if isinstance(column, WordColumn):
                 warn_of_letter_case(f"Column {column.name!r}", column.words)
         return columns
+
+
+def _warn_of_files(causes: dict[str, str], verb: str) -> None:
+    for cause in dict.fromkeys(causes.values()):
+        first, *others = (name for name in causes if causes[name] == cause)
+        named = ", ".join(others[:5]) + (f" and {len(others) - 5:,} more" if len(others) > 5 else "")
+        also = f" The same holds for {named}." if others else ""
+        warnings.warn(f"The experiment {verb} {first}: {cause}.{also}", stacklevel=2)

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 
 from raysim.core.interfaces import Data, DataError, Dataset
 from raysim.core.plugin import ConfigError
-from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Loaders, Table, Text
+from raysim.data import Corpus, HuggingFace, ImageFolder, Leaf, Loaders, Table
 from raysim.data.tokens.earlier_text import FAULTS, earlier_readings
+from raysim.runtime.earlier.format_6_clients import data_of_format_6
 from raysim.stored import origin
 
 if TYPE_CHECKING:
@@ -48,36 +49,45 @@ def wrong_augmentation_in_format_4(data: Data) -> Iterator[str]:
             yield "augment had no effect after the data set's own transform"
 
 
-def text_to_resume_on(place: Path | str, simulation: Simulation, last: Checkpoint | None) -> Dataset | None:
-    """Return a text as the release that began a run read it, with a warning; None if today's reading is to be used."""
-    read = None if last is None else text_as_begun(simulation, last.manifest.get("origin"))
-    if read is not None:
-        warnings.warn(
-            f"An earlier release of raysim began the run in {place}, and read its text differently ({FAULTS}). The "
-            "run continues on the text as it was read then. For the corrected reading, run its experiment.yaml again.",
-            stacklevel=2,
-        )
+def data_to_resume_on(place: Path | str, simulation: Simulation, last: Checkpoint | None) -> Dataset | None:
+    """Return the data as the release that began a run read them, with a warning; None if today's are to be used."""
+    found = None if last is None else data_as_begun(simulation, last.manifest.get("origin"))
+    if found is None:
+        return None
+    read, fault = found
+    what = "text" if fault == FAULTS else "data"
+    warnings.warn(
+        f"An earlier release of raysim began the run in {place}, and read its {what} differently ({fault}). The "
+        "run continues with that reading. For the corrected one, run its experiment.yaml again.",
+        stacklevel=2,
+    )
     return read
 
 
-def text_as_begun(simulation: Simulation, then: Origin | None) -> Dataset | None:
-    """Return the earlier reading of an unchanged text that a run began with; None if it is today's, or there is none.
+def data_as_begun(simulation: Simulation, then: Origin | None) -> tuple[Dataset, str] | None:
+    """Return the earlier reading that a run began with, and its fault; None if it is today's, or the files changed.
 
     Args:
         simulation: the run's experiment.
         then: what it began with; None for format 1, which recorded nothing.
     """
-    if type(simulation.data) is not Text:
+    if then is not None and "format" in then:
         return None
-    today = _fingerprints(simulation, None)
+    readings = _earlier_readings(simulation)
+    today = _fingerprints(simulation, None) if readings else None
     if then is not None and today is not None and today.items() <= then["data"].items():
         return None
-    for i, read in enumerate(earlier_readings(simulation.data)):
+    for i, (read, _) in enumerate(readings):
         prints = _fingerprints(simulation, read)
         if prints is not None and (then is None or prints.items() <= then["data"].items()):
             # Loading has reordered the arrays of the first reading.
-            return None if prints == today else earlier_readings(simulation.data)[i]
+            return None if prints == today else _earlier_readings(simulation)[i]
     return None
+
+
+def _earlier_readings(simulation: Simulation) -> list[tuple[Dataset, str]]:
+    texts = [(read, FAULTS) for read in earlier_readings(simulation.data)]
+    return [*texts, *filter(None, [data_of_format_6(simulation)])]
 
 
 def _fingerprints(simulation: Simulation, read: Dataset | None) -> dict[str, Fingerprint] | None:

@@ -1,4 +1,4 @@
-"""Warns of finished runs that the releases up to format 4 got wrong, and that a study or a sweep only reads."""
+"""Warns of finished runs that earlier releases got wrong, and that a study or a sweep only reads."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.runtime.earlier.corrections import wrong_in_format_4
 from raysim.runtime.earlier.format_4_training import wrong_in_experiment, wrong_patience
+from raysim.runtime.earlier.format_6_clients import data_of_format_6
 from raysim.runtime.measuring.guessed_loss import is_guessed
 from raysim.runtime.prepare import prepare
 
@@ -34,7 +35,16 @@ def ran_as_written(format: int) -> bool:
 
 def warn_of_reused(where: str, simulations: Iterable[Simulation]) -> None:
     """Warn of the first wrong run among these; ``where`` names the study or sweep."""
-    faults = next(filter(None, map(_faults, simulations)), None)
+    _warn(where, next(filter(None, map(_faults, simulations)), []))
+
+
+def warn_of_other_clients(where: str, simulation: Simulation) -> None:
+    """Warn if new runs of an experiment get other clients than those of the releases up to format 6."""
+    if found := data_of_format_6(simulation):
+        _warn(where, [found[1]])
+
+
+def _warn(where: str, faults: list[str]) -> None:
     if faults:
         warnings.warn(
             f"{where} reuses runs of an earlier release of raysim, in which {'; and '.join(faults)}. Compute them "

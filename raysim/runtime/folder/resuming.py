@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 from raysim import old_names
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
-from raysim.data.tokens.earlier_text import FAULTS
 from raysim.engine.machine import kernels
 from raysim.files import file_paths
 from raysim.runtime.earlier import corrections, reader_corrections
@@ -52,6 +51,7 @@ def resumed_origin(place: Path | str, path: Path, last: Checkpoint | None, ready
     now = origin.origin_of(ready.simulation, ready.setup, first)
     then: Origin | None = (last.manifest if last else reading.read_status_or_start(path)).get("origin")
     if then is None:  # an earlier release began the run
+        now.pop("format", None)
         return now
     format = last.manifest.get("format", 1) if last else manifest.FORMAT
     then = corrections.as_corrected(then, now, ready, format)
@@ -120,12 +120,13 @@ def require_same_files(place: Path | str, simulation: Simulation, known: Fingerp
         _require_same_arrays(place, began.origin, data)
     except ConfigError:
         format = next(checkpoint.manifests(place), {}).get("format", manifest.FORMAT)
-        fault = reader_corrections.misread(simulation.data, format)
-        if not fault and reader_corrections.text_as_begun(simulation, began.origin) is None:
+        as_begun = reader_corrections.data_as_begun(simulation, began.origin)
+        fault = as_begun[1] if as_begun else reader_corrections.misread(simulation.data, format)
+        if not fault:
             raise
         warnings.warn(
             f"Finished runs of an earlier release of raysim had other data than this release reads. If the files are "
-            f"unchanged, that release misread them ({fault or FAULTS}). Before you compare them with new runs, compute "
+            f"unchanged, that release misread them ({fault}). Before you compare them with new runs, compute "
             "them again.",
             stacklevel=2,
         )

@@ -20,6 +20,7 @@ from raysim.evaluation.personal_models import whole_models
 from raysim.rule import Rule
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.earlier.checkpoint_choices import read_choices
+from raysim.runtime.earlier.reader_corrections import data_to_resume_on
 from raysim.runtime.folder.resuming import resumed_origin
 from raysim.runtime.prepare import prepare
 from raysim.simulation import Simulation
@@ -36,7 +37,7 @@ def recomputed_model(sim: Simulation, place: Path | str, round: int, client: int
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # the run has given them
             here = replace(sim, placement=Placement(threads=sim.placement.threads))
-            ready = prepare(here, read_choices(found.manifest))
+            ready = prepare(here, read_choices(found.manifest), data_to_resume_on(place, here, found))
             resumed_origin(place, folder, found, ready)
         if not 0 <= client < ready.shards.number:
             raise ConfigError(

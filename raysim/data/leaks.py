@@ -1,0 +1,27 @@
+"""Warns if an experiment's test examples are among its training examples, whatever their source."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from raysim.core.common.unread import why_unread
+from raysim.core.interfaces import Data, Dataset
+from raysim.core.traits import trait
+from raysim.data.common.repeated_rows import warn_of_leaked
+from raysim.data.loaders import Loaders
+from raysim.data.pytorch.example_keys import keys_of
+from raysim.engine.examples.file_array import CorpusArray, LazyArray
+
+
+def warn_of_leaks(data: Data, read: Dataset) -> None:
+    """Compare the two sets, unless they are generated, standard, meant to be equal, or only read when needed."""
+    name = type(data).__name__
+    if isinstance(data, Loaders):
+        known: dict[int, np.ndarray] = {}
+        test_m = np.concatenate([keys_of(data.test, known), keys_of(data.client_tests, known)])
+        warn_of_leaked(name, [keys_of(data.train, known)], [test_m])
+        return
+    is_known = data.numbers() or trait(data, "has_standard_labels") or trait(data, "tests_training_data")
+    is_lazy = any(isinstance(x, (LazyArray, CorpusArray)) for x in (read.x_train, read.x_test))
+    if not (is_known or is_lazy or why_unread(read) or read.optimum is not None):
+        warn_of_leaked(name, [read.x_train, read.y_train], [read.x_test, read.y_test])

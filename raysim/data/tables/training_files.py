@@ -1,0 +1,65 @@
+"""Which of the files that a pattern matches are not to be trained on."""
+
+from __future__ import annotations
+
+import os
+import re
+import zlib
+from collections.abc import Sequence
+from typing import Literal
+
+import numpy as np
+
+from raysim.data.common.repeated_rows import find_pooled, hash_rows
+from raysim.data.tables.columns import Columns
+from raysim.files.tables.columns import Numbers
+
+Part = Literal["test", "validation"]
+
+POOLED, EMPTY = "it holds the same rows as the other files", "it has a header, but no rows"
+_HELD: dict[str, Part] = {"test": "test", "testing": "test"}
+_HELD |= dict.fromkeys(("val", "valid", "validation"), "validation")
+_FILLERS = {"train", "training", "data", "dataset", "set", "global", "server", "central"}
+
+
+def held_out_files(files: Sequence[str]) -> dict[str, Part]:
+    """Return the files that are named for the test or for validation, among others that are not.
+
+    Such a file is named like a training file, as north_test.csv beside north.csv, or has no further name, as test.csv.
+    So blood_test.csv is none.
+    """
+    start = len(os.path.commonpath([os.path.dirname(file) for file in files])) if files else 0
+    words = {file: _words(file[start:]) for file in files}
+    rest = {file: tuple(w for w in words[file] if w not in _HELD and w not in _FILLERS) for file in files}
+    held: dict[str, Part] = {file: _HELD[word] for file in files for word in words[file] if word in _HELD}
+    others = {rest[file] for file in files if file not in held}
+    if not others:
+        return {}
+    shared = set.intersection(*map(set, others))
+    return {
+        file: part for file, part in held.items() if rest[file] in others or shared.issuperset(rest[file])
+    }
+
+
+def _words(path: str) -> list[str]:
+    return re.findall(r"[^\W\d_]+|\d+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", path).casefold())
+
+
+def unfit_files(columns: Columns, training: int, are_clients: bool) -> dict[str, str]:
+    """Return the cause for each of the first ``training`` files that holds the others, or a client without rows.
+
+    If the files are no clients, one that has many further rows stays: these would be lost.
+    """
+    rows = columns.rows
+    names, size_F = [source.name for source in rows.sources], np.diff(rows.start)[:training]
+    unfit = {names[i]: EMPTY for i in np.flatnonzero(size_F == 0) if are_clients}
+    if training < 3:
+        return unfit
+    arrays = [c.value_n if isinstance(c, Numbers) else c.code_n for c in (*columns.features, columns.y)]
+    if columns.texts:
+        arrays.append(
+            np.array([zlib.crc32(str(text).encode(errors="replace")) for text in columns.texts.text_n])
+        )
+    pooled = find_pooled(np.split(hash_rows(arrays), rows.start[1:])[:training])
+    others = len(rows) - size_F[pooled].sum()
+    return unfit | {names[i]: POOLED for i in pooled if are_clients or size_F[i] <= 1.1 * others}

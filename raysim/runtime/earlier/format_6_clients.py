@@ -1,0 +1,61 @@
+"""What the releases up to format 6 got wrong: the order of clients, their files, and networks with probabilities."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from raysim.core.interfaces import DataError, Dataset
+from raysim.core.plugin import ConfigError
+from raysim.data import Loaders, Table
+from raysim.data.common import loading
+from raysim.data.partitions.groups import ByGroup, places_by_name
+from raysim.files.on_driver import on_driver
+from raysim.files.tables.names import natural_order
+from raysim.metrics.scores import OfClasses
+from raysim.network.scores import Scores
+from raysim.network.view import find_head
+from raysim.topologies import Graph
+
+if TYPE_CHECKING:
+    from raysim.runtime.prepare import Prepared
+    from raysim.simulation import Simulation
+
+ORDER = "clients were sorted letter by letter, so that client_10 came before client_2"
+FILES = "test files, or a file with the rows of the others, were trained on"
+
+
+@on_driver
+def data_of_format_6(simulation: Simulation) -> tuple[Dataset, str] | None:
+    """Return the data as those releases read them, with their fault; None if they are today's."""
+    data, partition = simulation.data, simulation.partition
+    while partition is not None and not isinstance(partition, ByGroup):
+        partition = getattr(partition, "partition", None)
+    if isinstance(data, Loaders) or data.numbers() or not (partition or type(data) is Table):
+        return None
+    with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
+        warnings.simplefilter("ignore")  # the run shows them
+        today = loading.read(data)
+        if type(data) is Table and today.notes.get("not trained on"):
+            every = data._load(checks_files=False)
+            if len(every.y_train) != len(today.y_train) or len(every.y_test) != len(today.y_test):
+                return replace(every, sorts_owners=False, columns=today.columns), FILES
+        if partition and places_by_name(today) is not None:
+            return replace(today, sorts_owners=False), ORDER
+    return None
+
+
+def wrong_in_format_6(ready: Prepared) -> Iterator[str]:
+    """Yield the faults that a run had, and that do not show in its data."""
+    sim = ready.simulation
+    has_metrics = any(isinstance(metric, OfClasses) for metric in sim.evaluation.metrics)
+    if has_metrics and find_head(ready.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
+        yield "metrics took the network's probabilities for logits"
+    for graph in vars(sim.rule).values():
+        if isinstance(graph, Graph) and not ready.setup.dataset.owners and ready.shards.names_N is None:
+            names = sorted({node for edge in graph.edges for node in edge if isinstance(node, str)})
+            if natural_order(names) != list(range(len(names))):
+                yield "the nodes of the graph were sorted letter by letter, so that n10 came before n2"
