@@ -424,6 +424,13 @@ def why_over(simulation: WithStops, rows: Sequence[Mapping[str, Any]]) -> str:
     return _budget_reason(name, limit, last["round"]) if share[name, limit] > 1 or not last["round"] else ""
 
 
+def reason_in_brackets(why: str, round: int, told: set[str]) -> str:
+    """Return " (why)" for a line of progress; only the round if an earlier line has ``told`` this reason."""
+    text = f"round {round}" if why in told else why
+    told.add(why)
+    return f" ({text})" if why else ""
+
+
 def written(rules: Sequence[Stop]) -> list[dict[str, Any]]:
     """Return stop rules as plain data, which ``Stop(**entry)`` reads back."""
     return [{f.name: v for f in fields(r) if (v := getattr(r, f.name)) != f.default} for r in rules]

@@ -65,7 +65,7 @@ from .tune.schedulers import PBT, Scheduler
 Key = tuple[int, int]
 """Number of a configuration, and a seed."""
 
-_RECENT = 32  # kinds of runs that another is compared with; a repeated kind only costs time
+_RECENT = 32  # most kinds of runs that a new run is compared with; a missed duplicate only costs time
 
 
 class NotMeasured(ConfigError):
@@ -514,13 +514,16 @@ class SweepDefinition:
         given = [name for name in reasons if getattr(place, name) != getattr(usual, name)]
         return [f"placement.{name} has no effect: {reasons[name]}." for name in given]
 
+    apart = old_names.Attribute("one_trial_per_seed")
+    revives = old_names.Attribute("uses_pbt")
+
     @property
-    def apart(self) -> bool:
+    def one_trial_per_seed(self) -> bool:
         """True if each seed is a separate Ray Tune trial; schedulers and searches need the mean over seeds."""
         return self.scheduler is None and not self.block.is_proposed
 
     @property
-    def revives(self) -> bool:
+    def uses_pbt(self) -> bool:
         """True if a run that diverged may continue from another's model."""
         return isinstance(self.scheduler, PBT)
 

@@ -29,7 +29,7 @@ class _Field(NamedTuple):
 
     def is_whole(self, ends: bool, is_share: bool) -> bool:
         """Return whether a range gives whole numbers, given whether its ends are whole, or even 0 and 1."""
-        if self.hint is Any:  # a parameter of the user's code, of which only the present value tells
+        if self.hint is Any:  # a parameter of the user's code: only its value shows its type
             return ends and not is_share and (self.value is None or type(self.value) is int)
         return spec.admits(self.hint, int) and (ends or not spec.admits(self.hint, float))
 
@@ -126,7 +126,7 @@ def _find_field(base: Simulation, path: str, parts: dict[str, Any], firsts: dict
             return _Field(*field_at(experiment, path))
         except ConfigError as error:
             unknown = error
-    for values in (beside, firsts):  # a part may need them, or come into being by them
+    for values in (beside, firsts):  # a part may need these values, or exist only with them
         if (experiment := _try_change(base, values | parts)) is not None:
             with contextlib.suppress(ConfigError):
                 return _Field(*field_at(experiment, path))

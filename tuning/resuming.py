@@ -54,7 +54,7 @@ class Records:
 
     def of_run(self, run: Run) -> ExperimentRecord | None:
         """Return the record of the configuration that a run began with."""
-        return self.of_point(self.definition.points[run.trial] if self.definition.revives else run.values)
+        return self.of_point(self.definition.points[run.trial] if self.definition.uses_pbt else run.values)
 
     def digest(self) -> str:
         """Return a digest of all known configurations. Call it before they run, which may change the user's objects."""
@@ -96,17 +96,17 @@ def match_stored_runs(
     ended = [run for run in runs if run.status != "failed"]
     if stored.old is not None:
         earlier_sweeps.warn_of_wrong_table(stored.old, [run for run in runs if run.trial >= 0], folder)
-    if definition.revives or (stored.old and stored.old.revives):
-        _require_same_population([*changes, *stored.block_changes()], ended, records, folder)
+    if definition.uses_pbt or (stored.old and stored.old.uses_pbt):
+        _require_same_pbt([*changes, *stored.block_changes()], ended, records, folder)
         return None
     is_reranked = earlier_sweeps.warn_of_other_metric(stored)
     ended = earlier_sweeps.with_records(ended, stored, changes, records.digests)
     ranks_alike = stored.ranks_alike() and not is_reranked
     if not (changes or is_reranked) and stored.searches_alike():
         stages.take_stored(definition, runs, stored.has_same_budget())
-    placed = _place(ended, records, ranks_alike)
+    placed = _renumber_runs(ended, records, ranks_alike)
     while stages.extend(definition, placed):
-        placed = _place(ended, records, ranks_alike)
+        placed = _renumber_runs(ended, records, ranks_alike)
     if longer:
         warnings.warn(
             f"In {folder}, {longer}: finished runs start again, because a sweep keeps no models. {SHORTER} has their "
@@ -137,7 +137,7 @@ def _is_overwritten(change: spec.Difference, stored: StoredSweep) -> bool:
 
 
 def _is_varied(change: spec.Difference, varied: set[str]) -> bool:
-    """Return whether some runs may be free of a change."""
+    """Return whether the sweep varies the changed field, so that some runs may not depend on the change."""
     path = change.path.replace("[", ".").replace("]", "")
     if isinstance(change, DataChange):
         return any(f"{other}.".startswith(f"{path}.") for other in varied)
@@ -145,7 +145,7 @@ def _is_varied(change: spec.Difference, varied: set[str]) -> bool:
 
 
 def _require_same(changes: list[spec.Difference], stored: StoredSweep) -> str:
-    """Refuse a change that no run survives, which is likely a mistake. Return a description of added rounds, or ""."""
+    """Refuse a change that invalidates all runs, as a likely mistake. Return a text on added rounds, or ""."""
     longer, folder = "", stored.folder
     for change in (change for change in changes if not _is_varied(change, stored.varied_fields)):
         if change.path == "rounds" and isinstance(change.was, int) and change.was < change.now:
@@ -169,14 +169,14 @@ def _require_same(changes: list[spec.Difference], stored: StoredSweep) -> str:
     return longer
 
 
-def _require_same_population(
+def _require_same_pbt(
     changes: list[spec.Difference], runs: list[Run], records: Records, folder: Path | str
 ) -> None:
     """Refuse any change of a sweep whose trials continue from each other's models."""
     for run in () if changes else runs:
         record = records.of_run(run)
         if run.record and record and key_of(run) != record.key:
-            changes = changes or _why_other(run, records.definition.points[run.trial], records)
+            changes = changes or _describe_difference(run, records.definition.points[run.trial], records)
     if changes:
         change = "the values in over differ" if changes[0].path == "over" else changes[0]
         raise ConfigError(
@@ -219,7 +219,7 @@ def _numbers_by_key(points: list[Point], runs: list[Run], records: Records) -> d
     return numbers
 
 
-def _place(runs: list[Run], records: Records, ranks_alike: bool) -> list[Run]:
+def _renumber_runs(runs: list[Run], records: Records, ranks_alike: bool) -> list[Run]:
     """Give each run the number and the values of a configuration with its record, or else a negative number."""
     definition = records.definition
     points = _points_for(runs, definition)
@@ -238,7 +238,7 @@ def _place(runs: list[Run], records: Records, ranks_alike: bool) -> list[Run]:
             placed[number, run.seed] = replace(run, trial=number, values=points[number])
         elif key:
             aside.setdefault((key, run.seed), run)
-    # A scheduler judged the mean over all seeds in one round, so a part of its decision is none.
+    # A scheduler judges the mean over seeds, so a stopped trial is kept only if all its seeds stopped together.
     groups = group_by_trial(placed.values())
     whole = {
         n for n, group in groups.items() if len(group) == len(definition.seeds) and ended_together(group)
@@ -250,7 +250,7 @@ def _place(runs: list[Run], records: Records, ranks_alike: bool) -> list[Run]:
     return [*counting, *(replace(run, trial=-1 - i) for i, run in enumerate(aside.values()))]
 
 
-def _why_other(run: Run, point: Point, records: Records) -> list[spec.Difference]:
+def _describe_difference(run: Run, point: Point, records: Records) -> list[spec.Difference]:
     """Return how a configuration's experiment differs from that of a run."""
     if run.record is None:
         return []
@@ -272,9 +272,13 @@ def _warn_of_repeated(before: list[Run], placed: list[Run], records: Records, fo
     lost = [run for run in lost if name(run) not in kept]
     if definition.search:  # runs that are not due yet are kept
         keys = {key_of(run) for run in placed if run.trial >= 0}
-        lost = [run for run in lost if key_of(run) not in keys and _why_other(run, run.values, records)]
+        lost = [
+            run for run in lost if key_of(run) not in keys and _describe_difference(run, run.values, records)
+        ]
     if lost:
-        why = next(map(str, _why_other(lost[0], lost[0].values, records)), "its experiment has changed")
+        why = next(
+            map(str, _describe_difference(lost[0], lost[0].values, records)), "its experiment has changed"
+        )
         warnings.warn(
             f"The sweep in {folder} repeats {count_text(len(lost), 'run')}. For {spaces.label(lost[0].values)}, {why}.",
             stacklevel=3,

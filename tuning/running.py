@@ -113,7 +113,7 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
         watch.gone(str(keys))
         sweep.keep(*(_as_run(definition, key, outcome, seconds) for key, outcome in outcomes.items()))
 
-    # An adaptive search has a stack in every stage, which is no news.
+    # An adaptive search vectorises runs in every stage, so that is not reported.
     usual = population.describe_stack([run.simulation for run in runs]) if definition.search else ""
     folder = sweep.folder.path if sweep.place or runner.has_workers else None
     store = Store(keep, folder, lambda line: line != usual and watch.once(line))

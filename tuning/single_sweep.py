@@ -160,7 +160,7 @@ class Sweep:
                 yield OpenSweep(definition, self.runs, Folder(Path(place)), None, watch())
             return
         there = Folder(self.folder)
-        there.require_sense(resume, fresh)
+        there.check_resume_options(resume, fresh)
         with there.hold_lock():
             definition.restart()
             definition.fits_lengths = True  # unless the runs in the folder say otherwise

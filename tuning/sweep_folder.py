@@ -125,12 +125,12 @@ class Folder:
         except OSError as error:
             raise ConfigError(f"The sweep's folder {self.place} cannot be written: {error}.") from None
         try:
-            self._take(lock)
+            self._lock_file(lock)
             yield
         finally:
             os.close(lock)
 
-    def _take(self, lock: int) -> None:
+    def _lock_file(self, lock: int) -> None:
         """Lock an open file and write this process's pid."""
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -143,7 +143,7 @@ class Folder:
             os.truncate(lock, 0)
             os.write(lock, str(os.getpid()).encode())
 
-    def require_sense(self, resume: bool, fresh: bool) -> None:
+    def check_resume_options(self, resume: bool, fresh: bool) -> None:
         """Refuse contradictory options and folders with other files before anything is written.
 
         Args:
@@ -155,7 +155,7 @@ class Folder:
         """
         if resume and fresh:
             raise ConfigError("--resume continues a sweep and --fresh removes it: leave one of them out.")
-        foreign = [name for name in storage.entries(self.place) if not self._left_over(name)]
+        foreign = [name for name in storage.entries(self.place) if not self._is_left_over(name)]
         if foreign and not self.exists:
             raise ConfigError(
                 f"{owner.not_empty(self.place, foreign)} It holds no sweep. Choose another --folder."
@@ -174,7 +174,7 @@ class Folder:
             "another --folder."
         )
 
-    def _left_over(self, name: str) -> bool:
+    def _is_left_over(self, name: str) -> bool:
         """Return whether a file may be left from a start that failed, or is harmless."""
         if isinstance(self.place, str):
             if name == owner.FILE:

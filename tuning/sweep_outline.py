@@ -135,7 +135,7 @@ class WithoutExperiment(SweepDefinition):
         return False
 
     @property
-    def revives(self) -> bool:
+    def uses_pbt(self) -> bool:
         """True if the scheduler is pbt, however the block writes it."""
         return re.search(r"\bpbt\b", str(self.block.scheduler), re.IGNORECASE) is not None
 
@@ -149,7 +149,7 @@ class WithoutExperiment(SweepDefinition):
         raise ConfigError(self._why)
 
     def cautions(self) -> list[str]:
-        """Return those that do not depend on the experiment."""
+        """Return the warnings that do not depend on the experiment."""
         by_function = self.outline.evaluation is None
         return list(
             filter(

@@ -75,7 +75,7 @@ class OpenSweep:
         """True if it runs through Ray Tune on any hardware."""
         definition = self.definition
         is_asked = definition.block.how == "tune" and not definition.search
-        return is_asked or not definition.apart or (definition.how == "tune" and self.suits_tune)
+        return is_asked or not definition.one_trial_per_seed or (definition.how == "tune" and self.suits_tune)
 
     def digest(self) -> str:
         """Return a digest of its configurations, to tell Ray Tune's snapshot of another sweep."""
@@ -154,13 +154,13 @@ def work_of(sweep: OpenSweep) -> ManyRuns:
         route = "ray"
     elif block.how == "population" or block.gpus == 0:
         route = "process"
-    seeds = 1 if definition.apart else len(definition.seeds)
+    seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
     runs = math.ceil((definition.total - (0 if block.is_proposed else len(ended))) / seeds)
     if definition.search:
         runs = max(min(runs, block.count_runs(STAGE)), int(not definition.course.has_ended))
     began_on = "any" if has_runs_without_device(ended) else next((run.device for run in reversed(ended)), "")
     work = ManyRuns(place, _all_stacks(definition), max(0, runs), route, block.gpus, began_on, seeds)
-    return replace(work, concurrent=block.concurrent, asks_at_once=definition.revives)
+    return replace(work, concurrent=block.concurrent, asks_at_once=definition.uses_pbt)
 
 
 def has_runs_without_device(kept: list[Run]) -> bool:
@@ -170,7 +170,7 @@ def has_runs_without_device(kept: list[Run]) -> bool:
 
 def _all_stacks(definition: SweepDefinition) -> Iterator[list[Simulation]]:
     """Yield the experiments of every stack. For a search, draws stand for what it will propose."""
-    if definition.apart:
+    if definition.one_trial_per_seed:
         for keys in stacks_of(definition, ()):
             yield [definition.simulation(definition.points[i], seed) for i, seed in keys]
         return

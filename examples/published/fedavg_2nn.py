@@ -71,5 +71,5 @@ paper = Paper(
     (*rows("IID"), *rows("two digits")),
     drawn,
     seeds=3,
-    summary="FedAvg on MNIST needs less than half the published rounds with an MLP. The cause is unknown.",
+    summary="FedAvg on MNIST needs less than half the published rounds with an MLP, so that table is not reproduced.",
 )

@@ -33,7 +33,8 @@ def submit(
     experiment: Annotated[
         str | None,
         typer.Argument(
-            metavar="[EXPERIMENT.yaml]", help="Experiment, study, sweep or probe (YAML); omit with --resume."
+            metavar="[EXPERIMENT.yaml]",
+            help="Experiment, study, sweep or regimes (YAML); omit with --resume.",
         ),
     ] = None,
     overrides: Annotated[

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def plan(
-    experiment: Annotated[Path, typer.Argument(help="Experiment, study, sweep or probe as YAML.")],
+    experiment: Annotated[Path, typer.Argument(help="Experiment, study, sweep or regimes as YAML.")],
     overrides: Annotated[
         list[str] | None,
         typer.Argument(metavar="[PATH=VALUE]...", help="Overrides, such as partition.clients=200."),

@@ -108,7 +108,7 @@ def regimes(
         if probe.findings:
             console.print(probe.printed())
         typer.echo(
-            "The probe was stopped. Repeat the command to continue; regimes are fitted at the end.", err=True
+            "The search was stopped. Repeat the command to continue; regimes are fitted at the end.", err=True
         )
         raise typer.Exit(STOPPED) from None
     console.print(probe.printed())

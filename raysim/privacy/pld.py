@@ -30,7 +30,7 @@ def epsilon(releases: Iterable[Releases], delta: float) -> float:
     precision = math.fsum(each.times / each.sigma**2 for each in made if each.rate >= 1)
     if precision and not kinds:
         return _gaussian(math.sqrt(precision), delta)
-    if precision:  # releases without sampling equal a single one
+    if precision:  # Gaussian mechanisms without sampling compose into one
         kinds.append(Releases(1.0, precision**-0.5, 1))
     if any(each.sigma < LEAST for each in kinds):
         return math.inf

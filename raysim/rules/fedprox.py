@@ -30,7 +30,7 @@ class FedProx(Weighted):
     https://arxiv.org/abs/1812.06127
 
     Args:
-        mu: μ, strength of the proximal term, at least 0 (0: Averaging).
+        mu: μ, strength of the proximal term, at least 0 (0: Averaging). A tuned study in YAML may leave it out.
         server: server optimiser on the pseudo-gradient -Δ; None adds Δ.
         weighting: w_i proportional to the number of "examples", or "uniform".
     """

@@ -216,7 +216,7 @@ def prepare(
     require_portable()
     dataset, shards = _load_data(simulation, read)
     attempt = functools.partial(_prepare_on, simulation, dataset, shards, resumed)
-    # The checks may find what a run would begin again for.
+    # The checks may find buffers that training changes; the run is then prepared again.
     ready = attempt(found) if resumed else restarts.repeat_attempt(attempt, found)
     if ready.form == "fastest" and not simulation.placement.actors:  # forms are timed before the run's check
         ready.require_step()

@@ -86,7 +86,7 @@ def _of_data(data: Data) -> dict[str, str]:
     # The user's code may read files that no field names.
     try:
         with global_generators.seeded("digest"), warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # the runs give them
+            warnings.simplefilter("ignore")  # the runs show these warnings
             return {"own data": _join_digests(origin.FileDigests.of(loading.read(data)))}
     except Exception:  # the runs report it, or leave the items to a training function
         return {}

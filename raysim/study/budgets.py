@@ -50,7 +50,7 @@ def all_within(
 
 
 def within(simulation: Simulation, budget: Mapping[str, float] | None) -> Simulation:
-    """Return one such experiment, given a valid budget or none."""
+    """Return an experiment that ends before it exceeds a budget, which has been checked or is None."""
     if budget is None:
         return simulation
     if "rounds" in budget:
@@ -74,7 +74,7 @@ def within_if_needed(simulation: Simulation, budget: judging.Budget, fixed: Coll
         is_planned = planned_privacy(short) or not same(short.replaced(rounds=simulation.rounds), simulation)
         return short if is_planned else simulation
     if cost in KNOWN:
-        with contextlib.suppress(ConfigError):  # no run counts it, which the sweep reports
+        with contextlib.suppress(ConfigError):  # no run counts this cost; the sweep reports that
             limited = within(simulation, {cost: limit})
             return limited if budget in binding_budgets(limited) and needs_length(limited) else simulation
     return simulation

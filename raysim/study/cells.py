@@ -40,12 +40,12 @@ class Cells:
 
     @functools.cached_property
     def means(self) -> dict[str, float]:
-        """By label; NaN unless all seeds have a value."""
+        """The mean over seeds by label; NaN unless all seeds have a value."""
         return {label: float(np.mean(self.values(label))) for label in self.runs}
 
     @functools.cached_property
     def divisor_and_unit(self) -> tuple[float, str]:
-        """Those of all cells."""
+        """The divisor and the unit that all cells share."""
         largest = max((abs(mean) for mean in self.means.values() if math.isfinite(mean)), default=0.0)
         return scale(self.contest.column, largest)
 
@@ -75,7 +75,7 @@ class Cells:
 
     def leaders(self, condition: str) -> list[str]:
         """Return the best variant, and those not significantly worse."""
-        if self.contest.column == "round" and not self.target:  # fewer rounds within a budget are no merit
+        if self.contest.column == "round" and not self.target:  # under a budget, fewer rounds are not better
             return []
         labels = {self.grid.label(v, condition): v for v in self.grid.under(condition, self.runs)}
         return [labels[label] for label in self.contest.leaders(list(labels)) if len(labels) > 1]
@@ -110,7 +110,7 @@ class Cells:
         if not finite or (is_count(self.contest.column) and not unit):
             return int(any(mean % 1 for mean in finite))
         largest = GoodRange.of(finite, direction(self.contest.column), ON_AN_AXIS).largest
-        if unit == "%":  # shares cannot explode
+        if unit == "%":  # a fraction has no outliers
             largest = min(99.0, max(finite))
         return min(6, max(0, 2 - math.floor(math.log10(largest)))) if largest > 0 else 0
 

@@ -72,7 +72,7 @@ class Meanings:
         if label not in self._losses:
             self._losses[label] = self._experiments[label].loss
             with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
-                warnings.simplefilter("ignore")  # the runs give them
+                warnings.simplefilter("ignore")  # the runs show these warnings
                 self._losses[label] = unsplit(self._experiments[label]).loss
         return self._losses[label]
 
@@ -103,21 +103,21 @@ def shared_metric(experiments: Collection[Simulation]) -> str | Metric | None:
         if is_shared and metric.of_cross_entropy(0.0) is None and not is_of_loss(metric.column):
             return metric.column
     with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # the runs give them
+        warnings.simplefilter("ignore")  # the runs show these warnings
         return _fitting_metric(experiments)
     return None
 
 
 def _has_accuracy(loss: Loss | None, outputs: int = 2, y_1: np.ndarray | None = None) -> bool:
     """Return whether a loss counts hits for so many outputs and one example's targets; by default, a label."""
-    with contextlib.suppress(Exception):  # it is for other targets
+    with contextlib.suppress(Exception):  # the loss needs another kind of target
         y = torch.zeros(1, dtype=torch.int64) if y_1 is None else torch.from_numpy(np.array(y_1))
         return loss is not None and loss.hits(torch.zeros(1, outputs), y) is not None
     return False
 
 
 def _fitting_metric(experiments: Collection[Simulation]) -> str | Metric:
-    """Decide by the data, which tell classes from numbers.
+    """Return a metric for classes or for numbers, whichever the data have.
 
     Raises:
         ConfigError: no metric fits.

@@ -85,7 +85,7 @@ class ComparedVariant:
         return self.end(experiment if rounds is None else ending_after(experiment, rounds))
 
     def _recall_length(self, seed: int, place: Path | str) -> None:
-        """Take the length from a stored run, if that is this variant's and has shown it. Reading needs no pilot."""
+        """Take the number of rounds from a stored run of this variant, which saves a pilot run."""
         if not self.needs_pilot(seed) or run_folders.state(place) != "finished":
             return
         with contextlib.suppress(ConfigError):  # damage is reported when the run is read

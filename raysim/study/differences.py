@@ -37,6 +37,9 @@ MOST_PAIRS = (
     5_000  # beyond them, each pair is tested alone at Bonferroni's level, which Holm's hardly exceeds
 )
 UNCLEAR = "? The study cannot tell whether the variant or the baseline is better."
+WITHIN_MARGIN = (
+    "(?) The interval excludes 0, but other settings, or chance among many comparisons, may explain that."
+)
 
 
 class Margin(NamedTuple):
@@ -115,29 +118,29 @@ class Contest:
         )
         return Margin(luck, margin.cause or "runs of each trial") if luck > margin.size else margin
 
-    def _chance(self, variant: str, other: str) -> float | None:
+    def _p_value(self, variant: str, other: str) -> float | None:
         """The p-value of a pair; None if there is nothing to test."""
         found = self.difference(variant, other)
-        if not math.isfinite(found.low) or not _has_size(found):
+        if not math.isfinite(found.low) or not _is_nonzero(found):
             return None
         margin = self._margin(variant, other, found.difference) if found.clear else NO_MARGIN
         return chance_of_lead(self.values[variant], self.values[other], margin.size)
 
     @functools.cached_property
-    def _level(self) -> float:
+    def _holm_level(self) -> float:
         """The p-value from which on Holm's procedure rejects no pair."""
         pairs = sum(math.comb(len(group), 2) for group in self._groups)
         if pairs > MOST_PAIRS:
             return LEVEL / pairs
-        every = (self._chance(*pair) for group in self._groups for pair in itertools.combinations(group, 2))
+        every = (self._p_value(*pair) for group in self._groups for pair in itertools.combinations(group, 2))
         chances = sorted(chance for chance in every if chance is not None)
         levels = [LEVEL / left for left in range(len(chances), 0, -1)]
         return next((level for p, level in zip(chances, levels, strict=True) if p >= level), LEVEL)
 
     def is_clear(self, variant: str, other: str) -> bool:
         """Return whether one of two variants beats the other."""
-        chance = self._chance(variant, other)
-        return chance is not None and chance < LEVEL and chance < self._level
+        chance = self._p_value(variant, other)
+        return chance is not None and chance < LEVEL and chance < self._holm_level
 
     def leaders(self, group: Sequence[str]) -> list[str]:
         """Return the best of some variants, and with several seeds those not significantly worse."""
@@ -150,7 +153,7 @@ class Contest:
         return [variant for variant in ranked if equal(means[variant], means[best]) or is_close(variant)]
 
     def verdict(self, group: Sequence[str]) -> str:
-        """Say who is the best of some variants, by how much, and what would tell it from the rest; or return ""."""
+        """Return which variant is best, by how much, and what might make its lead significant; or ""."""
         means = {variant: fmean(self.values[variant].values()) for variant in group}
         ranked = sorted(
             (v for v in means if math.isfinite(means[v])), key=means.__getitem__, reverse=self.mode == "max"
@@ -173,7 +176,7 @@ class Contest:
         return text
 
     def _advice(self, best: str, close: Sequence[str]) -> str:
-        """What might tell the best from some others."""
+        """Return what might make the best variant's lead over some others significant."""
         cures, general = set(), []
         for variant in close:
             found = self.difference(variant, best)
@@ -271,7 +274,8 @@ class Comparison:
         shown = [c for c in results if c in ranked or any(d.difference != 0 for d, _ in results[c].values())]
         rows = tuple((v, *(_cell(c, *results[c][v]) for c in shown)) for v in self._variants)
         every = [result for column in shown for result in results[column].values()]
-        notes = [UNCLEAR] if any(_has_size(found) and not is_clear for found, is_clear in every) else []
+        doubts = {_doubt_of(found) for found, is_clear in every if _is_nonzero(found) and not is_clear}
+        notes = [note for note in (UNCLEAR, WITHIN_MARGIN) if note in doubts]
         if any(not found.seeds and math.isfinite(found.low) for found, _ in every):
             notes.append(
                 "Variants without a seed in common with the baseline are not paired (Welch's interval)."
@@ -282,8 +286,8 @@ class Comparison:
         return WrittenTable(title, ("variant", *map(label, shown)), rows, notes=tuple(filter(None, notes)))
 
 
-def _has_size(found: MeanDifference) -> bool:
-    """Return whether there is a difference, or an interval around none."""
+def _is_nonzero(found: MeanDifference) -> bool:
+    """Return whether a difference or its interval is other than 0."""
     is_nonzero = lambda number: math.isfinite(number) and number != 0
     return any(map(is_nonzero, (found.difference, found.low, found.high)))
 
@@ -305,6 +309,11 @@ def _amount(column: str, size: float) -> str:
     return f"{size / divisor:{style}} {unit}".strip()
 
 
+def _doubt_of(found: MeanDifference) -> str:
+    """Return the footnote of a difference that is not significant; it begins with its mark."""
+    return WITHIN_MARGIN if found.clear else UNCLEAR
+
+
 def _cell(column: str, found: MeanDifference, is_clear: bool) -> str:
     """Format a difference and its interval in one unit, with three digits of the largest number."""
     if not math.isfinite(found.difference):
@@ -316,4 +325,4 @@ def _cell(column: str, found: MeanDifference, is_clear: bool) -> str:
     divisor, style, unit = _format_of(column, largest)
     mean, *ends = (format(number / divisor, f"+{style}") for number in numbers)
     interval = f"({', '.join(ends)})" if found.low < found.high else ""
-    return " ".join(filter(None, (mean, interval, unit, "" if is_clear else "?")))
+    return " ".join(filter(None, (mean, interval, unit, "" if is_clear else _doubt_of(found).split()[0])))

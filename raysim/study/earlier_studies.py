@@ -19,7 +19,7 @@ TESTED = "stop rules read test examples"
 
 
 def as_written(experiment: Simulation, budget: Mapping[str, float] | None) -> Simulation:
-    """Return a variant as such a release ran it."""
+    """Return a variant as a release up to 0.6 ran it."""
     if budget and "rounds" in budget:
         return experiment.replaced(rounds=int(budget["rounds"]))
     return budgets.within(experiment, budget)
@@ -89,7 +89,7 @@ def warn_of_faults(what: str, faults: Iterable[str]) -> None:
 
 
 def warn_of_verdict(root: Path | str, names: Collection[str], corrections: Callable[[], list[str]]) -> None:
-    """Warn if such a release made the runs with these names, and so printed another verdict on them."""
+    """Warn if a release up to 0.6 made the runs with these names, and so printed another verdict on them."""
     is_earlier = any(run_folders.is_of_release_6(run_folders.inside(root, name)) for name in names)
     if is_earlier and (reasons := corrections()):
         warnings.warn(

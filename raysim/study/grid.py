@@ -142,7 +142,7 @@ def _is_level(value: Any) -> bool:
 
 
 def _is_axis(entry: Changes) -> bool:
-    """A plain condition has only fields as its keys."""
+    """Return whether an entry of ``conditions`` is an axis with levels; a plain condition has only fields as keys."""
     return any(not _is_field(key) and _is_level(value) for key, value in entry.items())
 
 

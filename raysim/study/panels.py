@@ -67,7 +67,7 @@ def draw_grid(grid: Grid, drawings: Sequence[Drawing], title: str | None = None,
 
 
 def _hide_repeated_labels(panels: list[Axes], columns: int) -> None:
-    """A label stays if the neighbour has another unit."""
+    """Hide the axis labels that the neighbouring panel has too, with the same unit."""
     for i, (left, panel) in enumerate(itertools.pairwise(panels), 1):
         panel.yaxis.label.set_visible(i % columns == 0 or left.get_ylabel() != panel.get_ylabel())
     for panel, below in zip(panels, panels[columns:], strict=False):

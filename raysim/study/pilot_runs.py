@@ -78,21 +78,21 @@ def _pilot_of(experiment: Simulation) -> Simulation:
 def _measure_rounds(pilot: Simulation, may_estimate: bool) -> int:
     is_known = may_estimate and not any(cost in PRIVACY for cost, _ in binding_budgets(pilot))
     if pilot.rounds > FEW and (is_known or _may_be_steady(pilot)):
-        rows = _rows_of(pilot.replaced(rounds=FEW, evaluate_every=1))
+        rows = _run_pilot(pilot.replaced(rounds=FEW, evaluate_every=1))
         if rows[-1]["round"] < FEW and not judging.has_diverged(rows):
             return int(rows[-1]["round"])
         if is_known or _is_steady(rows, pilot):
             return _extrapolate(rows, pilot)
-    rows = _rows_of(pilot.replaced(evaluate_every=pilot.rounds))
+    rows = _run_pilot(pilot.replaced(evaluate_every=pilot.rounds))
     return _extrapolate(rows, pilot) if judging.has_diverged(rows) else int(rows[-1]["round"])
 
 
-def _rows_of(pilot: Simulation) -> list[Row]:
+def _run_pilot(pilot: Simulation) -> list[Row]:
     """Run a pilot; if it diverges, again with tiny learning rates, which leave its costs as they are."""
 
     def run(simulation: Simulation) -> list[Row]:
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # the runs give them
+            warnings.simplefilter("ignore")  # the runs show these warnings
             metrics = simulation.run(None, progress=False).uninterrupted().metrics
         return list(judging.rows_of(metrics))
 

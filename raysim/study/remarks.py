@@ -30,7 +30,7 @@ def on_study(
 def _on_lengths(
     runs: Runs, experiments: Mapping[str, Sequence[Simulation]], target: dict[str, float] | None
 ) -> Iterator[str]:
-    """Yield which variants have noise or schedules for another length than counts of their runs.
+    """Yield remarks on variants whose noise or schedules are planned for other rounds than are compared.
 
     Args:
         runs: metrics by label.

@@ -88,7 +88,7 @@ def binding_budgets(experiment: Simulation) -> list[Budget]:
 
 
 def follows_noise(experiment: Simulation) -> bool:
-    """Return whether the length follows from the planned noise, which then cannot follow from the length."""
+    """Return whether the run's length depends on its noise, so that the noise cannot be planned for that length."""
     planned = planned_privacy(experiment)
     return any(cost in planned for cost, _ in binding_budgets(experiment))
 
@@ -139,7 +139,7 @@ def _after_warm_ups(path: str, rate: Any) -> tuple[str, Any, dict[str, int]]:
 
 
 def _decays_of_scheduler(experiment: Simulation) -> Iterator[Decay]:
-    """A scheduler that clients keep counts their own steps through all rounds."""
+    """Yield the decays of torch's scheduler. If clients keep it, it counts their steps through all rounds."""
     local = experiment.local
     assert local.scheduler is not None
     if local.train or not local.steps or experiment.cohort is not None:
@@ -151,7 +151,7 @@ def _decays_of_scheduler(experiment: Simulation) -> Iterator[Decay]:
 
 
 def _decays_in_code(path: str, part: Plugin, names: Sequence[str], rounds: int) -> Iterator[Decay]:
-    """Only the user's code knows what it counts. A length that fits the run's exactly is taken to be the run's."""
+    """Yield the lengths in the user's code that equal the run's; the unit of other lengths is unknown."""
     for name, length in _whole_numbers(part, names).items():
         if length == rounds or (name in _IN_STEPS and length % rounds == 0):
             yield Decay(f"{path}.{name}", length, length / rounds, {})
@@ -167,7 +167,7 @@ def _steps_per_round(experiment: Simulation) -> float:
     if experiment.local.steps is not None and experiment.rule.waits:
         return experiment.local.steps or math.nan
     with contextlib.suppress(ConfigError, DataError), warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # the runs give them
+        warnings.simplefilter("ignore")  # the runs show these warnings
         _, (_, shards) = reuse.get_or_make("data", experiment, lambda: (experiment, experiment.load()))
         pace = pace_of(experiment.rule, experiment.cohort_size(shards.number))
         return shards.stretch(experiment.local).length * pace or math.nan
@@ -198,7 +198,7 @@ def _new_lengths(experiment: Simulation, rounds: int, fixed: Collection[str] = (
 
 
 def is_too_long(experiment: Simulation, rounds: int) -> bool:
-    """Return whether ``ending_after`` so many rounds plans the noise or a schedule anew."""
+    """Return whether ``ending_after`` so many rounds changes the planned noise or a schedule."""
     has_noise = bool(planned_privacy(experiment)) and not follows_noise(experiment)
     return rounds < experiment.rounds and (has_noise or bool(_new_lengths(experiment, rounds)))
 

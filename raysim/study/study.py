@@ -387,7 +387,7 @@ class Study:
     def _run_job(
         self, root: Path | str | None, fresh: bool, tell: Callable[[str], Any] | None, runs: StudyRuns
     ) -> None:
-        """Each variant is a search: its tuning, if it has one, and then its compared runs."""
+        """Run one search for each variant: its tuning, if it has one, and then its compared runs."""
         tuning, labels = self._tuning, list(self.variants)
         plan = functools.partial(self._plan_runs, None if fresh else root, tell or (lambda _: None))
 
@@ -467,7 +467,7 @@ class Study:
         return self.grid or Grid.without_conditions(self.variants)
 
     def _labels(self) -> list[str]:
-        """Those of all runs, also of ablations and sensitivity."""
+        """The labels of all runs, also of ablations and sensitivity."""
         return [
             *self.variants,
             *(label for label, (start, _) in self._origins.items() if start in self.variants),
@@ -483,7 +483,7 @@ class Study:
         return list(dict.fromkeys(self._names().values()))
 
     def _family(self, label: str) -> list[str]:
-        """A label, and those that start from it."""
+        """Return a label with those of its ablations and sensitivity."""
         return [label, *(each for each, (start, _) in self._origins.items() if start == label)]
 
     def _variant_of(self, label: str) -> ComparedVariant:
@@ -563,7 +563,7 @@ class Study:
             run_folders.warn_of_earlier(root, self._runs_of(variants))
 
     def _review(self, runs: dict[str, list[pd.DataFrame]], root: Path | str | None) -> None:
-        """Take the runs, and note what qualifies them; ``root`` may hold those of an earlier release."""
+        """Store the runs, and collect remarks on them; ``root`` may hold runs of an earlier release."""
         self.runs = {label: tables for label, tables in runs.items() if label not in self._origins}
         self._derived_runs = {label: tables for label, tables in runs.items() if label in self._origins}
         variants = {label: self._compared[label] for label in self.runs}

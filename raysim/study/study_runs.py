@@ -43,6 +43,7 @@ class StudyRuns:
     ) -> None:
         self._name, self._labels, self._root, self._loggers, self._tell = name, labels, root, loggers, tell
         self._code = code
+        self._reasons: set[str] = set()
         self._known: resuming.FingerprintCache = {}
         self._tables: dict[str, dict[int, pd.DataFrame]] = {label: {} for label in labels}
         self._errors: list[Exception] = []
@@ -75,7 +76,7 @@ class StudyRuns:
         table.attrs["seed"] = simulation.seed
         if place and self._root:
             colours.record(place, self._name, self._labels[label], label, self._code.write(self._root))
-        self._tell(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation)}")
+        self._tell(f"{label}, seed {simulation.seed}: {summary.ending(table, simulation, self._reasons)}")
         self._tables[label][simulation.seed] = table
 
     def read_stored(self, experiments: list[tuple[str, str, Simulation]]) -> None:

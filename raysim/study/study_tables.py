@@ -21,7 +21,7 @@ from raysim.study import budgets, validation
 from raysim.study.cells import Cells
 from raysim.study.comparable import Meanings
 from raysim.study.derived import Derived
-from raysim.study.differences import UNCLEAR, Comparison, Margin, Margins, no_margins
+from raysim.study.differences import UNCLEAR, WITHIN_MARGIN, Comparison, Margin, Margins, no_margins
 from raysim.study.grid import Grid
 from raysim.study.variants import HEAT_MAP, Panel
 
@@ -78,7 +78,7 @@ class StudyTables:
 
     @functools.cached_property
     def runs(self) -> Runs:
-        """The same, as far as they count."""
+        """The shown runs, cut at the round at which they are compared."""
         if (by := self.best_by) is None:
             return self.curves
         require_column(self.curves, by[0])
@@ -95,7 +95,7 @@ class StudyTables:
         return self._of_derived("sensitivity", [each for each in self.derived if each.field])
 
     def _of_derived(self, title: str, derived: list[Derived]) -> StudyTables | None:
-        """They compare settings as they are, so tuning gives no margins."""
+        """Return the tables of ablations or sensitivity. These are not tuned, so they have no margins."""
         if not derived:
             return None
         layout = replace(self.layout, variants=(derived[0].of, *(each.name for each in derived)))
@@ -134,7 +134,7 @@ class StudyTables:
         )
 
     def _margin(self, column: str, mode: Mode, worse: str, better: str) -> Margin:
-        """That of tuning; and for the costs of a target, what variants with different periods leave unseen."""
+        """Return the margin of tuning; for the cost of a target, at least what rarer evaluations may hide."""
         of_tuning = self.margins(column, mode, worse, better)
         if not self.target or not is_total(column) or len(self._periods) < 2:
             return of_tuning
@@ -164,7 +164,9 @@ class StudyTables:
     def differences_for_paper(self) -> WrittenTable:
         """Return the differences; under conditions those of the main column, with a row for each condition."""
         table = self.differences()
-        title = f"{table.title}. {UNCLEAR[:-1]}" if UNCLEAR in table.notes else table.title
+        title = ". ".join(
+            [table.title, *(note[:-1] for note in (UNCLEAR, WITHIN_MARGIN) if note in table.notes)]
+        )
         heading = label(self.main_column())
         if self.grid is None or heading not in table.columns or not table.rows:
             return replace(table, title=title)

@@ -24,7 +24,7 @@ from raysim.report.units import axis_label, direction, duration, scale, with_uni
 from raysim.report.view import Options, View
 from raysim.simulation import Simulation
 from raysim.spec.registry import suggestion
-from raysim.stopping import why_over
+from raysim.stopping import reason_in_brackets, why_over
 from raysim.study.grid import Grid as Grid
 from raysim.study.panels import draw_grid
 from raysim.study.variants import HEAT_MAP
@@ -33,14 +33,16 @@ if TYPE_CHECKING:
     from raysim.report.notebook_figure import Figure
 
 
-def ending(table: pd.DataFrame, simulation: Simulation | None = None) -> str:
-    """Describe how a run ended in one line, with its stop rule if the experiment is given."""
+def ending(table: pd.DataFrame, simulation: Simulation | None = None, told: set[str] | None = None) -> str:
+    """Describe how a run ended in one line; with the experiment, also by a stop rule that was not ``told`` yet."""
     last = table.iloc[-1]
     values = [f"{name.replace('_', ' ')} {with_unit(name, float(last[name]))}" for name in headlines([table])]
     outcome = "diverged" if has_diverged(table) else ", ".join(values) or "finished"
     rows: list[Any] = table.to_dict("records")
     why = why_over(simulation, rows) if simulation and not has_diverged(table) else ""
-    return f"{outcome}, {duration(float(last['seconds']))}" + (f" ({why})" if why else "")
+    return f"{outcome}, {duration(float(last['seconds']))}" + reason_in_brackets(
+        why, int(last["round"]), set() if told is None else told
+    )
 
 
 def _require_target(columns: list[str], target: Mapping[str, float] | None) -> None:

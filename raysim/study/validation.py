@@ -22,11 +22,13 @@ from raysim.simulation import Simulation
 from raysim.stopping import Stop
 
 HELD_OUT = 0.1  # share of each client's examples, unless the experiment holds some out
-WRAP = 1_000_000  # tuning takes the seeds just before the compared ones; before 0 come those below this one
+WRAP = (
+    1_000_000  # tuning takes the seeds just below the compared ones; negative seeds wrap around this number
+)
 
 
 def has_no_test_set(experiment: Simulation) -> bool:
-    """Return whether an experiment is measured on its training objective, so that there is nothing to keep apart."""
+    """Return whether an experiment is measured on its training objective, so that tuning needs no validation set."""
     return bool(trait(experiment.data, "tests_training_data")) and not validates(experiment)
 
 

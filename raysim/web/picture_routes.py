@@ -221,7 +221,7 @@ async def show_table(request: web.Request) -> web.Response:
         except ConfigError as error:
             raise web.HTTPUnprocessableEntity(text=str(error)) from None
         return web.json_response({"kind": "regimes", **table, "best": None})
-    raise web.HTTPNotFound(text=f"{path!r} has no sweep and no finished probe of regimes.")
+    raise web.HTTPNotFound(text=f"{path!r} has no sweep and no finished search of regimes.")
 
 
 async def _folder(request: web.Request) -> tuple[str, Path | str, dict[str, Stamps]]:

@@ -62,7 +62,7 @@ def test_a_sweep_is_worth_the_gpu_although_its_trials_are_not(gpu):
     [
         (modest(rs.models.Linear()), {}, "too little work"),
         (modest(), {"gpus": 0}, "sweep.gpus is 0"),
-        (modest(placement=CPU), {}, "trained as one stack"),
+        (modest(placement=CPU), {}, "were vectorised"),
     ],
 )
 def test_sweeps_that_stay_on_the_cpu(gpu, experiment, options, said):
@@ -129,9 +129,7 @@ class TestOnTwoGpusAndOneCore:
         found, lines = swept(experiment, **options)
         assert lines[0] == "The runs train on 2 GPUs, in processes with 1 GPU each."
         assert worked() == {"0", "1"}
-        assert any("2 experiments trained as one stack" in line for line in lines) == (
-            "scheduler" not in options
-        )
+        assert any("2 runs were vectorised" in line for line in lines) == ("scheduler" not in options)
         require_cpu_numbers(found, experiment)
 
     @pytest.mark.sample(1, of="jobs on several GPUs")

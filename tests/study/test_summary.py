@@ -12,6 +12,7 @@ from rich.console import Console
 
 from raysim.core.plugin import ConfigError
 from raysim.report.tables import final_values, summarise_runs
+from raysim.stopping import reason_in_brackets
 from raysim.study.summary import ending, figure
 
 
@@ -71,6 +72,12 @@ def test_runs_that_diverged_are_counted_not_averaged():
     assert re.search(r"all +│ +diverged", shown)
     assert ending(bad) == "diverged, 1 s"
     assert ending(good) == "loss 1.000, 1 s"
+    told = set()
+    assert [reason_in_brackets(why, 3, told) for why in ("spent", "spent", "")] == [
+        " (spent)",
+        " (round 3)",
+        "",
+    ]
 
 
 def test_curves_are_means_in_a_band_from_least_to_largest():

@@ -281,7 +281,7 @@ class History(RuleBasedStateMachine):
         files, ended = files_of("out"), []
 
         def tell(line):
-            SEEN["stacks"] += "trained as one stack" in line
+            SEEN["stacks"] += "were vectorised" in line
             ended.extend([line] if line[0].isdigit() and "/" in line.split()[0] else [])
             if len(ended) == lines:
                 ended.append("")

@@ -17,7 +17,7 @@ from ..spaces import Space
 
 
 class EarlierTrials:
-    """The experiments that such a release has stored in a cache of runs."""
+    """The experiments that a release up to 0.6 has stored in a cache of runs."""
 
     def __init__(self, cache: RunCache) -> None:
         self._cache = cache

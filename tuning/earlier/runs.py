@@ -54,7 +54,7 @@ class EarlierRuns:
         if stacked and self._may_have_statistics(simulation):
             faults.append(
                 f"{type(simulation.rule).__name__} moved the running statistics of batch normalisation like weights, "
-                "if runs trained as one stack"
+                "if runs were vectorised"
             )
         if faults:
             self.warned = True
@@ -93,10 +93,12 @@ def warn_of_earlier(definition: SweepDefinition, kept: Iterable[Run]) -> None:
     """Warn if a resumed sweep keeps runs that an earlier release computed wrongly."""
     earlier = EarlierRuns(f"The sweep {definition.name}".rstrip())
     kept = list(kept)
-    for run, simulation in _up_to(UNRECORDED, definition, kept):
+    for run, simulation in _runs_up_to_format(UNRECORDED, definition, kept):
         earlier.warn_if_wrong(simulation, may_stack=not run.history)  # only Ray Tune writes a history
-    warn_of_reused(earlier.where, (simulation for _, simulation in _up_to(LAST_FAULTY, definition, kept)))
-    if first := next(_up_to(6, definition, kept), None):
+    warn_of_reused(
+        earlier.where, (simulation for _, simulation in _runs_up_to_format(LAST_FAULTY, definition, kept))
+    )
+    if first := next(_runs_up_to_format(6, definition, kept), None):
         warn_of_other_clients(earlier.where, first[1])
 
 
@@ -121,7 +123,9 @@ def warn_of_earlier_costs(folder: Path, table: pd.DataFrame, shown: Path | str) 
             )
 
 
-def _up_to(format: int, definition: SweepDefinition, kept: list[Run]) -> Iterator[tuple[Run, Simulation]]:
+def _runs_up_to_format(
+    format: int, definition: SweepDefinition, kept: list[Run]
+) -> Iterator[tuple[Run, Simulation]]:
     """One run of each configuration up to this format, and its experiment. Seeds make no difference."""
     runs = {run.trial: run for run in kept if run.format <= format and run.status != "failed"}
     for run in runs.values():

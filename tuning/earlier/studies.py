@@ -26,12 +26,12 @@ if TYPE_CHECKING:
 
 
 def is_earlier(runs: Iterable[Run]) -> bool:
-    """Return whether such a release made one of these runs."""
+    """Return whether a release up to 0.6 made one of these runs."""
     return any(ran_as_written(run.format) and run.status != "failed" for run in runs)
 
 
 def earlier_spaces(place: Path | str) -> dict[str, Any] | None:
-    """Return the spaces of the sweep in a folder, if such a release began it; else None."""
+    """Return the spaces of the sweep in a folder, if a release up to 0.6 began it; else None."""
     stored = Folder(place)
     with contextlib.suppress(ConfigError, KeyError, TypeError), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # damage is reported when the sweep is read
@@ -69,7 +69,7 @@ def wrong_fields(
 
 
 def has_cut_runs(definition: SweepDefinition, runs: Iterable[Run]) -> bool:
-    """Return whether a budget ended runs of such a release before their noise or a schedule was due."""
+    """Return whether a budget ended runs of a release up to 0.6 before their noise or a schedule was due."""
     by_trial = {run.trial: run for run in runs if ran_as_written(run.format) and run.status == "finished"}
     with contextlib.suppress(ConfigError):  # parts exist in Python only
         return any(
@@ -97,7 +97,7 @@ def without_evaluations(changes: list[spec.Difference], runs: Iterable[Run]) -> 
 
 
 def keep_lengths(definition: SweepDefinition, runs: Collection[Run], folder: Path | str) -> None:
-    """Let a sweep that such a release began run its experiments as they are written."""
+    """Let a sweep that a release up to 0.6 began run its experiments as they are written."""
     if not is_earlier(runs):
         return
     definition.fits_lengths = False

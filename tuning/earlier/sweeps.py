@@ -99,7 +99,7 @@ def _record_of(
         record = ExperimentRecord.of(experiment, digests)
     except (ConfigError, DataError):
         return None
-    if any(_reaches(change, run, values, old.base, experiment) for change in unknown):
+    if any(_affects_run(change, run, values, old.base, experiment) for change in unknown):
         return None
     now = record.data.get("data")
     if (
@@ -112,12 +112,12 @@ def _record_of(
 
 
 def _decode(path: str, coded: Any, *sweeps: SweepDefinition) -> Any:
-    """Return a run's value from the first sweep that lists it: a file codes parts in lists otherwise than Python."""
+    """Return a run's value from the first sweep that lists it: YAML and Python encode listed parts differently."""
     spaces = (sweep.spaces[path] for sweep in sweeps if path in sweep.spaces)
     return next((space.decode_value(coded) for space in spaces if space.holds(coded)), coded)
 
 
-def _reaches(
+def _affects_run(
     change: spec.Difference, run: Run, values: dict[str, Any], base: Simulation, experiment: Simulation
 ) -> bool:
     """Return whether a change of the sweep's experiment may concern a run, whose values may have replaced that part."""
@@ -204,7 +204,7 @@ def _find_faults(definition: SweepDefinition, runs: list[Run], folder: Path | st
     block = definition.block
     if any(was_stopped_blindly(run, block.metric) for run in runs):
         yield f"its scheduler compared rounds in which {block.metric} was not measured"
-    if not definition.revives and not all(map(ended_together, group_by_trial(runs).values())):
+    if not definition.uses_pbt and not all(map(ended_together, group_by_trial(runs).values())):
         yield "its means mix runs that a scheduler stopped in different rounds"
     if any(len(run.history) > 1 for run in runs) and _keeps_torch_state(definition):
         yield "values that pbt changed may not have reached the torch optimiser that clients keep; use --fresh"

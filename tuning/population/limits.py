@@ -54,7 +54,7 @@ def stackable_groups(simulations: Sequence[Simulation]) -> list[tuple[list[int],
     groups: list[tuple[list[int], str | None]] = []
     joinable: list[list[int]] = []
     for i, simulation in enumerate(simulations):
-        if reason := _unfit(simulation):
+        if reason := _why_not_stackable(simulation):
             groups.append(([i], reason if groups else None))
             continue
         for group in reversed(joinable):
@@ -85,7 +85,9 @@ def divide_stacks(stacks: Iterable[Sequence[T]], processes: float) -> list[Seque
 def stackable(simulations: Sequence[Simulation]) -> str | None:
     """Return the reason why experiments cannot train as one stack; None if none is known before they run."""
     first, *others = simulations
-    return _unfit(first) or next(filter(None, (_difference(first, other) for other in others)), None)
+    return _why_not_stackable(first) or next(
+        filter(None, (_difference(first, other) for other in others)), None
+    )
 
 
 def _difference(a: Simulation, b: Simulation) -> str | None:
@@ -104,7 +106,7 @@ def differences(simulations: Sequence[Simulation]) -> list[str]:
     return list(dict.fromkeys(paths))
 
 
-def _unfit(simulation: Simulation) -> str | None:
+def _why_not_stackable(simulation: Simulation) -> str | None:
     """Return the reason why an experiment cannot join any stack."""
     return next(_unsupported_values(simulation), None) or next(_unsupported_fields(simulation), None)
 
@@ -118,19 +120,19 @@ def _unsupported_fields(simulation: Simulation) -> Iterator[str]:
             if not (
                 name in supported.split() or has_effect(path, NO_NUMBER) or same(getattr(part, name), default)
             ):
-                yield _REASONS.get(path, f"{path} is not known to work on a stack of trials")
+                yield _REASONS.get(path, f"{path} is not known to work in vectorised runs")
 
 
 def _unsupported_values(simulation: Simulation) -> Iterator[str]:
     """Yield a reason for each part that a stack cannot have."""
     if simulation.placement.actors:
-        yield f"placement.actors is {simulation.placement.actors}: a stack lives in one process"
+        yield f"placement.actors is {simulation.placement.actors}: vectorised runs share one process"
     shared = [name for name, form in FORMS.items() if form.shared_by_trials]
     if simulation.execution.form not in ("auto", *shared):
         yield f"execution.form is {simulation.execution.form}"
     if not _stacks(simulation.rule):
         cure = "" if type(simulation.rule).__module__.startswith("raysim.") else _CURE
-        yield f"rule.{type(simulation.rule).__name__} is not known to work on a stack of trials{cure}"
+        yield f"rule.{type(simulation.rule).__name__} is not known to work in vectorised runs{cure}"
     if isinstance(simulation.model, ModelWithKinds):
         yield "its clients have different networks"
     if simulation.local.is_own:
@@ -150,7 +152,7 @@ def _unsupported_copies(simulation: Simulation) -> Iterator[str]:
     if simulation.devices and simulation.devices.ring_changes:
         yield "its workers fail and join"
     if _measures_kept_rows(simulation) and Ending(simulation).budgets:
-        yield "a round beyond its budget must be undone, in the models that clients keep too"
+        yield "runs with both a budget and personal models cannot be vectorised"
 
 
 def _measures_kept_rows(simulation: Simulation) -> bool:
@@ -209,7 +211,7 @@ def _no_number(path: str, a: object, b: object) -> str | None:
         ("local.optimizer.", "rule.")
     ):
         return None
-    return f"{path} differs ({shown(a)} and {shown(b)}), and cannot differ within a stack"
+    return f"{path} differs ({shown(a)} and {shown(b)}), and cannot differ among vectorised runs"
 
 
 def _begin_alike(a: Simulation, b: Simulation) -> bool:

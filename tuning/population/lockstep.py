@@ -132,7 +132,7 @@ class Lockstep:
         for trial in self.trials:
             saved = checkpoint.latest(root / str(trial.number))
             if saved is None or saved.manifest.get("stack") != [round, len(self.trials)]:
-                raise CheckpointError(f"{root} holds no complete checkpoint of this stack.")
+                raise CheckpointError(f"{root} holds no complete checkpoint of this vectorised group.")
             if not trial.number:
                 checkpoint.load_rows(
                     self._host.rows, saved.rows(), self._ready.shards.number * len(self.trials)
@@ -167,7 +167,7 @@ class Lockstep:
 def _run_round(host: StackedHost, live: list[Trial], pool: Executor) -> None:
     """Run a round of every trial, computing requests of the same kind together."""
     pending = [(trial, trial.begin_round(pool)) for trial in live]
-    while groups := _alike([(trial, request) for trial, request in pending if request is not None]):
+    while groups := _group_requests([(trial, request) for trial, request in pending if request is not None]):
         pending = []
         for group in groups:
             requests = [request for _, request in group]
@@ -176,7 +176,7 @@ def _run_round(host: StackedHost, live: list[Trial], pool: Executor) -> None:
             pending += [(trial, trial.resume_round(a)) for (trial, _), a in zip(group, answers, strict=True)]
 
 
-def _alike(asked: list[tuple[Trial, Request]]) -> list[list[tuple[Trial, Request]]]:
+def _group_requests(asked: list[tuple[Trial, Request]]) -> list[list[tuple[Trial, Request]]]:
     """Group requests that can be computed as one stack."""
     groups: list[list[tuple[Trial, Request]]] = []
     for trial, request in asked:

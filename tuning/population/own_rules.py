@@ -69,7 +69,7 @@ def _is_constant(value: Any) -> bool:
 
 
 def _is_safe(function: Any, suits: Callable[[dis.Instruction], bool], depth: int = 0) -> bool:
-    """Return whether all instructions suit a side. Any function that it names may be a client function."""
+    """Return whether all instructions of some code can be vectorised. It may name further client functions."""
     if not isinstance(function, FunctionType) or depth > 4:
         return False
     defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]

@@ -79,13 +79,13 @@ def run_group(
 def describe_stack(simulations: Sequence[Simulation]) -> str:
     """Return a line about experiments that have trained together."""
     paths = ", ".join(differences(simulations)) or "nothing"
-    return f"{len(simulations)} experiments trained as one stack: they differ in {paths} alone."
+    return f"{len(simulations)} runs were vectorised: they differ in {paths} alone."
 
 
 def describe_failure(number: int, error: Exception) -> str:
     """Return a line about experiments whose stack has raised an error."""
     is_refusal = isinstance(error, NotStackable)
-    reason = str(error) if is_refusal else f"their stack failed ({type(error).__name__}: {error})"
+    reason = str(error) if is_refusal else f"their vectorised group failed ({type(error).__name__}: {error})"
     return f"{number} experiments run one by one: {reason}."
 
 

@@ -303,7 +303,7 @@ class StackedHost:
             NotStackable: a client function cannot be run on such a stack.
         """
         if isinstance(calls[0], Exchange):
-            return self._together(calls, trials)
+            return self._run_exchanges(calls, trials)
         if isinstance(calls[0], Mix):
             return self._mix_trials(calls, trials)
         kept = lambda call, trial: call.ids * len(self.optimizers) + trial
@@ -325,7 +325,7 @@ class StackedHost:
         )
         return [self.host.mix(name, mixing)] * len(calls)
 
-    def _together(self, calls: Sequence[Exchange], trials: Sequence[int]) -> list[Partial]:
+    def _run_exchanges(self, calls: Sequence[Exchange], trials: Sequence[int]) -> list[Partial]:
         """Run the same exchange of several trials, block by block."""
         first = calls[0]
         self.rows.admit((first.plan.ids_C[:, None] * len(self.optimizers) + np.array(trials)).reshape(-1))
@@ -347,7 +347,7 @@ class StackedHost:
         except Exception as error:
             text = str(error).splitlines()[0] if str(error) else ""
             raise NotStackable(
-                f"{name_of(first.function)} fails on a stack of trials: {type(error).__name__}: {text}"
+                f"{name_of(first.function)} fails in vectorised runs: {type(error).__name__}: {text}"
             ) from error
 
     def _finish_block(self, of_stacks: Sequence[Sums]) -> None:

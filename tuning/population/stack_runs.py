@@ -85,7 +85,7 @@ def _train(
     begin = time.monotonic()
     try:
         return population.run_group(simulations, notes.append, watch, folder), notes, time.monotonic() - begin
-    except NotStackable as refusal:  # no fault, after which a worker would be replaced
+    except NotStackable as refusal:  # raising it would get the worker replaced
         return refusal, notes, 0.0
 
 

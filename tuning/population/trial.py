@@ -114,7 +114,7 @@ class TrialFleet:
             answer = self.answers.get()
             if not self.closed:
                 return answer
-        raise RuntimeError("the population has ended")
+        raise RuntimeError("the vectorised group has ended")
 
     def exchange(self, exchange: Exchange) -> list[Partial]:
         """Run a client function on the cohort."""

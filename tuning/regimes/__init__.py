@@ -1,6 +1,6 @@
 """Scaling regimes: where a larger batch, cohort or other size stops helping, and which settings suit a larger run.
 
-probe.py            runs a probe; regimes_config.py is its block; axis.py and experiments.py make its runs
+probe.py            runs a search; regimes_config.py is its block; axis.py and experiments.py make its runs
 variant_search.py   tunes a variant on validation examples, and tests its winners
 value_search.py     tunes several fields at each value; grid_search.py and stepsize.py are that of earlier releases
 trials.py           what counts of a run

@@ -178,7 +178,7 @@ def _setting_cells(regimes: RegimesResult, found: Finding, value: float, fields:
 
 def _missed_cell(found: Finding, value: float, seeds: int) -> str:
     """The cell of a value without a best learning rate: "2 of 3 seeds, at 0.1"."""
-    if value not in found.partly:  # the probe was stopped
+    if value not in found.partly:  # the search was stopped
         return "not tried"
     rate, reached = found.partly[value]
     return (
@@ -401,7 +401,7 @@ def _sizes(fit: Fit, in_tokens: bool) -> str:
     if not fit.apart:
         ends = min(low for low, _ in fit.intervals), max(high for _, high in fit.intervals)
         one = f"about {size_text(fit.critical[0])} {between(*ends)}"
-        return f"Critical size{unit} with {fit.level:.0%} interval: {one}; one or two, the measurements do not tell."
+        return f"Critical size{unit} with {fit.level:.0%} interval: {one}; the data cannot tell one size from two."
     names = ["m*"] if len(fit.critical) == 1 else ["m1*", "m2*"]
     parts = [
         f"{name} = {size_text(size)} {between(*ends)}"

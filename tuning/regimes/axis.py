@@ -1,4 +1,4 @@
-"""The axis of a probe: the experiment at each of its values, and its words."""
+"""The axis of a search: the experiment at each of its values, and its words."""
 
 from __future__ import annotations
 

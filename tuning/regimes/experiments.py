@@ -1,4 +1,4 @@
-"""The experiments that a probe runs: at a value of its axis, with some settings."""
+"""The experiments that a search runs: at a value of its axis, with some settings."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from .trials import Point
 
 
 class Experiments:
-    """Makes the experiments of a probe.
+    """Makes the experiments of a search.
 
     Args:
         block: the ``regimes`` block.

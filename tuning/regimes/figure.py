@@ -39,7 +39,7 @@ def figure(regimes: RegimesResult) -> Figure:
     """Draw a column for each variant: the cost of the target with its fit, and below it each best setting.
 
     Args:
-        regimes: results of a probe.
+        regimes: results of a search.
 
     Returns:
         A figure without a window.

@@ -1,4 +1,4 @@
-"""The results of a probe, as files beside its stored runs."""
+"""The results of a search, as files beside its stored runs."""
 
 from __future__ import annotations
 

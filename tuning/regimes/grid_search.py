@@ -30,7 +30,7 @@ class GridSearch:
     """Finds the best learning rate of a variant, value by value.
 
     Args:
-        result: that of the probe.
+        result: that of the search.
         experiments: makes its runs.
     """
 

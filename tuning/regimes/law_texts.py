@@ -1,4 +1,4 @@
-"""The laws of a probe, their test and their predictions, in words."""
+"""The laws of a search, their test and their predictions, in words."""
 
 from __future__ import annotations
 

@@ -101,7 +101,7 @@ class Regimes:
     Args:
         block: the ``regimes`` block.
         variants: experiments by label.
-        name: name of the probe.
+        name: name of the search.
     """
 
     cost = old_names.Attribute("result.cost")
@@ -113,7 +113,7 @@ class Regimes:
         self, block: RegimesConfig, variants: Mapping[str, Simulation], name: str = "regimes"
     ) -> None:
         trials = len(block.values) * (block.trials or block.steps.log_grid[2])
-        require_few("This probe", trials * len(variants), block.seeds)
+        require_few("This search of regimes", trials * len(variants), block.seeds)
         metric = in_common(block.metric, [s.evaluation for s in variants.values()])
         if text := caution("regimes.metric", metric, variants.values()):
             warnings.warn(text, stacklevel=2)
@@ -127,7 +127,7 @@ class Regimes:
         }  # there are hundreds of runs
         self.variants = {label: with_every_evaluation(self.block, s) for label, s in unlogged.items()}
         self.name, self.result = name, RegimesResult(name, self.block, on_grid=self._on_grid)
-        require_folder_name("The probe's name", name)
+        require_folder_name("The name of the search", name)
         self._experiments, self._spaces = Experiments(self.block, self._on_grid), {}
         for label, simulation in self.variants.items():
             with self._name_in_errors(label):
@@ -145,7 +145,7 @@ class Regimes:
 
     @classmethod
     def from_yaml(cls, text: str, overrides: list[str] | None = None, name: str = "") -> Regimes:
-        """Read a probe from YAML: an experiment and the block ``regimes``.
+        """Read a search from YAML: an experiment and the block ``regimes``.
 
         Args:
             text: YAML.
@@ -163,7 +163,7 @@ class Regimes:
                 "batch_size, values: [1, 2, 4, 8], target: 0.1}), or run it alone with: raysim run"
             )
         built = read(block)
-        require_few("This probe", len(built.variants), built.seeds)
+        require_few("This search of regimes", len(built.variants), built.seeds)
         if (
             built.axis == "clients"
             and isinstance(tree.get("partition"), dict)
@@ -183,7 +183,7 @@ class Regimes:
         )
 
     def anchored(self, folder: Path) -> Regimes:
-        """Return the probe with relative paths resolved against the folder of its file, where those files exist."""
+        """Return the search with relative paths resolved against the folder of its file, where those files exist."""
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # this probe has given them
             anchored = {label: absolute(anchor_paths(each, folder)) for label, each in self._given.items()}
@@ -205,7 +205,7 @@ class Regimes:
             fresh: remove earlier runs first.
 
         Returns:
-            The probe itself with its findings, even if it was interrupted.
+            The search itself with its findings, even if it was interrupted.
 
         Raises:
             ConfigError: the experiment's data do not fit the block, or the folder cannot be written.
@@ -229,7 +229,7 @@ class Regimes:
         is_earlier = cache.was_begun_as_written(also_before_format_6=is_as_given)
         self._experiments = Experiments(self.block, self._on_grid, fits_lengths=not is_earlier)
         if is_earlier:
-            warn_of_faults(f"probe in {cache.shown}", self._earlier_faults(findings.values()))
+            warn_of_faults(f"search of regimes in {cache.shown}", self._earlier_faults(findings.values()))
         else:
             for found in findings.values():
                 hold_out(self.block, found)
@@ -399,7 +399,7 @@ class Regimes:
 
     def _require_result(self) -> RegimesResult:
         if not self.findings:
-            raise ConfigError("This probe has not run yet. Call its run() first.")
+            raise ConfigError("This search of regimes has not run yet. Call its run() first.")
         return self.result
 
     # ---- searching -------------------------------------------------------------------------------------------
@@ -467,7 +467,7 @@ def regimes(
         **block: the fields of the block ``regimes``: along, values, over, target, predict, ...
 
     Returns:
-        The probe, with its table, figure, text and predictions.
+        The search, with its table, figure, text and predictions.
     """
     built, name = read(block), simulation.name or "experiment"
     variants = {}

@@ -71,7 +71,8 @@ class RegimesConfig(Plugin):
         level: confidence level of the intervals.
         variants: experiments to compare, as changes to this one.
         over: the fields to tune at each value: paths, or spaces by path as in a sweep. By default those of a tuned
-            study; but only the learning rate, by the grid ``steps``, if the block could be one of raysim 0.5.
+            study; but only the learning rate, by the grid ``steps``, along a short name to a target, without
+            ``trials`` and ``predict``.
         trials: configurations to try at each value, and at the first three more for each field. By default 16 for one
             field, and 14 more for each further one.
         budget: a cost and its limit, such as ``{rounds: 100}`` or ``{tokens_seen: 1e7}``. The measure is then the
@@ -130,7 +131,7 @@ class RegimesConfig(Plugin):
         if sum(ways) != 1:
             raise ConfigError(
                 "The block needs target, such as 0.1 for the cost of reaching that loss, or budget, such as {rounds: "
-                "100} for the loss by then; one of them, and neither along rounds."
+                "100} for the loss by then. Set one of them. With along: rounds, set neither."
             )
         if self.target is None and self.cost:
             raise ConfigError("cost is that of a target, and there is none. Leave it out.")
@@ -354,7 +355,7 @@ def require(block: RegimesConfig, simulation: Simulation, on_grid: bool = True) 
     if block.axis == "clients" and not isinstance(clients, int):
         raise ConfigError(
             f"The partition {type(simulation.partition).__name__} has no number of clients. Use one that has, such as "
-            "IID(clients=1), or probe along batch_size."
+            "IID(clients=1), or use along: batch_size."
         )
     if block.examples_per_round and clients != 1:
         raise ConfigError(

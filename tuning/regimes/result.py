@@ -96,7 +96,7 @@ class RegimesResult:
     """Results of all variants.
 
     Args:
-        name: name of the probe.
+        name: name of the search.
         block: the ``regimes`` block.
         findings: results by variant.
         on_grid: whether the learning rate alone was searched for, on the grid ``steps``.

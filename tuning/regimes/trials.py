@@ -1,4 +1,4 @@
-"""What a probe measures of a run: the cost of a target, or a metric at a budget."""
+"""What a search measures of a run: the cost of a target, or a metric at a budget."""
 
 from __future__ import annotations
 

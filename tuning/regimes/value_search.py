@@ -44,7 +44,7 @@ class Runner:
         make: returns the experiment for a value of the axis, settings, a seed and a number of rounds.
         run_all: returns the metrics of experiments, in order.
         measure: what counts of a run.
-        earlier: the experiments with stored runs, if an earlier release began the probe with its own search.
+        earlier: the experiments with stored runs, if an earlier release began the search with its own search.
     """
 
     make: Callable[[float, Point, int, int], Simulation]

@@ -63,7 +63,7 @@ def hold_out(block: RegimesConfig, found: Finding) -> None:
         validation.require_on_validation(block.metric, found.simulation)
         held = validation.for_tuning(found.simulation, block.seeds)
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # the runs give them
+            warnings.simplefilter("ignore")  # the runs show these warnings
             at_value(held, block.axis, block.values[-1]).load()
     except ConfigError:
         found.remarks.append(

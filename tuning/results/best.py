@@ -58,7 +58,7 @@ class Best:
         return None if is_last else self._rows[-1]
 
     def describe_lengths(self) -> str:
-        """Return a sentence if its noise or a schedule is written for another length than counts of its run."""
+        """Return a sentence if its noise or a schedule is planned for other rounds than are ranked."""
         at = self._definition.block.at
         if at == "best" or not self._rows or self._run.status == "stopped":
             return ""
@@ -107,7 +107,7 @@ class Best:
             return [f"{said}, but for the rounding of a GPU, which training can amplify."]
         if run.history:  # only a trial of Ray Tune that trains alone has one
             return [f"{said}."]
-        return [f"{said}, but for the rounding of a stack of runs, which training can amplify."]
+        return [f"{said}, but for the rounding of vectorised runs, which training can amplify."]
 
 
 def end_at(experiment: Simulation, row: judging.Row) -> Simulation:

@@ -249,13 +249,13 @@ def figure(runs: list[Run], definition: AnySweep) -> Figure:
         return _line(drawing, fields[0])
     if len(fields) == 2:
         if all(isinstance(definition.spaces[field], Listed) for field in fields):
-            return _map(drawing, fields)
+            return _draw_heat_map(drawing, fields)
         listed = [f for f in fields if isinstance(definition.spaces[f], Listed)]
         if not listed:
-            return _cloud(drawing, fields)
+            return _draw_scatter(drawing, fields)
         if drawing.table[listed[0]].nunique() <= _LINES:
             return _lines(drawing, next(f for f in fields if f not in listed), listed[0])
-    return _multiples(drawing, fields)
+    return _draw_small_multiples(drawing, fields)
 
 
 def _line(drawing: Drawing, field: str) -> Figure:
@@ -279,7 +279,7 @@ def _lines(drawing: Drawing, field: str, by: str) -> Figure:
     return drawing.add_title(out)
 
 
-def _multiples(drawing: Drawing, fields: list[str]) -> Figure:
+def _draw_small_multiples(drawing: Drawing, fields: list[str]) -> Figure:
     """A panel for each field with all configurations, and a line through the best of each value."""
     out = Figure(figsize=(1.0 + 3.6 * len(fields), 3.9), layout="constrained")
     panels = out.subplots(1, len(fields), squeeze=False, sharey=True)[0]
@@ -298,7 +298,7 @@ def _multiples(drawing: Drawing, fields: list[str]) -> Figure:
     return drawing.add_title(out)
 
 
-def _map(drawing: Drawing, fields: list[str]) -> Figure:
+def _draw_heat_map(drawing: Drawing, fields: list[str]) -> Figure:
     """A heat map of the means; bright is good, and grey cells diverged or missed the target."""
     x, y = (
         sorted(fields, key=lambda f: not drawing.numeric(f))
@@ -346,7 +346,7 @@ def _draw_cells(drawing: Drawing, panel: Any, mean: pd.DataFrame, lost: pd.DataF
     return image
 
 
-def _cloud(drawing: Drawing, fields: list[str]) -> Figure:
+def _draw_scatter(drawing: Drawing, fields: list[str]) -> Figure:
     """Each configuration as a point in two fields, with its mean as colour."""
     out = Figure(figsize=(6.4, 4.6), layout="constrained")
     panel, (x, y) = out.subplots(), fields

@@ -88,6 +88,7 @@ class Watch:
         self.tally.watches.append(self)
         self.before = sum(run.status != "failed" for run in runs)
         self.under_way: dict[str, float] = {}
+        self._reasons: set[str] = set()
         self._live: Any = None
         self._output: LiveOutput | None = None
         self._drawn = 0.0
@@ -161,7 +162,7 @@ class Watch:
 
     def report_end(self, run: Run, more: int = 0) -> None:
         """Report a run that has ended. It must already be in ``runs``; ``more`` of its stack follow."""
-        text = ", ".join(filter(None, (self.label, tables.line(run, self.definition))))
+        text = ", ".join(filter(None, (self.label, tables.line(run, self.definition, self._reasons))))
         if run.status == "failed":
             self.say(f"{text}\n{run.error.rstrip()}")
         elif self._output is not None:

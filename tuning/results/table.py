@@ -15,6 +15,7 @@ from raysim.report.targets import in_words
 from raysim.report.units import PRIVACY, duration, is_total, label, with_spread, with_unit
 from raysim.report.written_table import WrittenTable
 from raysim.spec.fields import value_text
+from raysim.stopping import reason_in_brackets
 
 from ..records import group_by_trial, nearest
 
@@ -222,8 +223,8 @@ def _as_table(rows: list[dict[str, Any]], fields: list[str]) -> pd.DataFrame:
 # ---- text ------------------------------------------------------------------------------------------------------
 
 
-def line(run: Run, definition: SweepDefinition) -> str:
-    """Describe how a run ended: "lr=0.1, seed 0: loss 0.213, 1.2 s"."""
+def line(run: Run, definition: SweepDefinition, told: set[str] | None = None) -> str:
+    """Describe how a run ended: "lr=0.1, seed 0: loss 0.213, 1.2 s"; ``told`` has the reasons of earlier lines."""
     from ..spaces import label as words
 
     who = (words(run.values) or "as it is") + (f", seed {run.seed}" if len(definition.seeds) > 1 else "")
@@ -231,7 +232,7 @@ def line(run: Run, definition: SweepDefinition) -> str:
     value = _format_value(metric, run.value(metric, definition.mode, definition.block.at))
     outcome = {
         "finished": _result_text(run, definition, f"{label(metric)} {value}")
-        + (f" ({why})" if (why := definition.why_over(run)) else ""),
+        + reason_in_brackets(definition.why_over(run), run.round, set() if told is None else told),
         "stopped": f"stopped after round {run.round}, {label(metric)} {value}",
         "diverged": f"diverged in round {run.round}",
         "failed": "failed",

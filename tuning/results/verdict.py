@@ -46,7 +46,7 @@ class Verdict:
             self._values[run.trial][run.seed] = run.value(block.metric, definition.mode, block.at)
 
     def sentences(self) -> tuple[str, ...]:
-        """Return a sentence for each reservation."""
+        """Return a sentence for each caveat about the best configuration."""
         return tuple(
             filter(
                 None,

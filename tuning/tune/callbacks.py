@@ -173,7 +173,11 @@ class Sink:
         if not self.supervisor.is_stopping:
             start = "its checkpoint" if trial.checkpoint else "round 0"
             members = members_of(self._point(trial))
-            who = f"a stack of {len(members)} runs" if members else label(values_of(self._point(trial)))
+            who = (
+                f"a vectorised group of {len(members)} runs"
+                if members
+                else label(values_of(self._point(trial)))
+            )
             self.watch.say(f"{who}: {lost}, and continues from {start}")
 
     def fail(self, trial: Any) -> None:
@@ -185,7 +189,7 @@ class Sink:
         point = self._point(trial)
         if members := members_of(point):  # alone, each run shows whether the fault is its own
             self.watch.once(
-                f"{len(members)} experiments run one by one: their stack failed ({error.splitlines()[-1]})."
+                f"{len(members)} experiments run one by one: their vectorised group failed ({error.splitlines()[-1]})."
             )
             self._close(trial)
             return
@@ -196,8 +200,10 @@ class Sink:
         self._close(trial)
 
     def _keep(self, *runs: Run) -> None:
-        # A finished run gives way if the scheduler stops its configuration, now that there are more seeds.
-        new = [r for r in runs if r.key not in self.known or r.status == "stopped" or self.definition.revives]
+        # With more seeds the scheduler may stop a configuration; its stopped runs then replace finished ones.
+        new = [
+            r for r in runs if r.key not in self.known or r.status == "stopped" or self.definition.uses_pbt
+        ]
         try:
             if new:
                 self.keep(*new)

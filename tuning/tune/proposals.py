@@ -62,7 +62,7 @@ class Proposals(Searcher):
             proposed = None if self._first else self._propose(trial_id)
         except Waiting:
             return None
-        point = proposed or (self._first.pop(0) if self._first else next(self._unseen(), None))
+        point = proposed or (self._first.pop(0) if self._first else next(self._new_points(), None))
         if point is None:
             return Searcher.FINISHED
         if proposed is None:
@@ -85,7 +85,7 @@ class Proposals(Searcher):
     def _note_other(self, trial_id: str, point: Point) -> None:
         """Note a trial that ``_propose`` has not chosen."""
 
-    def _unseen(self) -> Iterator[Point]:
+    def _new_points(self) -> Iterator[Point]:
         """Yield new configurations: drawn at random, and then in order, since few may be left."""
         draws = range(len(self._seen) * 100, (len(self._seen) + 1) * 100)
         drawn = (

@@ -176,7 +176,7 @@ def _passes(
 
     ``tried`` are the runs that need no trial; they grow with each loop. A search has no trials in advance.
     """
-    if not definition.apart:
+    if not definition.one_trial_per_seed:
         yield _units(definition, _last_results(definition, kept))
         return
     alone = lambda i, seed: {"trial": i, "seeds": str(seed)} | definition.points[i]
@@ -265,7 +265,7 @@ def trainable(
         driver: the node with that folder and the data; None if every node has them.
         hardware: what the runs train on.
     """
-    ended = {} if definition.revives else _last_results(definition, kept or [])
+    ended = {} if definition.uses_pbt else _last_results(definition, kept or [])
     parameters = {"definition": wrap_for_ray(definition), "ended": ended, "driver": driver}
     parameters |= {
         "begun": _partial_rows(definition, kept or []),
@@ -325,7 +325,7 @@ def _tuner(
         num_samples=samples,
         scheduler=_scheduler(definition),
         search_alg=search,
-        max_concurrent_trials=None if definition.revives else most,
+        max_concurrent_trials=None if definition.uses_pbt else most,
         reuse_actors=True,
         trial_dirname_creator=folder_name,
     )
@@ -337,7 +337,7 @@ def _tuner(
         stop=Refusal(),
         checkpoint_config=tune.CheckpointConfig(
             num_to_keep=4
-            if definition.revives
+            if definition.uses_pbt
             else 1,  # other trials may be about to continue from earlier ones
             checkpoint_frequency=max(1, definition.block.reports // 4),
             checkpoint_at_end=True,
@@ -396,7 +396,7 @@ def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
     for trial, runs in group_by_trial(run for run in kept if run.status != "failed").items():
         groups = (
             [[run] for run in runs]
-            if definition.apart
+            if definition.one_trial_per_seed
             else [runs]
             if len(runs) >= len(definition.seeds)
             else []
@@ -405,13 +405,13 @@ def _last_results(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
             number = -1 if definition.block.is_proposed else trial
             seeds = ",".join(str(run.seed) for run in sorted(group, key=lambda run: run.seed))
             point = {"trial": number, "seeds": seeds} | group[0].values
-            results[identity(point)] = _last(definition, group)
+            results[identity(point)] = _last_result(definition, group)
     return results
 
 
 def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dict[int, list[Any]]]:
     """For each configuration whose seeds train together but have not all ended, the metrics of those that have."""
-    if definition.apart or definition.revives:
+    if definition.one_trial_per_seed or definition.uses_pbt:
         return {}
     groups = group_by_trial(run for run in kept if run.status in ("finished", "diverged")).values()
     partial = [runs for runs in groups if len(runs) < len(definition.seeds)]
@@ -420,7 +420,7 @@ def _partial_rows(definition: SweepDefinition, kept: list[Run]) -> dict[str, dic
     }
 
 
-def _last(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
+def _last_result(definition: SweepDefinition, runs: list[Run]) -> dict[str, Any]:
     """The last result of a trial, from its runs."""
     curves, round = [run.rows for run in runs], max(run.round for run in runs)
     statuses = {run.status for run in runs}

@@ -63,7 +63,7 @@ class SingleTrial:
         for i, seed in enumerate(self.seeds):
             simulation = self.worker.simulation(self.values, seed)
             room = (
-                placement_groups.lent(i * size, again=self.definition.apart)
+                placement_groups.lent(i * size, again=self.definition.one_trial_per_seed)
                 if size
                 else contextlib.nullcontext()
             )
@@ -120,7 +120,7 @@ class SingleTrial:
         self.idle = self.idle + step if diverged else 0
         result = self._means(list(curves.values()), diverged)
         result["round"] = min(rounds, self._round + self.idle)
-        over = diverged and not definition.revives  # a population replaces trials that diverged
+        over = diverged and not definition.uses_pbt  # PBT replaces trials that diverged
         result["done"] = over or statuses == {"finished"} or result["round"] >= rounds
         result["status"] = "diverged" if diverged else "finished" if result["done"] else "running"
         if definition.scheduler is not None:

@@ -68,7 +68,7 @@ class SweepTrial(tune.Trainable):
         if share and torch.cuda.is_available():
             gpu_memory.limit(share)
         self.definition, self.ended, self.begun = definition, ended or {}, begun or {}
-        reuse = Reuse(1 if definition.apart else len(definition.seeds))
+        reuse = Reuse(1 if definition.one_trial_per_seed else len(definition.seeds))
         self.worker = Worker(definition, hardware, self.driver, reuse)
         self._take(config)
 

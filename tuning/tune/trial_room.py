@@ -25,7 +25,7 @@ def resources(definition: SweepDefinition, hardware: Hardware = AS_PLACED) -> An
     if place.actors == 0:
         hardware = replace(hardware, share=hardware.share or definition.block.gpus or 0.0)
         return tune.PlacementGroupFactory([hardware.bundle(place)])
-    seeds = 1 if definition.apart else len(definition.seeds)
+    seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
     return tune.PlacementGroupFactory([{}, *(placement_groups.bundles(place) * seeds)])
 
 
@@ -108,7 +108,11 @@ def _needs(definition: SweepDefinition, hardware: Hardware) -> str:
         return f"placement.threads={place.process_cpus}, sweep.gpus={hardware.share:g}"
     text = f"{place.actors} actors with cpus_per_actor={place.cpus_per_actor:g}"
     text += f" and gpus_per_actor={place.gpus_per_actor:g}" if place.gpus_per_actor else ""
-    together = "" if definition.apart else f" for each of {len(definition.seeds)} seeds, which run together"
+    together = (
+        ""
+        if definition.one_trial_per_seed
+        else f" for each of {len(definition.seeds)} seeds, which run together"
+    )
     return text + (together if len(definition.seeds) > 1 else "")
 
 

@@ -43,7 +43,7 @@ def of_text(text: str, overrides: list[str], name: str, folder: Path | None) -> 
                 )
             experiments[label] = base if folder is None else anchor_paths(base, folder)
             spaces[label] = own
-        experiments = _evaluated_alike(experiments, block.at)
+        experiments = _align_evaluations(experiments, block.at)
         return str(tree["name"]), of_experiments(str(tree["name"]), experiments, block, spaces, folder)
 
 
@@ -55,10 +55,12 @@ def of_experiment(experiment: Simulation, fields: dict[str, Any]) -> Definitions
         with naming_variant(label):
             experiments[label] = changes if isinstance(changes, Simulation) else experiment.replaced(changes)
         spaces[label] = own
-    return of_experiments(experiment.name or "sweep", _evaluated_alike(experiments, block.at), block, spaces)
+    return of_experiments(
+        experiment.name or "sweep", _align_evaluations(experiments, block.at), block, spaces
+    )
 
 
-def _evaluated_alike(experiments: dict[str, Simulation], at: judging.At) -> dict[str, Simulation]:
+def _align_evaluations(experiments: dict[str, Simulation], at: judging.At) -> dict[str, Simulation]:
     """Return the experiments with the same rounds of evaluation, if they are ranked at a target."""
     return with_same_evaluations(experiments) if judging.target_of(at) else experiments
 

@@ -76,14 +76,14 @@ def _draw_panel(panel: Axes, sweeps: Mapping[str, Sweep], grid: Grid) -> None:
 
 
 def _cut_off_poor_starts(panel: Axes, late: np.ndarray, mode: str) -> None:
-    """A first trial near divergence would flatten all lines."""
+    """Limit the vertical axis if a first trial near divergence would flatten all lines."""
     low, high = panel.get_ylim()
     room = _ROOM * max(
         float(np.ptp(late)),
         0.2 * float(np.abs(late).min()) * (mode == "min"),
         0.02 * float(np.abs(late).min()),
     )
-    if mode == "min" and 0 < room < high - late.min():
+    if mode == "min" and 0 < _ROOM * room < high - late.min():
         panel.set_ylim(late.min() - 0.05 * room, late.min() + room)
-    elif mode == "max" and 0 < room < late.max() - low:
+    elif mode == "max" and 0 < _ROOM * room < late.max() - low:
         panel.set_ylim(late.max() - room, late.max() + 0.05 * room)

@@ -86,7 +86,7 @@ def fixed_by_twins(
     tuned: Mapping[str, Sequence[str]],
     asked: Mapping[str, Collection[str]],
 ) -> dict[str, list[str]]:
-    """Return by label the fields that are all that tells a variant from another, so that tuning must keep them.
+    """Return by label the only fields in which a variant differs from another; tuning must keep them.
 
     Variants with different learning rates of the clients are taken for different starts of the search.
 

@@ -174,7 +174,7 @@ class VariantSweep:
                     f"{owner.not_empty(self.folder, ours)} It holds no sweep. Choose another --folder."
                 )
         if resume and (fresh or not self.exists):
-            Folder(self.folder).require_sense(resume, fresh)
+            Folder(self.folder).check_resume_options(resume, fresh)
         if self.exists and not (resume or fresh):
             read_variants(self.folder)
             raise ConfigError(
@@ -236,25 +236,25 @@ class VariantSweep:
         """
         if format is not None:
             return write(self._written_tables(None, columns), format)
-        return self._together(
-            {label: self.variants[label].table(None, columns) for label in self._in_order()}
+        return self._join_tables(
+            {label: self.variants[label].table(None, columns) for label in self._ranked_labels()}
         )
 
     def winners(self, columns: Sequence[str] = ()) -> pd.DataFrame:
         """Return the first row of each variant's table by label, the best first, and its number of ``trials``."""
-        ranked = {label: self.variants[label].table(None, columns) for label in self._in_order()}
+        ranked = {label: self.variants[label].table(None, columns) for label in self._ranked_labels()}
         firsts = {label: table.head(1).assign(trials=len(table)) for label, table in ranked.items()}
-        return self._together(firsts).set_index("variant")
+        return self._join_tables(firsts).set_index("variant")
 
     def trials(self) -> pd.DataFrame:
         """Return a row per run, with its ``variant``."""
-        return self._together({label: each.trials() for label, each in self._begun().items()})
+        return self._join_tables({label: each.trials() for label, each in self._begun().items()})
 
     def curves(self) -> pd.DataFrame:
         """Return the metrics of all runs in one table, with their ``variant``."""
-        return self._together({label: each.curves() for label, each in self._begun().items()})
+        return self._join_tables({label: each.curves() for label, each in self._begun().items()})
 
-    def _together(self, tables: dict[str, pd.DataFrame]) -> pd.DataFrame:
+    def _join_tables(self, tables: dict[str, pd.DataFrame]) -> pd.DataFrame:
         """One table, which begins with the variant and all varied fields."""
         rows = [
             {"variant": label, **row} for label, table in tables.items() for row in table.to_dict("records")
@@ -268,7 +268,7 @@ class VariantSweep:
             raise ConfigError("No run of this sweep has ended yet.")
         return {label: each for label, each in self.variants.items() if each.runs}
 
-    def _in_order(self) -> list[str]:
+    def _ranked_labels(self) -> list[str]:
         """The labels of the variants with runs, that with the best winner first."""
 
         def rank(label: str) -> tuple[bool, float, float]:
@@ -369,7 +369,7 @@ class VariantSweep:
 
     def choice(self) -> str:
         """Return ``Sweep.choice`` of the best variant."""
-        return self.variants[self._in_order()[0]].choice()
+        return self.variants[self._ranked_labels()[0]].choice()
 
     def figure(self) -> Figure:
         """Draw each variant's best result so far against the number of trials."""
@@ -381,17 +381,17 @@ class VariantSweep:
         """Return the best experiment of a variant, or of all; see ``Sweep.best``."""
         if variant is not None and variant not in self.variants:
             raise ConfigError(f"The sweep has no variant {variant!r}. Known: {', '.join(self.variants)}.")
-        return self.variants[variant or self._in_order()[0]].best()
+        return self.variants[variant or self._ranked_labels()[0]].best()
 
     def best_yaml(self) -> str:
         """Return the best experiment of all as a file for ``raysim run``."""
-        label = self._in_order()[0]
+        label = self._ranked_labels()[0]
         first, _, rest = self.variants[label].best_yaml().partition("\n")
         return f"{first}, in the variant {' '.join(label.split())}\n{rest}"
 
     def why_no_best(self) -> str:
         """Explain why no configuration is the best, and what to try."""
-        return self.variants[self._in_order()[0]].why_no_best()
+        return self.variants[self._ranked_labels()[0]].why_no_best()
 
 
 def short_names(paths: list[str]) -> dict[str, str]:

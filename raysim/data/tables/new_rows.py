@@ -94,7 +94,7 @@ def _predict_rows(
     out_n = (
         scores.logits(returned_n).softmax(1) if "classes" in notes["y"] else returned_n.reshape(-1).clone()
     )
-    out_n[np.isnan(x).any(1)] = np.nan
+    out_n[torch.from_numpy(x).isnan().any(1)] = np.nan
     return out_n.numpy()
 
 

@@ -189,11 +189,7 @@ def _restore_module(module: nn.Module, frozen: bool) -> Iterator[None]:
     parameters = [(p, p.grad, p.requires_grad) for p in module.parameters()]
     changing = [*(p for p, _, trained in parameters if trained or frozen), *module.buffers()]
     values = [(t, t.detach().clone()) for t in changing if t.layout == torch.strided]
-    for layer in module.modules():  # a counter cannot be set back, so a copy of it counts
-        for name, value in list(vars(layer).items()):
-            if isinstance(value, Iterator):
-                with contextlib.suppress(TypeError):  # a generator has no copy
-                    vars(layer)[name] = copy.copy(value)
+    _copy_iterators(module)
     try:
         yield
     finally:
@@ -209,6 +205,15 @@ def _restore_module(module: nn.Module, frozen: bool) -> Iterator[None]:
                 t.data = value
             elif not torch.equal(t, value):  # a buffer may be an expanded view, which cannot be written
                 t.data.copy_(value)
+
+
+def _copy_iterators(module: nn.Module) -> None:
+    """Put copies in the place of iterators such as ``itertools.count``, which cannot be set back."""
+    for layer in module.modules():
+        for name, value in list(vars(layer).items()):
+            if isinstance(value, Iterator):
+                with contextlib.suppress(TypeError):  # a generator has no copy
+                    vars(layer)[name] = copy.copy(value)
 
 
 def _collect_containers(value: Any, found: dict[int, Any], depth: int) -> None:

@@ -16,7 +16,7 @@ import math
 import operator
 import warnings
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sized
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -429,6 +429,6 @@ def _summary(value: Any, depth: int) -> Any:
     if isinstance(value, (set, frozenset)):
         return [len(value), *sorted(repr(v)[:80] for v in value)[:ENTRIES]]
     held = getattr(value, "__dict__", None)
-    length = len(value) if hasattr(value, "__len__") and not isinstance(value, type) else None
+    length = len(value) if isinstance(value, Sized) and not isinstance(value, type) else None
     inside = _summary(held, depth - 1) if isinstance(held, dict) and not callable(value) else None
     return [type(value).__name__, length, inside]

@@ -43,7 +43,7 @@ def count_processes(stacks: Stacks, most: int, reused: int) -> int:
         return 0
     try:
         with warnings.catch_warnings(), threads(None), Reuse().active():
-            warnings.simplefilter("ignore")  # the runs give their own
+            warnings.simplefilter("ignore")  # the runs show their own warnings
             seconds, sizes = zip(*_estimate_costs(stacks, reused), strict=True)
     except Exception:  # the runs report it, if it is a fault
         return 0

@@ -369,7 +369,7 @@ def test_a_stored_stack_resumes_as_it_began(is_earlier, monkeypatch, tmp_path):
 def test_trials_whose_clients_keep_much_train_alone(monkeypatch):
     monkeypatch.setattr("tuning.population.population.ALONE", 1e6)
     base, lines = wide().replaced(local=rs.Local(SGD(0.1), epochs=1, batch_size=6)), []
-    for rule, said in ((rs.rules.Averaging(), "as one stack"), (rs.rules.Scaffold(), "one by one")):
+    for rule, said in ((rs.rules.Averaging(), "were vectorised"), (rs.rules.Scaffold(), "one by one")):
         run_all(
             [base.replaced({"rule": rule, "local.optimizer.lr": lr}) for lr in (0.01, 0.02)], lines.append
         )

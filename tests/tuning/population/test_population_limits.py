@@ -89,7 +89,7 @@ class Unknown(Averaging):
     [
         ({"placement": rs.Placement(actors=2)}, "placement.actors is 2"),
         ({"execution": rs.Execution(form="compiled")}, "execution.form is compiled"),
-        ({"rule": Unknown()}, "rule.Unknown is not known to work on a stack"),
+        ({"rule": Unknown()}, "rule.Unknown is not known to work in vectorised runs"),
         ({"rule": FedNova()}, "rule.FedNova is not known"),
         ({"probes": (rs.probes.Drift(),)}, "probe Drift looks"),
         ({"uplink": (rs.privacy.Clip(norm=1.0), rs.compressors.QSGD(levels=4))}, None),
@@ -107,7 +107,7 @@ def test_what_no_stack_can_have(change, words):
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        ({"seed": 1}, "seed differs (0 and 1), and cannot differ within a stack"),
+        ({"seed": 1}, "seed differs (0 and 1), and cannot differ among vectorised runs"),
         ({"rounds": 5}, "rounds differs (10 and 5)"),
         ({"cohort": 3}, "cohort differs"),
         ({"steps": 2}, "local.steps differs"),
@@ -165,7 +165,7 @@ def test_trials_run_alone_if_they_set_a_field_that_stacks_do_not_know(part):
     lines = []
     tables = run_all(trials(1), lines.append)
     path = f"{part}.novel".lstrip(".")
-    assert set(lines) == {f"1 experiment runs by itself: {path} is not known to work on a stack of trials."}
+    assert set(lines) == {f"1 experiment runs by itself: {path} is not known to work in vectorised runs."}
     assert all(a["loss"].equals(b.run(None).metrics["loss"]) for a, b in zip(tables, trials(0), strict=True))
 
 

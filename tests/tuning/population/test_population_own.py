@@ -119,7 +119,7 @@ def test_an_error_of_one_is_raised_as_its_own():
     told = []
     with pytest.raises(ZeroDivisionError, match="share is too large"):
         run_all(rules(Failing(0.5), Failing(0.95)), told.append)
-    assert "their stack failed (ZeroDivisionError: share is too large)" in told[0]
+    assert "their vectorised group failed (ZeroDivisionError: share is too large)" in told[0]
     assert len(run_all(rules(Failing(0.5), Failing(0.6)))) == 2
 
 

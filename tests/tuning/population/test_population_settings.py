@@ -49,7 +49,7 @@ def trials(*settings):
 def test_a_stack_has_the_metrics_of_separate_runs(time, measured, method):
     stack = trials(TIMES[time], MEASURED[measured], METHODS[method])
     if time == "time budget" and (measured == "tuned" or "keep" in METHODS[method]):
-        assert "must be undone" in stackable(stack)
+        assert "a budget and personal models" in stackable(stack)
     else:
         together(stack)
 

@@ -20,7 +20,7 @@ def test_order_is_kept_and_everybody_is_told():
         expected = simulation.run(None).metrics
         np.testing.assert_allclose(table["loss"], expected["loss"], rtol=1e-4)
         assert list(table.columns) == list(expected.columns)
-    stack = "3 experiments trained as one stack: they differ in local.optimizer.lr alone."
+    stack = "3 runs were vectorised: they differ in local.optimizer.lr alone."
     assert lines[:2] == [stack, stack]
     assert lines[2].startswith("1 experiment runs by itself: ")
     assert len(lines) == 3
@@ -38,15 +38,13 @@ def test_what_fails_as_a_stack_runs_one_by_one():
     tables = run_all(simulations, lines.append)
     for table, simulation in zip(tables, simulations, strict=True):
         assert table["loss"].equals(simulation.run(None).metrics["loss"])
-    assert lines[0].startswith(
-        "2 experiments run one by one: guarded fails on a stack of trials: RuntimeError"
-    )
+    assert lines[0].startswith("2 experiments run one by one: guarded fails in vectorised runs: RuntimeError")
 
 
 def test_a_rule_of_ones_own_runs_one_by_one():
     lines = []
     assert len(run_all(rules(Unknown(), Unknown(), rounds=2), lines.append)) == 2
-    assert all("rule.Unknown is not known to work on a stack" in line for line in lines)
+    assert all("rule.Unknown is not known to work in vectorised runs" in line for line in lines)
 
 
 def test_one_alone_is_an_ordinary_run():

@@ -253,6 +253,47 @@ def test_without_a_law_nothing_is_predicted(monkeypatch, seed):
     assert probe.figure().axes
 
 
+def test_settings_that_do_not_move_are_kept(monkeypatch, tmp_path):
+    probe = made_up(
+        monkeypatch,
+        lambda s: parabola(s.local.optimizer.lr, 0.1, 30),
+        f"regimes.over=[{LR}]",
+        folder=tmp_path,
+    )
+    assert "so keep them. For cohort 128, use learning rate 0.1." in probe.text()
+    assert (
+        rs.Simulation.from_yaml((tmp_path / "predicted" / "128.yaml").read_text()).local.optimizer.lr == 0.1
+    )
+
+
+def test_a_law_is_found_in_losses_that_differ_by_a_hundredth(monkeypatch):
+    def metrics(s):
+        loss = 3 + 0.01 * math.log(s.local.optimizer.lr / (0.3 / s.cohort)) ** 2
+        return pd.DataFrame({"round": [0, 1], "loss": [9, loss], "client_updates": [0, 1], "bits_up": [0, 1]})
+
+    monkeypatch.setattr(population, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    block = f"regimes.over=[{LR}]", "regimes.target=null", "regimes.budget={rounds: 1}", "regimes.law=power"
+    probe = Regimes.from_yaml(EXPERIMENT, with_overrides(*block)).run()
+    assert probe.predict(128).local.optimizer.lr == pytest.approx(0.3 / 128, rel=0.25)
+
+
+def test_the_nearest_trial_is_tested_if_only_the_validation_examples_miss_the_target(monkeypatch):
+    def metrics(s):
+        rounds = np.arange(s.rounds + 1)
+        loss = 2 - rounds * s.local.optimizer.lr
+        held = loss + (s.local.batch_size == 2)
+        return pd.DataFrame(
+            {"round": rounds, "loss": loss, "val_loss": held, "client_updates": rounds, "bits_up": 1}
+        )
+
+    monkeypatch.setattr(population, "run_group", lambda simulations, *_: list(map(metrics, simulations)))
+    block = {"over": {LR: [0.01, 0.1]}, "target": 0.5, "max_rounds": 18, "seeds": 1, "noise": False}
+    probe = rs.tuning.regimes(tiny(), values=[2, 4], **block)
+    assert list(probe.table()["rounds"]) == pytest.approx([15, 15])
+    assert "At 2, it is the validation examples that miss" in probe.text()
+    assert probe.figure().axes
+
+
 def test_a_law_that_breaks_at_the_largest_value_predicts_nothing(monkeypatch):
     best = lambda m: 0.01 * m if m < 32 else 0.1
     probe = made_up(

@@ -175,7 +175,7 @@ def test_sizes_that_are_not_told_apart_are_one_in_words(monkeypatch):
     found, text = said(monkeypatch, wave, "regimes.sizes=2")
     assert not found.findings["law"].fit.apart
     assert "about 9" in text or "about 1" in text
-    assert "one or two, the measurements do not tell." in text
+    assert "the data cannot tell one size from two." in text
     assert "m1*" not in text
 
 

@@ -39,7 +39,7 @@ def commanded(*arguments, **options):
     [
         (["regimes.values=[4,2]"], r"values must increase.*got \[4, 2\]"),
         (["regimes.values=[4]"], "at least two"),
-        (["regimes.along=rounds"], "neither along rounds"),
+        (["regimes.along=rounds"], "set neither"),
         (["regimes.target=nothing"], "target"),
         (["regimes.steps.log_grid=[2,1,4]"], "low < high"),
         (["regimes.stps=1"], "no field 'stps'. Did you mean 'steps'"),
