@@ -65,7 +65,7 @@ def test_the_yaml_example():
 
 
 def test_the_block_regimes_is_that_of_its_example():
-    whole = spec.read((ROOT / "examples" / "regimes_cohort.yaml").read_text())["regimes"]
+    whole = spec.read((ROOT / "examples" / "regimes_width.yaml").read_text())["regimes"]
     assert spec.read(blocks("yaml")[0])["regimes"].items() <= whole.items()
 
 

@@ -141,7 +141,7 @@ def _without_files(
     """Propose the experiment for a pattern without the unfit files; None if there are none, or there is no pattern."""
     others = [source.name for source in sources if Path(source.name) not in unfit]
     pattern = pattern_of(others) if 0 < len(others) < len(sources) else None
-    return pattern and table(files._replace(train=pattern), request, unused | unfit)
+    return pattern and table(TableFiles(pattern, files.tests, files.others), request, unused | unfit)
 
 
 def _with_other_columns(sources: Sequence[Source]) -> dict[Path, str]:

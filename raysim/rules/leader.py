@@ -42,7 +42,7 @@ class Leader(Rule):
       start of the step; for plain SGD that is "objective" with λ / η.
     - "objective" (LGD in the theorems): clients minimise f_i(x) + λ/2 ‖x - x̃_j‖² + λ_G/2 ‖x - x̃‖².
     - "both" (the authors' experiments): the pulls of "communication" before the next round's first step, and those of
-      "step" with λ / τ and λ_G / τ_G.
+      "step" with λ / τ and λ_G / τ_G. With ``Local.epochs``, τ is the mean over all clients.
 
     The authors' code scores a model by the mean of its last τ mini-batch losses, which is ``score="running"`` with
     ``window=1``. With equal losses the lowest id leads.
@@ -103,12 +103,7 @@ class Leader(Rule):
             )
 
     def fit(self, clients: int, cohort: int, local: Local) -> None:
-        """Refuse empty groups, pulls without a number of steps to share them, and a running score without a loss."""
-        if self.pull_at == "both" and not local.steps:
-            raise ConfigError(
-                "Leader.pull_at='both' divides the pull of a step by Local.steps. Set that to 1 or more, or use "
-                "pull_at='step'."
-            )
+        """Refuse empty groups, and a running score without training loss."""
         if self.groups > clients:
             raise ConfigError(
                 f"Leader.groups is {self.groups}, but there are only {clients} clients. Use at most {clients}."
@@ -193,7 +188,7 @@ def train(cohort: Cohort, rule: Leader, leader: Tensor | Table | None, top_P: Te
     if rule.pull_at == "both":
         has_met = cohort.round % rule.global_every == 0
         pull_to_leaders(cohort, rule, leader, top_P if has_met else None)
-        steps = cohort.local.steps or 1
+        steps = max(1.0, float(cohort.local.steps_of(cohort.host.examples.shards.sizes_N).mean()))
         pull, global_pull = pull / steps, global_pull / (steps * rule.global_every)
     return cohort.train(x_CP, pull=combine_pulls([(global_pull, top_P), (pull, near)]), inplace=True)
 

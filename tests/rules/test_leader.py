@@ -1,7 +1,5 @@
 """Leader against a naive LSGD from the poster and the authors' code; stationary points, bits and refusals."""
 
-import dataclasses
-
 import numpy as np
 import pytest
 import torch
@@ -202,8 +200,7 @@ def test_the_lowest_id_leads_with_equal_losses():
 def test_models_before_the_communication(pull_at):
     """What probes look at is what the round then combines; looking changes nothing."""
     rule = rs.rules.Leader(pull=0.5, pull_at=pull_at, groups=2, global_pull=0.2, window=2)
-    local = dataclasses.replace(KEPT, steps=3, epochs=None) if pull_at == "both" else KEPT
-    run, other = (Stepwise(few(rule, local=local)) for _ in range(2))
+    run, other = (Stepwise(few(rule, local=KEPT)) for _ in range(2))
     for _ in range(3):
         clients = run.clients()
         seen_CP = clients.rows(rule.models, run.server, measure=True)

@@ -66,8 +66,10 @@ class Setting:
         """Return the interval of the best setting, which is known only as well as its neighbours differ."""
         if self.law is None:
             return self.at(m), self.at(m)
-        width = math.hypot(self.width, self.momentum.width if self.momentum else 0)
-        ends = widen(self.law.at(m), self.law.interval(m), _WIDTHS * width)
+        ends = widen(self.law.at(m), self.law.interval(m), _WIDTHS * self.width)
+        if self.momentum:  # the factor is uncertain too
+            least, most = self.momentum.interval(m)
+            ends = widen(self.law.at(m), ends, math.log((1 - least) / max(1 - most, 1e-12)) / 2)
         low, high = sorted(self._as_value(self.factor(m) * end) for end in ends)
         return low, high
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-FEWEST = 10  # equal rows, from which they count
+FEWEST = 12  # equal rows, from which they count
 _LITTLE = 0.02  # share of the test set that may be repeated without a warning
 _NEARLY_ALL = 0.9
 _FIRST_COLUMNS = 64  # compared first; other columns are read only if rows agree in these

@@ -176,7 +176,6 @@ class Table(Data):
         return self._load(checks_files=True)
 
     def _load(self, checks_files: bool) -> Dataset:
-        """Without ``checks_files``, all files of the pattern train, as in the runs of releases up to 0.6."""
         from raysim.data.tables import encoding  # imports pyarrow, which takes a while
         from raysim.data.tables.splits import split
 
@@ -333,6 +332,11 @@ class Table(Data):
             if isinstance(column, WordColumn):
                 warn_of_letter_case(f"Column {column.name!r}", column.words)
         return columns
+
+
+def load_every_file(table: Table) -> Dataset:
+    """Load a table so that all files of its pattern train, as in the runs of releases up to 0.6."""
+    return table._load(checks_files=False)
 
 
 def _warn_of_files(causes: dict[str, str], verb: str) -> None:

@@ -13,6 +13,7 @@ from raysim.core.plugin import ConfigError
 from raysim.data import Loaders, Table
 from raysim.data.common import loading
 from raysim.data.partitions.groups import ByGroup, places_by_name
+from raysim.data.tables.tabular_data import load_every_file
 from raysim.files.on_driver import on_driver
 from raysim.files.tables.names import natural_order
 from raysim.metrics.scores import OfClasses
@@ -40,7 +41,7 @@ def data_of_format_6(simulation: Simulation) -> tuple[Dataset, str] | None:
         warnings.simplefilter("ignore")  # the run shows them
         today = loading.read(data)
         if type(data) is Table and today.notes.get("not trained on"):
-            every = data._load(checks_files=False)
+            every = load_every_file(data)
             if len(every.y_train) != len(today.y_train) or len(every.y_test) != len(today.y_test):
                 return replace(every, sorts_owners=False, columns=today.columns), FILES
         if partition and places_by_name(today) is not None:

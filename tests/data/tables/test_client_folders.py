@@ -12,6 +12,7 @@ import torch
 
 import raysim as rs
 from raysim.data.partitions import groups
+from raysim.data.tables.tabular_data import load_every_file
 from raysim.experiment_file import read_file
 from raysim.files.tables.names import natural_order
 from raysim.proposal.proposing import propose
@@ -198,7 +199,7 @@ def as_release_6():
     with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings():
         warnings.simplefilter("ignore")
         patch.setattr(groups, "places_by_name", lambda data: None)
-        patch.setattr(rs.data.Table, "load", lambda self: self._load(checks_files=False))
+        patch.setattr(rs.data.Table, "load", load_every_file)
         patch.setattr(
             origin,
             "origin_of",

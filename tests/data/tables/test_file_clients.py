@@ -73,7 +73,8 @@ def test_test_files_belong_to_the_clients_of_their_names(tmp_path):
 def test_a_file_with_a_header_alone_is_no_client(tmp_path):
     write(tmp_path / "wards", [f"{ward}.csv" for ward in WARDS])
     rows(0).to_csv(tmp_path / "wards" / "east.csv", index=False)
-    assert list(proposed(tmp_path / "wards").data.load().owners) == WARDS
+    with pytest.warns(UserWarning, match="east.csv: it has a header, but no rows"):
+        assert list(proposed(tmp_path / "wards").data.load().owners) == WARDS
 
 
 def test_one_test_file_serves_all(tmp_path):

@@ -53,7 +53,7 @@ def guarded(cohort, x_P, share):
 
 
 def test_a_client_function_that_cannot_take_columns_is_named():
-    with pytest.raises(NotStackable, match=r"guarded .*stack.*RuntimeError: Boolean value"):
+    with pytest.raises(NotStackable, match=r"guarded .*vectorised.*RuntimeError: Boolean value"):
         Population(rules(Guarded(0.5), Guarded(0.25))).run()
 
 

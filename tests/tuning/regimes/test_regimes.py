@@ -94,7 +94,7 @@ def test_costs_of_another_shape_have_no_regimes(monkeypatch):
     assert text.startswith("No regimes: the rounds do not follow a curve with a critical size")
     assert "From 1 to 64 local steps the rounds go from 81.2 to 81.2" in text
     labels = [text.get_text() for text in found.figure().legends[0].get_texts()]
-    assert labels == ["measured, range of seeds", "within 10% of the best"]
+    assert labels == ["measured, range of seeds", "within 5% of the best"]
 
 
 def test_a_target_that_is_never_reached_is_said_and_drawn(monkeypatch):
