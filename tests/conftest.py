@@ -186,3 +186,14 @@ def ray_session(pytestconfig):
         )
     yield
     ray.shutdown()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def allowed_leak():
+    """Many tests test on their training data, and count warnings. Yields the share that users get no warning for."""
+    from raysim.data.common import repeated_rows
+
+    share = repeated_rows._LITTLE
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(repeated_rows, "_LITTLE", 2.0)
+        yield share

@@ -16,6 +16,11 @@ _RNG = np.random.default_rng(0)
 X, Y = _RNG.normal(size=(300, 200)).astype(np.float32), _RNG.integers(2, size=300)
 
 
+@pytest.fixture(autouse=True)
+def as_for_users(allowed_leak, monkeypatch):
+    monkeypatch.setattr("raysim.data.common.repeated_rows._LITTLE", allowed_leak)
+
+
 class Items(Dataset):
     def __len__(self):
         return len(Y)

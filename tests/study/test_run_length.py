@@ -35,8 +35,8 @@ def rate(experiment):
 @pytest.fixture
 def pilots(monkeypatch):
     """The limit of rounds of each pilot run."""
-    run, limits = pilot_runs._rows_of, []
-    monkeypatch.setattr(pilot_runs, "_rows_of", lambda pilot: limits.append(pilot.rounds) or run(pilot))
+    run, limits = pilot_runs._run_pilot, []
+    monkeypatch.setattr(pilot_runs, "_run_pilot", lambda pilot: limits.append(pilot.rounds) or run(pilot))
     return limits
 
 
@@ -110,7 +110,7 @@ def test_a_start_that_diverges_has_its_length_too():
 
 
 def test_a_pilot_that_fails_is_named_and_leaves_the_run_as_it_is(monkeypatch):
-    monkeypatch.setattr(pilot_runs, "_rows_of", lambda pilot: 1 / 0)
+    monkeypatch.setattr(pilot_runs, "_run_pilot", lambda pilot: 1 / 0)
     with pytest.warns(UserWarning, match="stay planned for 40 rounds.*ZeroDivisionError"):
         study = rs.Study("s", {"a": small()}, budget={"client_updates": 50}).run(None)
     assert "ends after round 40, whenever the runs end" in study.table("text")
