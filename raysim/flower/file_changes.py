@@ -22,10 +22,10 @@ from raysim.core.machine import torch_internals
 from raysim.user_code.import_paths import is_own
 
 _SAVERS = (
-    "os", "pathlib", "shutil", "gzip", "shelve", "numpy", "pandas", "joblib", "torch.serialization", __name__
+    "os", "pathlib", "shutil", "gzip", "numpy", "pandas", "joblib", "torch.serialization", __name__
 )  # fmt: skip
 """Modules through which programs save their state."""
-_PATHS = {"os.mkdir": 1, "os.remove": 1, "os.rename": 2, "open": 1, "sqlite3.connect": 1}
+_PATHS = {"os.mkdir": 1, "os.remove": 1, "os.rename": 2, "open": 1}
 """Python's audit events that change files, each with the number of its arguments that are paths."""
 
 

@@ -93,10 +93,15 @@ def operations(network: NetworkFunction, dataset: Dataset, as_released: bool = F
     if network.facts.uncalled:  # a guess: each weight is used once
         weights = list(network.module.parameters())
         return len(weights), 2 * sum(weight.numel() for weight in weights)
-    x_P, inputs = network.initial(), as_tensor(dataset.x_train[:1])
+    # Batch normalisation without running statistics refuses a single example.
+    needs_two = any(
+        isinstance(each, torch.nn.BatchNorm1d) and each.running_mean is None
+        for each in network.module.modules()
+    )
+    x_P, inputs = network.initial(), as_tensor(dataset.x_train[: 2 if needs_two else 1])
     with _count_operations(as_released) as counter:
         network.eval_outputs(x_P, inputs)
-    return counter.number, counter.flops
+    return counter.number, counter.flops // len(inputs)
 
 
 @contextlib.contextmanager

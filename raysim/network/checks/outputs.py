@@ -131,6 +131,22 @@ def require_fit(out: Any, y_n: Tensor, dataset: Dataset) -> None:
     _require_shape(dataset.loss, out, y_n, dataset)
 
 
+def _applies_sigmoid(loss: Loss) -> bool:
+    if isinstance(loss, OwnLoss):
+        return takes_binary_logits(loss.function)
+    return trait(loss, "applies_sigmoid", inherited=False)
+
+
+def describe_second_sigmoid(network: NetworkFunction) -> str:
+    """Return the fault and its cure if both the network and its loss apply a sigmoid; else ""."""
+    if not _applies_sigmoid(network.loss) or find_head(network).scores is not Scores.SIGMOIDS:
+        return ""
+    return (
+        f"The model ends in a sigmoid, and the loss {name_of(network.loss)} applies another, so every example counts "
+        "as class 1. Remove the sigmoid, or use loss=nn.BCELoss()."
+    )
+
+
 def require_last_layer(network: NetworkFunction, out: Tensor, y_n: Tensor) -> None:
     """Refuse a last layer that does not fit a cross-entropy: in its number of outputs, or by a sigmoid.
 
@@ -139,11 +155,10 @@ def require_last_layer(network: NetworkFunction, out: Tensor, y_n: Tensor) -> No
     """
     loss = network.loss
     function = loss.function if isinstance(loss, OwnLoss) else None
-    takes_logits = takes_binary_logits(function) or trait(loss, "applies_sigmoid", inherited=False)
     has_labels = y_n.dim() == 1 and not y_n.is_floating_point()
     if has_labels and is_single(out) and takes_classes(function) and y_n.max() > 0:
         raise ConfigError(f"The loss {name_of(loss)} needs an output for each class. {_ONE_OUTPUT}")
-    if has_labels and not is_single(out) and (takes_logits or takes_probabilities(function)):
+    if has_labels and not is_single(out) and (_applies_sigmoid(loss) or takes_probabilities(function)):
         raise ConfigError(
             f"{name_of(loss)} needs outputs of the targets' shape, but the model returns {type_and_shape(out)}. Give "
             "its last layer a single output, or use the loss CrossEntropy."
@@ -153,11 +168,8 @@ def require_last_layer(network: NetworkFunction, out: Tensor, y_n: Tensor) -> No
             f"The loss {name_of(loss)} needs probabilities, but the model returns numbers from {out.min():.3g} to "
             f"{out.max():.3g}. End the network in a sigmoid, or use the loss BinaryCrossEntropy, which takes logits."
         )
-    if takes_logits and find_head(network).scores is Scores.SIGMOIDS:
-        raise ConfigError(
-            f"The model ends in a sigmoid, and the loss {name_of(loss)} would apply another, so every example would "
-            "count as class 1. Remove the sigmoid, or use loss=nn.BCELoss() (in YAML: torch.nn:BCELoss)."
-        )
+    if fault := describe_second_sigmoid(network):
+        raise ConfigError(fault)
 
 
 def type_and_shape(t: Tensor) -> str:

@@ -17,6 +17,7 @@ from raysim.data.tables.tabular_data import load_every_file
 from raysim.files.on_driver import on_driver
 from raysim.files.tables.names import natural_order
 from raysim.metrics.scores import OfClasses
+from raysim.network.checks.outputs import describe_second_sigmoid
 from raysim.network.scores import Scores
 from raysim.network.view import find_head
 from raysim.topologies import Graph
@@ -52,6 +53,8 @@ def data_of_format_6(simulation: Simulation) -> tuple[Dataset, str] | None:
 def wrong_in_format_6(ready: Prepared) -> Iterator[str]:
     """Yield the faults that a run had, and that do not show in its data."""
     sim = ready.simulation
+    if fault := describe_second_sigmoid(ready.network):  # it cannot be corrected within a run
+        warnings.warn(fault, stacklevel=2)
     has_metrics = any(isinstance(metric, OfClasses) for metric in sim.evaluation.metrics)
     if has_metrics and find_head(ready.network).scores in (Scores.PROBABILITIES, Scores.SIGMOIDS):
         yield "metrics took the network's probabilities for logits"
