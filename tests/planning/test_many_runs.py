@@ -30,7 +30,7 @@ def test_the_runs_are_those_of_the_job(plan):
     assert plan(TEXT)["runs"] == 6
     assert plan(STUDY)["runs"] == len(rs.Study.from_yaml(STUDY).run(None).tuning.runs) + 2
     [found] = rs.tuning.Regimes.from_yaml(REGIMES).run().findings.values()
-    assert plan(REGIMES)["runs"] == pytest.approx(found.trials, abs=1)  # the laws' test at the largest value
+    assert plan(REGIMES)["runs"] == found.trials
 
 
 def test_a_budget_and_concurrent_count(plan):

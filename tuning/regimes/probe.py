@@ -91,6 +91,7 @@ if TYPE_CHECKING:
 
 ROOM = 1.5  # a predicted experiment has so many times the rounds that it should need at most, on average
 TESTS = 4  # trials at each value that test its winner and the laws
+RIVALS = 2  # and at the largest: the laws that have not seen it, and the kept settings
 FINE = 100  # the fit of regimes needs sizes from 1 on; the smallest share becomes this
 NOISE_BATCH = 64  # examples in a batch of the noise scale, unless all values are smaller
 
@@ -287,6 +288,7 @@ class Regimes:
                 trials = (
                     block.steps.log_grid[2] if self._on_grid else block.trials_for(len(found.spaces)) + more
                 )
+                trials += RIVALS if value == block.values[-1] and not self._on_grid else 0
                 yield label, value, self._first_run(found, value), trials + TESTS
 
     @property
