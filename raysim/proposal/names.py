@@ -6,6 +6,8 @@ import itertools
 import re
 from typing import Literal
 
+from raysim.files.tables.names import words_in
+
 Part = Literal["train", "test", "validation"]
 
 
@@ -59,10 +61,9 @@ _PARTS: dict[Part, tuple[str, ...]] = {
 
 
 def words(name: str) -> list[str]:
-    """Split a name into words and numbers in lower case, as "storeID_2" into store, id and 2."""
-    found = re.findall(r"[^\W\d_]+|\d+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name).casefold())
+    """Return ``words_in`` a name, with "storeid" as store and id."""
     joined = lambda word: word.endswith("id") and word[:-2] in OWNERS
-    return [part for word in found for part in ((word[:-2], "id") if joined(word) else (word,))]
+    return [part for word in words_in(name) for part in ((word[:-2], "id") if joined(word) else (word,))]
 
 
 def has(name: str, known: tuple[str, ...]) -> bool:

@@ -155,7 +155,7 @@ def _pattern(folder: Path, files: Sequence[Path]) -> Path:
     patterns = [
         base.joinpath(*map(_common, levels[:-1]), f"*{ending}"),
         base.joinpath(*map(_common, levels)),
-        base.joinpath(*map(_common, levels[:-1]), _numbered(levels[-1])),
+        base.joinpath(*map(_common, levels[:-1]), _pattern_with_digit(levels[-1])),
         base / "**" / f"*{ending}",
     ]
     matches = {pattern: list(map(str, matching_paths(pattern))) for pattern in patterns}
@@ -181,7 +181,7 @@ def pattern_of(files: Sequence[str]) -> Path | None:
     return None
 
 
-def _numbered(texts: Sequence[str]) -> str:
+def _pattern_with_digit(texts: Sequence[str]) -> str:
     """Return the pattern of ``_common`` for names whose difference begins with a digit."""
     return _common(texts).replace("*", "[0-9]*", 1)
 

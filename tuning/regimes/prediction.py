@@ -93,7 +93,7 @@ class Laws:
         self.tested = {value: (trials[0], trials[1]) for value, trials in tests.items()}
         self.left_out, *others = tests[self.largest][2:]
         self.kept = others[0] if others else replace(self.left_out, point=kept, scores=np.array([math.inf]))
-        self._expected = self._advised
+        self._expected = self._advised_trials
         if tester:
             on_test_set = run_at_each(tester, lambda value: [self.point(value)])
             self._expected = {value: trial for value, [trial] in on_test_set.items()}
@@ -140,7 +140,7 @@ class Laws:
         return self.keeps or (self.left_out_loss <= self.loss_allowed and len(self.misfits) <= 1)
 
     @property
-    def _advised(self) -> dict[float, Trial]:
+    def _advised_trials(self) -> dict[float, Trial]:
         """The trial with the settings of ``point`` at each measured value."""
         return {value: tuned if self.keeps else by_law for value, (by_law, tuned) in self.tested.items()}
 
@@ -159,7 +159,7 @@ class Laws:
         return self._extrapolate(
             {
                 measured: trial.rounds
-                for measured, trial in self._advised.items()
+                for measured, trial in self._advised_trials.items()
                 if math.isfinite(trial.score)
             },
             value,

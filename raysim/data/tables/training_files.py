@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import zlib
 from collections.abc import Sequence
 from typing import Literal
@@ -13,6 +12,7 @@ import numpy as np
 from raysim.data.common.repeated_rows import find_pooled, hash_rows
 from raysim.data.tables.columns import Columns
 from raysim.files.tables.columns import Numbers
+from raysim.files.tables.names import words_in
 
 Part = Literal["test", "validation"]
 
@@ -29,7 +29,7 @@ def held_out_files(files: Sequence[str]) -> dict[str, Part]:
     So blood_test.csv is none.
     """
     start = len(os.path.commonpath([os.path.dirname(file) for file in files])) if files else 0
-    words = {file: _words(file[start:]) for file in files}
+    words = {file: words_in(file[start:]) for file in files}
     rest = {file: tuple(w for w in words[file] if w not in _HELD and w not in _FILLERS) for file in files}
     held: dict[str, Part] = {file: _HELD[word] for file in files for word in words[file] if word in _HELD}
     others = {rest[file] for file in files if file not in held}
@@ -39,10 +39,6 @@ def held_out_files(files: Sequence[str]) -> dict[str, Part]:
     return {
         file: part for file, part in held.items() if rest[file] in others or shared.issuperset(rest[file])
     }
-
-
-def _words(path: str) -> list[str]:
-    return re.findall(r"[^\W\d_]+|\d+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", path).casefold())
 
 
 def unfit_files(columns: Columns, training: int, are_clients: bool) -> dict[str, str]:

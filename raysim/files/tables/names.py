@@ -29,6 +29,11 @@ def folded(name: str) -> str:
     return tidy(name).casefold()
 
 
+def words_in(name: str) -> list[str]:
+    """Split a name into words and numbers in lower case, as "storeID_2" into store, id and 2."""
+    return re.findall(r"[^\W\d_]+|\d+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name).casefold())
+
+
 def natural_order(names: Sequence[str]) -> list[int]:
     """Return the positions of names as people sort them: client_2 comes before client_10, and -2 before -1."""
     if all(map(_NUMBER.fullmatch, names)):
