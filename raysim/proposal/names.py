@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import itertools
 import re
-from typing import Literal
 
-from raysim.files.tables.names import words_in
-
-Part = Literal["train", "test", "validation"]
+from raysim.files.tables.names import PART_WORDS, Part, words_in
 
 
 def _split_words(text: str) -> tuple[str, ...]:
@@ -53,11 +50,6 @@ _PIECES = (
     *_split_words("jan feb mar apr may jun jul aug sep oct nov dec"),
     *_split_words("january february march april june july august september october november december"),
 )
-_PARTS: dict[Part, tuple[str, ...]] = {
-    "train": _split_words("train training trainset"),
-    "test": _split_words("test testing testset holdout"),
-    "validation": _split_words("val valid validation dev eval"),
-}
 
 
 def words(name: str) -> list[str]:
@@ -103,7 +95,7 @@ def _is_piece(name: str) -> bool:
 
 def part_of(name: str) -> Part | None:
     """Return the part of a data set that a name stands for, as "seg_train" and "Training" do."""
-    parts: list[Part] = [part for part, known in _PARTS.items() if has(name, known)]
+    parts: list[Part] = [part for part, known in PART_WORDS.items() if has(name, known)]
     return parts[0] if len(parts) == 1 else None
 
 

@@ -5,33 +5,32 @@ from __future__ import annotations
 import os
 import zlib
 from collections.abc import Sequence
-from typing import Literal
 
 import numpy as np
 
 from raysim.data.common.repeated_rows import find_pooled, hash_rows
 from raysim.data.tables.columns import Columns
 from raysim.files.tables.columns import Numbers
-from raysim.files.tables.names import words_in
-
-Part = Literal["test", "validation"]
+from raysim.files.tables.names import PART_WORDS, Part, words_in
 
 POOLED, EMPTY = "it holds the same rows as the other files", "it has a header, but no rows"
-_HELD: dict[str, Part] = {"test": "test", "testing": "test"}
-_HELD |= dict.fromkeys(("val", "valid", "validation"), "validation")
-_FILLERS = {"train", "training", "data", "dataset", "set", "global", "server", "central"}
+_HELD: dict[str, Part] = {word: part for part in ("test", "validation") for word in PART_WORDS[part]}
+_FILLERS = {*PART_WORDS["train"], "data", "dataset", "set", "global", "server", "central"}
 
 
 def held_out_files(files: Sequence[str]) -> dict[str, Part]:
     """Return the files that are named for the test or for validation, among others that are not.
 
     Such a file is named like a training file, as north_test.csv beside north.csv, or has no further name, as test.csv.
-    So blood_test.csv is none.
+    So blood_test.csv is none. "dev" may also be a device or a department, so it counts only as the opposite of "train".
     """
     start = len(os.path.commonpath([os.path.dirname(file) for file in files])) if files else 0
     words = {file: words_in(file[start:]) for file in files}
-    rest = {file: tuple(w for w in words[file] if w not in _HELD and w not in _FILLERS) for file in files}
-    held: dict[str, Part] = {file: _HELD[word] for file in files for word in words[file] if word in _HELD}
+    training = [each for each in words.values() if any(word in PART_WORDS["train"] for word in each)]
+    dev_is_part = bool(training) and not any("dev" in each for each in training)
+    parts: dict[str, Part] = {word: part for word, part in _HELD.items() if word != "dev" or dev_is_part}
+    rest = {file: tuple(w for w in words[file] if w not in parts and w not in _FILLERS) for file in files}
+    held: dict[str, Part] = {file: parts[word] for file in files for word in words[file] if word in parts}
     others = {rest[file] for file in files if file not in held}
     if not others:
         return {}

@@ -8,6 +8,16 @@ import warnings
 from collections import defaultdict
 from collections.abc import Sequence
 from decimal import Decimal
+from typing import Literal
+
+Part = Literal["train", "test", "validation"]
+
+PART_WORDS: dict[Part, tuple[str, ...]] = {
+    "train": ("train", "training", "trainset"),
+    "test": ("test", "testing", "testset", "holdout"),
+    "validation": ("val", "valid", "validation", "dev", "eval"),
+}
+"""Words in the names of files and folders that stand for a part of a data set."""
 
 TOTAL = re.compile(r"(grand |sub)?(total|sum|all|summe|gesamt|insgesamt|somme|suma)\b", re.IGNORECASE)
 """Begins the label of a row of totals."""

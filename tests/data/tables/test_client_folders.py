@@ -100,6 +100,26 @@ def table(folder, **fields):
     return rs.data.Table(str(folder / "*.csv"), "label", "file", **fields)
 
 
+@pytest.mark.filterwarnings("ignore:The experiment does not train on")
+@pytest.mark.parametrize(
+    ("training", "other"),
+    [
+        *(("{}.csv", f"{{}}_{word}.csv") for word in ("holdout", "testset", "eval")),
+        ("{}_trainset.csv", "{}_dev.csv"),
+        ("dev{}.csv", "dev{}_test.csv"),
+        ("dev{}_train.csv", "dev{}_test.csv"),
+    ],
+)
+def test_other_words_for_held_out_files(training, other, tmp_path):
+    write(tmp_path, dealt(training, 3) | dealt(other, 3, TEST))
+    assert len(set(table(tmp_path).load().groups)) == 3
+
+
+def test_a_department_called_dev_is_a_client(tmp_path):
+    write(tmp_path, {"dev.csv": TRAIN, "sales.csv": TEST})
+    assert len(set(table(tmp_path).load().groups)) == 2
+
+
 def test_a_pattern_does_not_train_on_test_files_in_silence(tmp_path):
     write(tmp_path, TWINS)
     with pytest.warns(UserWarning, match="client_1_test.csv: it is part of the test set"):
