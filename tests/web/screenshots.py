@@ -24,7 +24,7 @@ def main(folder):
         with opened_browser() as browser:
             for name, view in VIEWS.items():
                 watched = Watched(browser, server.url, size=(1280, 1040), color_scheme="light")
-                watched.open(view).wait_for_timeout(12_000)  # for pictures to be drawn
+                watched.open(view).wait_for_timeout(40_000)  # for pictures to be drawn
                 watched.page.screenshot(path=ROOT / name, full_page=True)  # so that no chart is cut off
                 watched.close()
     finally:

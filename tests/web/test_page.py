@@ -70,7 +70,7 @@ def test_the_table_shows_status_results_and_differing_fields(tmp_path, served):
         "time left",
         "best test accuracy",
         "last",
-        "bits up",
+        "uplink",
         "seconds",
         "lr",
         "rule",

@@ -40,7 +40,7 @@ export function columns(runs, chosen) {
     metric.mode && {name: "best", title: `best ${metric.label}`, ...own, ...measured(metric, ofMetric("best"))},
     {name: "last", title: metric.mode ? "last" : `last ${metric.label}`, ...own, ...measured(metric, ofMetric("last"))},
     cost("tokens_seen", "tokens"),
-    cost("bits_up", "bits up"),
+    cost("bits_up", "uplink"),
     cost("seconds", "seconds"),
     cost("sim_seconds", "simulated"),
     differ.includes("rule") && rule,
