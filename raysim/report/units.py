@@ -199,6 +199,8 @@ def _digits(value: float, unit: str) -> str:
         return f"{value:.1f}"
     if value == 0 or unit == "bytes":
         return f"{value:.0f}"
+    if abs(value) >= 1e15:  # such as the loss of a run that is about to diverge
+        return f"{value:.3g}"
     return f"{value:,.0f}" if abs(value) >= 999.5 else f"{value:.3g}" if unit else f"{value:#.4g}"
 
 

@@ -82,6 +82,7 @@ def test_summary_of_a_run_that_never_was_finite():
         ("seconds", 150, "150 s"),
         ("seconds", 1200, "20 min"),
         ("sim_seconds", 36000, "10 h"),
+        ("loss", 1.8654e21, "1.87e+21"),
         ("round", 1500, "1,500"),
         ("client_updates", 100000, "100,000"),
     ],
