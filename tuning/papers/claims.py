@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import UserDict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -20,6 +21,18 @@ from .better_tuning import GAIN
 
 Runs = Mapping[str, pd.DataFrame]
 """Metrics by label of the experiment, for one seed."""
+
+
+class _WatchedRuns(UserDict[str, pd.DataFrame]):
+    """Runs that note which of them a claim reads."""
+
+    def __init__(self, runs: Runs) -> None:
+        super().__init__(runs)
+        self.read_labels: set[str] = set()
+
+    def __getitem__(self, label: str) -> pd.DataFrame:
+        self.read_labels.add(label)
+        return self.data[label]
 
 
 @dataclass(frozen=True)
@@ -61,7 +74,8 @@ class Claim:
         seed's number is infinite, the interval reaches from the lowest seed to the highest. For curves that are
         averaged first, the spread is that of the jackknife, which leaves out one seed at a time.
 
-        The verdict on tuned runs needs a wider interval, which also covers what better settings might gain.
+        The verdict on tuned runs needs a wider interval, which also covers what better settings might gain. If tuned
+        settings fail on a new seed, that speaks against them and not against the method, so it holds all numbers.
 
         Args:
             seeds: runs of each seed.
@@ -83,11 +97,20 @@ class Claim:
         back = np.exp if self.is_ratio else float
         low, high = ends if count == 1 and not self.exact else map(back, ends)
         found = Finding(self, float(back(mean)), float(low), float(high))
-        if count == 1 or not np.isfinite(each_S).all():
+        if count == 1:
             return found
+        if not np.isfinite(each_S).all():
+            everything = float(back(-math.inf)), math.inf
+            return replace(found, with_tuning=everything) if self._reads_unstable_run(seeds[0]) else found
         below, above = self._tuning_margins(seeds, float(each_S.std(ddof=1)))
         wider = float(back(ends[0] - below)), float(back(ends[1] + above))
         return replace(found, with_tuning=wider) if below or above else found
+
+    def _reads_unstable_run(self, runs: Runs) -> bool:
+        watched = _WatchedRuns(runs)
+        self.value(watched)
+        gains = (runs[label].attrs.get(GAIN) for label in watched.read_labels)
+        return any(gain and gain.is_unstable for gain in gains)
 
     def _mean(self, seeds: Sequence[Runs]) -> float:
         numbers = [self._of_means(seeds)] if self.of_means else [self.value(runs) for runs in seeds]

@@ -10,7 +10,8 @@ import raysim as rs
 from raysim.report.view import View
 from tests.commands import call
 from tests.tuning.parts import LR
-from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, paper_files
+from tuning.papers import Claim, Paper, Size, StudyFile, final, panels, paper_files, reached
+from tuning.papers.better_tuning import GAIN, gain_of
 from tuning.run_cache import RunCache
 
 EXPERIMENT = """
@@ -84,6 +85,20 @@ def test_claims_get_what_compare_gives(here):
     assert attrs["tuning"]["sim_seconds"] == 3 * 3 * 2  # trials, rounds, steps
     legend = panels(found.runs, [("loss", "round", {"ours": "plain"}, View())]).axes[0].get_legend()
     assert legend.get_texts()[0].get_text() == f"ours: {attrs['chosen_text']}"
+
+
+@pytest.mark.parametrize("target", [None, {"loss": 0.7}])
+def test_tuned_settings_that_fail_on_new_seeds_decide_nothing(here, target):
+    changes = ["data={name: Npz, path: cifar10.npz}", *[f"study.target={target}"] * bool(target)]
+    study = rs.Study.from_yaml(EXPERIMENT + STUDY, changes, "same", 2).run(None)
+    good = study.runs["plain"][0]
+    assert not gain_of(study.tuning, "plain", [good]).is_unstable
+    tuned, written = (good.assign(loss=2.0 if target else np.inf) for _ in range(2))
+    tuned.attrs[GAIN] = gain_of(study.tuning, "plain", [good, tuned])
+    cost = lambda run: reached(run, target) if target else final(run)
+    for rival, answer in {"tuned": "inconclusive", "written": "supported"}.items():
+        claim = Claim("", "", lambda runs, rival=rival: cost(runs["good"]) - cost(runs[rival]), below=0)
+        assert claim.tested([{"good": good, "tuned": tuned, "written": written}] * 2).answer == answer
 
 
 @pytest.mark.parametrize(
