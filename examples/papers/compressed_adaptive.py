@@ -8,9 +8,9 @@ worker sends the largest 1 % or 10 % of each layer's update, and keeps the rest 
 0.3 and is not tuned; its constants are raysim's defaults, since no code of the authors was found. The tuned constant
 learning rate gets 6 trials on each task. Ratios are geometric means over the tasks.
 
-Result: On the networks, the step that the search accepts shrinks to about 0.01, before scaling, while the best constant
-learning rate is 0.6. So it saves the tuning and learns much more slowly. These runs end after six epochs, far from the
-exact fit that the paper's theory assumes.
+Result: On these small networks, its training loss is 23 to 32 % above the tuned learning rate's, for a quarter of the
+computation. The accepted step shrinks to about 0.01, before scaling; tuning chooses 0.5 to 0.8. The runs end after six
+epochs, far from the exact fit that the paper's theory assumes.
 """
 
 from pathlib import Path

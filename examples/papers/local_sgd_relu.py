@@ -80,7 +80,7 @@ paper = Paper.of_studies(
     claims=(
         Claim(
             "The loss keeps falling like a power of the rounds, or faster",
-            "exponent in the second half; wide, 16 steps",
+            "late slope of log loss against log rounds; wide, 16 steps",
             late_exponent,
             below=-0.25,
         ),

@@ -3,13 +3,13 @@
 Liu and Belkin, Accelerating SGD with momentum for over-parameterized learning, 2018 (ICLR 2020),
 https://arxiv.org/abs/1810.13395
 
-An MLP with three hidden layers of 100 learns all of MNIST for 40 epochs, in batches of 64. Each method gets 16 trials
-for its constant learning rate and its momentum, and MaSS for α and κ. Least squares is the paper's hard case for
-momentum, with 32 trials.
+An MLP with three hidden layers of 100 learns all of MNIST for 40 epochs, in batches of 64. Each method gets up to 60
+trials for its constant learning rate and its momentum, and MaSS for α and κ. Least squares is the paper's hard case for
+momentum, and is tuned on ten seeds.
 
-Result: On MNIST, MaSS and tuned SGD end at the same loss, 2.3e-5, while Adam never settles. The lead over Nesterov's
-momentum comes from the tuning: with a momentum near 0 that method is SGD, and its trials missed that corner. On least
-squares, tuning picks learning rates at which single runs swing widely, so five seeds decide little.
+Result: On least squares, MaSS needs 57 % of SGD's steps, and Nesterov does best without momentum, as the paper
+predicts. On this small network, MaSS, Nesterov and three of SGD's five seeds end at training losses of 2e-5 to 5e-5.
+Adam's is over 100 times as high, but its trials vary too much to rule out better settings.
 """
 
 from pathlib import Path
@@ -54,10 +54,20 @@ def growth(runs):
 def draw(seeds):
     on_mnist = View(yscale="log", ylim=(None, None), xlabel="epochs", ylabel="training loss", title="MNIST")
     on_squares = View(
-        yscale="log", ylim=(1e-12, 1e3), xlabel="rounds of 20 steps", ylabel="loss", title="Least squares"
+        yscale="log",
+        xlim=(0, 40),
+        ylim=(1e-12, 1),
+        xlabel="rounds of 20 steps",
+        ylabel="lowest loss so far",
+        title="Least squares",
     )
+    # The loss itself swings by powers of ten, and the claims count the steps until it is first low.
+    seeds = [
+        {label: run.assign(lowest=run["loss"].cummin()) for label, run in runs.items()} for runs in seeds
+    ]
+    tuned = {name: ON_SQUARES[name] for name in ("MaSS", *RIVALS[:2])}
     return panels(
-        seeds, [("loss", "round", ("MaSS", *RIVALS), on_mnist), ("loss", "round", ON_SQUARES, on_squares)]
+        seeds, [("loss", "round", ("MaSS", *RIVALS), on_mnist), ("lowest", "round", tuned, on_squares)]
     )
 
 

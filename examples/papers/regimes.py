@@ -3,15 +3,15 @@
 Liu and Belkin, as above, and for SGD Ma, Bassily and Belkin, The Power of Interpolation, 2017 (ICML 2018),
 https://arxiv.org/abs/1712.06559
 
-The learning rate, α and κ are tuned at each batch size. Slopes are those of log steps against log batch size: −1 is a
-gain in proportion, and 0 is none. On least squares with Gaussian inputs, a recursion gives the exact expected loss, and
-so the steps with the best settings. Its slopes for MaSS are −0.98, −0.52 and −0.10 in the three ranges below. The
-paper's critical sizes are bounds for its own settings: with the best learning rate, SGD's is 53 instead of 16. On
-MNIST, the MLP above trains to a loss of 0.2.
+The learning rate, α and κ are tuned at each batch size, in 44 trials (12 on MNIST). Slopes are those of log steps
+against log batch size: −1 is a gain in proportion, and 0 is none. On least squares with Gaussian inputs, a recursion
+gives the exact expected loss, and so the steps with the best settings. Its slopes for MaSS are −0.98, −0.52 and −0.10
+in the three ranges below. The paper's critical sizes are bounds for its own settings: with the best learning rate,
+SGD's is 53 instead of 16. On MNIST, the MLP above trains to a loss of 0.2.
 
-Result: The three regimes appear on both tasks. The refuted row is a fault of the search, not of the paper: from batches
-of 256 on, 24 trials did not find MaSS's best settings, and it needs up to 1.8 times the recursion's steps. With the
-settings that were found, runs and recursion agree.
+Result: On least squares, MaSS's slopes are −0.98, −0.44 and −0.04; the interval of the second just crosses its
+threshold. On MNIST, steps fall in proportion up to batches of 64 and then level off, but seeds differ threefold at
+4,096.
 """
 
 import functools

@@ -9,7 +9,7 @@ from tuning.papers import paper_files, results_page
 def require_words(paper, written):
     for paragraph in paper.about.strip().split("\n\n")[1:]:
         assert paragraph.removeprefix("Result: ") in written
-    assert f"**{paper.about.splitlines()[0]}**" in written
+    assert f"**{'Claim: ' * bool(paper.studies)}{paper.about.splitlines()[0]}**" in written
     assert re.findall(r"^\| (.*?) \|", written, re.M)[2:] == [claim.text for claim in paper.claims]
 
 

@@ -38,7 +38,7 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
         named = labels if isinstance(labels, Mapping) else {label: label for label in labels}
         runs = {name: [each[label] for each in seeds] for name, label in named.items()}
         looks = [
-            plots.line_style(k) | {"label": _with_values(name, tables[0].attrs.get("chosen_text", ""))}
+            plots.variant_style(k) | {"label": _with_values(name, tables[0].attrs.get("chosen_text", ""))}
             for k, (name, tables) in enumerate(runs.items())
         ]
         summary.draw_curves(panel, runs, (metric, against), looks, view)

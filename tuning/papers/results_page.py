@@ -132,6 +132,8 @@ def _overview(folder: Path, results: Mapping[str, Results]) -> str:
 def _section(name: str, results: Results, figure: str, by: str = "") -> str:
     before, _, after = results.paper.about.strip().partition("\n\nResult: ")
     claim, _, setup = before.partition("\n")
+    if results.paper.studies:  # their first line is the authors' claim, which must not read as a finding
+        claim, after = f"Claim: {claim}", after and f"**Here:** {after}"
     seeds = len(results.runs)
     table = replace(results.table(), title=f"With {seeds} seed{'s' * (seeds != 1)}{by}:").markdown()
     paragraphs = f"**{claim}**", setup.strip(), table, after, f"![Curves of {name}]({figure})"

@@ -15,4 +15,4 @@ study:
       local.optimizer: {name: SGD, lr: 0.167, momentum: 0.96, nesterov: true}
       over: {local.optimizer.lr: null, local.optimizer.momentum: null}
   target: {loss: 1.0e-8}
-  tune: {seeds: 3}
+  tune: {seeds: 10}   # with few seeds, unstable settings win by luck

@@ -8,6 +8,7 @@ regimes:
   along: batch_size
   values: [1, 4, 16, 64, 256, 1024, 4096]
   target: 1.0e-4
+  trials: 44
   seeds: 2
   examples_per_round: 64
   momentum: fixed
