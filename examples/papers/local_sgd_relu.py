@@ -7,9 +7,9 @@ Ten clients with about two digits each learn 10,000 images of MNIST, in batches 
 theory, with three hidden layers of 32, 128 or 512 neurons. Each width and number of local steps gets 8 trials. The
 *distance* is that between a client's full gradients at its own model and at the averaged model.
 
-Result: The loss falls like one over the square root of the rounds, and the distance shrinks. That fits polynomial time,
-but it is not the exponential decay of the theory's far wider networks. Most of the gain of local steps comes with the
-first four. Eight trials found the learning rates only roughly.
+Result: The training loss falls like one over the square root of the rounds, and the distance stays bounded. That fits
+polynomial time, but it is not the exponential decay of the theory's far wider networks. Sixteen local steps lower the
+loss by 15 %, which better tuning might undo: a single step allows a larger learning rate.
 """
 
 from pathlib import Path
