@@ -107,6 +107,8 @@ def table(folder, **fields):
         *(("{}.csv", f"{{}}_{word}.csv") for word in ("holdout", "testset", "eval")),
         ("{}_trainset.csv", "{}_dev.csv"),
         ("dev{}.csv", "dev{}_test.csv"),
+        ("course_eval_{}.csv", "course_eval_{}_test.csv"),
+        ("course_eval_{}.csv", "test.csv"),
         ("dev{}_train.csv", "dev{}_test.csv"),
     ],
 )
