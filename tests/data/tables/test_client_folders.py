@@ -113,8 +113,10 @@ def table(folder, **fields):
     ],
 )
 def test_other_words_for_held_out_files(training, other, tmp_path):
-    write(tmp_path, dealt(training, 3) | dealt(other, 3, TEST))
-    assert len(set(table(tmp_path).load().groups)) == 3
+    write(tmp_path, dealt(training, 3) | dealt(other, 3, WHOLE[480:]))
+    data = table(tmp_path).load()
+    assert len(set(data.groups)) == 3
+    assert len(data.x_train) in (480, 384)  # without test files, a fifth is held out
 
 
 def test_a_department_called_dev_is_a_client(tmp_path):
