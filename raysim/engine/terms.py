@@ -31,11 +31,11 @@ class Term:
 
     def rows(self, a: int, b: int) -> Term:
         """The term of clients a..b-1."""
-        return self._each(lambda v: v[a:b] if isinstance(v, Tensor) and v.dim() == 2 else v)
+        return self._each(lambda v: _rows_of(v, slice(a, b)))
 
     def picked(self, index_A: Tensor) -> Term:
         """The term of the clients ``index_A``."""
-        return self._each(lambda v: v[index_A] if isinstance(v, Tensor) and v.dim() == 2 else v)
+        return self._each(lambda v: _rows_of(v, index_A))
 
     def without_last(self, columns: int) -> Term:
         """The term without the last ``columns`` parameters."""
@@ -103,6 +103,11 @@ def correction(linear: Tensor) -> Term:
     return Term(0.0, linear)
 
 
+def _rows_of(value: Any, clients: slice | Tensor) -> Any:
+    """Return the rows of some clients; a value that all clients share stays as it is."""
+    return value[clients] if isinstance(value, Tensor) and value.dim() == 2 else value
+
+
 def _weighted_sum(scale: float | Tensor, square_CP: Tensor) -> Tensor:
     """Sum over the parameters of scale times the squares, [C]."""
     if not isinstance(scale, Tensor):
@@ -115,7 +120,7 @@ class Pull:
     """After every local step, y <- (1 - strength) y + strength towards.
 
     Args:
-        strength: in [0, 1), or numbers for every parameter, [P].
+        strength: in [0, 1): a number, a column [C, 1], or numbers for every parameter, [P] or [C, P].
         towards: one row [P] for all clients, or rows [C, P].
     """
 
@@ -124,7 +129,7 @@ class Pull:
 
     def rows(self, a: int, b: int) -> Pull:
         """The pull on clients a..b-1."""
-        return Pull(self.strength, self.towards[a:b] if self.towards.dim() == 2 else self.towards)
+        return Pull(_rows_of(self.strength, slice(a, b)), _rows_of(self.towards, slice(a, b)))
 
     def apply(self, y_CP: Tensor) -> None:
         """Move the rows, in place."""

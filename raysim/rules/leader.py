@@ -234,18 +234,22 @@ def attraction(rule: Leader, near: Tensor, top_P: Tensor | None) -> Term:
     return term if top_P is None else term + proximal(rule.global_pull, top_P)
 
 
-def combine_pulls(moves: list[tuple[float, Tensor | None]]) -> Pull | None:
+def combine_pulls(moves: list[tuple[float | Tensor, Tensor | None]]) -> Pull | None:
     """Combine successive pulls (strength, towards) into one; None if there is none.
 
     (1 - q) ((1 - p) x + p a) + q b = (1 - s) x + s c with 1 - s = (1 - q) (1 - p) and s c = (1 - q) p a + q b.
+    In vectorised runs a strength is a column, [C, 1].
     """
     whole: Pull | None = None
     for strength, towards in moves:
-        if towards is None or strength == 0:
+        if towards is None or (not isinstance(strength, Tensor) and strength == 0):
             continue
         if whole is None:
             whole = Pull(strength, towards)
             continue
         both = 1 - (1 - strength) * (1 - whole.strength)
-        whole = Pull(both, torch.lerp(whole.towards, towards, strength / both))
+        share = strength / both
+        if isinstance(share, Tensor):  # both is 0 where the strengths are below the rounding of 1
+            share = share.nan_to_num().clamp(max=1)
+        whole = Pull(both, torch.lerp(whole.towards, towards, share))
     return whole

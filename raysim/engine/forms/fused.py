@@ -393,7 +393,7 @@ class Fused(Form):
             (rows_of(x_CP), starts.address_C if starts else np.empty(0, np.int64), *formulas.moments),
             formulas.numbers,
             (column(scale, C), _shared_rows(term.linear, T)),
-            (np.float32(pull.strength if pull else 0), _shared_rows(pull and pull.towards, P)),
+            (column(pull.strength if pull else 0, C), _shared_rows(pull and pull.towards, P)),
             loss_C,
             whole_gradient,
         )
@@ -522,7 +522,7 @@ def _write_gradients(
         (rows_of(grad_CP), starts.address_C, *moments(PLAIN, {}, C, P)),
         (*numbers(Velocity(), -1.0, {}, C), factors(None)),
         (column(0.0, C), _shared_rows(None, P)),
-        (np.float32(0), _shared_rows(None, P)),
+        (column(0.0, C), _shared_rows(None, P)),
         loss_C,
         None,
     )

@@ -103,14 +103,14 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
         formula: the rule; lr and its numbers for every client, [C, 5]; earlier steps, [C], for bias correction, or
             empty for no correction; and factors of lr for each client, step and group of layers, [C, K, G], or one.
         term: s for every client, [C], and rows b.
-        pull: strength a and rows z of a move x <- x + a (z - x) after every step; no rows for no move.
+        pull: strengths a, [C], and rows z of a move x <- x + a (z - x) after every step; no rows for no move.
         loss_C: receives the sum of each client's losses.
         whole: None, or for steps that need their whole gradient: its largest norm, or 0; A; and the runs of
             ``move_layers``, with numbers for each client. Each case is compiled by itself.
         part: [2], the next client that no thread has taken, and the one after the last.
     """
     (index_KCB, size_CK, steps_C, key_CKD), (x_CP, start_C, first, second, fresh, P) = batches, rows
-    (rule, numbers_C5, taken_C, factor_CKG), (s_C, linear), (strength, towards) = formula, term, pull
+    (rule, numbers_C5, taken_C, factor_CKG), (s_C, linear), (a_C, towards) = formula, term, pull
     (K, _, B), room, this = index_KCB.shape, room_for(network, examples), network[1][0]
     grad_P, coming_B = np.empty(P, np.float32), np.empty(B, np.int64)
     own, sums = (np.empty_like(fresh[0]), np.empty_like(fresh[1])), np.empty(LANES, np.float32)
@@ -120,7 +120,7 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
     while following < part[1]:
         c = following
         following = c if steps_C[c] else claim(address(part))
-        w, own_term, own_pull = x_CP[c, :P], (s_C[c], row_of(linear, c)), (strength, row_of(towards, c))
+        w, own_term, own_pull = x_CP[c, :P], (s_C[c], row_of(linear, c)), (a_C[c], row_of(towards, c))
         begin = numbers_at(start_C[c], P) if len(start_C) else w[:0]
         moments = first[c, :P] if len(first) else own[0], second[c, :P] if len(second) else own[1]
         before = moments[0] if len(first) else fresh[0], moments[1] if len(second) else fresh[1]
@@ -160,7 +160,7 @@ def train(network, examples, batches, rows, formula, term, pull, loss_C, whole, 
                 runs, lr = (runs_R4, numbers_CR5[c]), (numbers[0], factor_G)
                 move_layers(parameters, state, runs, lr, own_pull, grad_P, factor, t)
                 copy(network[4], w[T:])
-                finish(w[T:], strength, own_pull[1][T:], parameters[2][T:])
+                finish(w[T:], a_C[c], own_pull[1][T:], parameters[2][T:])
 
 
 @inner

@@ -98,6 +98,16 @@ def test_a_stack_over_numbers_ends_where_its_separate_runs_end(name):
     together([sim.replaced(rounds=6) for sim in STACKS[name]])
 
 
+@pytest.mark.parametrize(
+    ("pull_at", "form"),
+    [("communication", "auto"), ("step", "stacked"), ("both", "inplace"), ("both", "fused")],
+)
+def test_leaders_pull_with_different_strengths(pull_at, form):
+    strengths = [(0.1, 0.3), (0.5, 0.05), (1e-9, 1e-9)]
+    leaders = [Leader(*pair, groups=2, global_every=2, pull_at=pull_at) for pair in strengths]
+    together(rules(*leaders, cohort=None, rounds=5, execution=rs.Execution(form=form)))
+
+
 def test_any_block_gives_the_same(monkeypatch):
     stack = every([SGD(lr=lr, momentum=0.5) for lr in (0.05, 0.1, 0.2, 0.3, 0.4)], rule=FedProx(mu=0.1))
     separate = [simulation.run(None) for simulation in stack]

@@ -47,12 +47,19 @@ def local_of(rule):
     return {"keep_state": True} if rule.local_needs else {}
 
 
+def with_other_numbers(rule):
+    """A search changes these fields, and its trials are to be vectorised."""
+    values = {name: getattr(rule, name) for name in rule.tuned_fields}
+    return dataclasses.replace(rule, **{n: 0.8 * v for n, v in values.items() if isinstance(v, float)})
+
+
 @pytest.mark.sample(24)
 @pytest.mark.parametrize("rule", list(options()))
 def test_a_rule_with_any_of_its_options(rule):
     momentum = {"momentum": 0.5, "nesterov": True} if "optimizer" in rule.local_needs else {}
     changes = local_of(rule) | {"cohort": None if rule.everyone else 3, "rounds": 4}
-    held([experiment(SGD(lr=lr, **momentum), rule, **changes) for lr in (0.03, 0.06)])
+    pairs = (0.03, rule), (0.06, with_other_numbers(rule))
+    held([experiment(SGD(lr=lr, **momentum), each, **changes) for lr, each in pairs])
 
 
 @pytest.mark.parametrize("optimizer", [rs.optimizers.PolyakStep(lr=0.5), rs.optimizers.Armijo(lr=1.0)])
