@@ -165,12 +165,12 @@ class Fused(Form):
     def unpadded_gradient(
         self, at: Tensor, examples: ShardedSet, ids_C: np.ndarray, weight_C: Tensor | None
     ) -> Tensor | None:
-        """See ``Form``. With little padding, torch's products are as fast."""
+        """See ``Form``. For linear layers with little padding, torch's products are as fast."""
         if weight_C is None and (kept_CP := self._kept.take(examples, ids_C, at)) is not None:
             return kept_CP
         size_C1 = examples.shards.sizes_N[ids_C, None].astype(np.int64)
-        pays = self.network.facts.skips_padding and size_C1.max() >= PADDED * size_C1.mean()
-        program = self._program(training=False) if pays else None
+        pays = self._single or size_C1.max() >= PADDED * size_C1.mean()
+        program = self._program(training=False) if pays and self.network.facts.skips_padding else None
         arrays = program and self._arrays(examples, program)
         if program is None or arrays is None:
             return None

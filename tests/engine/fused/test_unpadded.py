@@ -104,3 +104,26 @@ def test_kept_gradients_save_a_pass_and_change_no_bit(trials, monkeypatch):
     assert torch.equal(run(), x_P)
     assert len(calls) == 3 * once > 0
     together(stack)
+
+
+def test_convolutions_of_equal_clients_save_that_pass_too(monkeypatch):
+    network = lambda: nn.Sequential(
+        nn.Unflatten(1, (1, 8, 8)), nn.Conv2d(1, 4, 3), nn.ReLU(), nn.Flatten(), nn.Linear(144, 10)
+    )
+    x = np.random.default_rng(0).standard_normal((83, 64), np.float32)
+    y = np.arange(83) % 10
+    sim = rs.Simulation(
+        data=rs.data.Arrays(x, y, -x, y),
+        partition=rs.partitions.IID(clients=4),
+        model=rs.models.Custom(network),
+        local=rs.Local(SGD(0.1), steps=2, batch_size=5),
+        rule=FEDGA.rule,
+        rounds=3,
+        execution=rs.Execution(form="fused"),
+    )
+    calls, write = [], fused._write_gradients
+    monkeypatch.setattr(fused, "_write_gradients", lambda *given: calls.append(1) or write(*given))
+    x_P, once = sim.run(None).x_P, len(calls)
+    monkeypatch.setattr(fused.Fused, "unpadded_gradient", lambda *_: None)
+    assert torch.equal(sim.run(None).x_P, x_P)
+    assert len(calls) == 2 * once + sim.rounds
