@@ -136,7 +136,8 @@ def stacks_of(
             [definition.planned_run(definition.points[i], seed) for i, _ in keys]
         ):
             if tell and reason and len(group) == 1:
-                tell(f"Some runs train one at a time, which is slower: {reason}.")
+                cause = reason.partition(" (")[0]  # with its values, each trial would bring a new line
+                tell(f"Some runs train one at a time, which is slower: {cause}.")
             stacks += ([keys[k] for k in group[i : i + size]] for i in range(0, len(group), size))
     pieces = divide_stacks(stacks, hardware.most if is_divided else 1)
     return [keys for piece in pieces if (keys := [key for key in piece if key not in ended])]

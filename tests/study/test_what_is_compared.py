@@ -142,7 +142,7 @@ class Damped(rs.rules.Averaging):
 def test_the_study_lists_what_it_tunes_and_the_advice_works():
     lines, variants = [], {"FedProx": small(rule=rs.rules.FedProx(mu=0.1)), "mine": small(rule=Damped())}
     study = rs.Study("s", variants, tune=FEW).run(None, tell=lines.append)
-    advice = "Not tuned: rule.damping=0.5. To tune one, give the variant over: [rule.damping]."
+    advice = "Not tuned: rule.damping=0.5. To tune one, write over: [rule.damping] in the variant."
     assert lines[:2] == [f'"FedProx" tunes {LR}, rule.mu.', f'"mine" tunes {LR}. {advice}']
     assert advice in study.table("text")
     followed = rs.Study("s", variants, tune=FEW | {"variants": {"mine": {"over": ["rule.damping"]}}})
@@ -259,3 +259,12 @@ def test_one_run_has_one_value_in_all_four_tools():
     limited = experiment.replaced(stop=[rs.Stop(bits_up=cost + 1)])
     notes = rs.tuning.sweep(limited, {LR: [0.2]}, at={"bits_up": cost + 1}, folder=None).notes()
     assert "Raise rounds" not in " ".join(notes)
+
+
+def test_a_field_that_cannot_be_vectorised_is_named_once():
+    lines = []
+    tune = {"trials": 6, "over": {"local.batch_size": {"choice": [2, 3, 4, 5]}, LR: None}}
+    rs.Study("s", {"FedAvg": small()}, tune=tune).run(None, tell=lines.append)
+    assert [line for line in lines if "slower" in line] == [
+        "Some runs train one at a time, which is slower: local.batch_size differs."
+    ]

@@ -123,7 +123,7 @@ def describe_untuned(numbers: Mapping[str, float]) -> str:
     listed = ", ".join(f"{path}={value_text(value)}" for path, value in numbers.items())
     path = next((path for path, value in numbers.items() if value > 0), None)
     example = f"[{path}]" if path else f"{{{next(iter(numbers))}: [0, 0.1, 1]}}"
-    return f"Not tuned: {listed}. To tune one, give the variant over: {example}."
+    return f"Not tuned: {listed}. To tune one, write over: {example} in the variant."
 
 
 def without_effect(runs: Sequence[Run]) -> Iterator[tuple[str, list[Any]]]:
