@@ -393,7 +393,7 @@ class Study:
 
         def compare(label: str, tuned: Search | None, runner: Runner) -> None:
             if tuned and not (tuning and tuning.varies_loss):
-                with validation.trials_without_guarantee():
+                with validation.without_trial_warnings():
                     tuned.run(runner)
                 plan([label])
             runner.each(lambda run: runs.make(runner, *run), self._runs_of(self._family(label)))
@@ -425,7 +425,7 @@ class Study:
         folder = root and run_folders.inside(root, run_folders.TUNING)
         with tuning.hold_open(folder, fresh, tell, len(self._labels()) * self.seeds) as searches:
             if tuning.varies_loss:
-                with validation.trials_without_guarantee():
+                with validation.without_trial_warnings():
                     run_searches(
                         [replace(search_of(k, each), run=each.run) for k, each in searches.items()], tell
                     )

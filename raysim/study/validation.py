@@ -110,10 +110,15 @@ def for_tuning(experiment: Simulation, seeds: int) -> Simulation:
 
 
 @contextlib.contextmanager
-def trials_without_guarantee() -> Iterator[None]:
-    """Let private trials stop on the clients' examples without a warning. Only the compared runs report an ε."""
+def without_trial_warnings() -> Iterator[None]:
+    """Hide the warnings that a search itself causes. The compared runs give them if they apply.
+
+    Private trials may stop on the clients' examples, since they report no ε. A trial with a field at 0 may leave other
+    fields unused, which the user must not be told to remove.
+    """
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", NO_GUARANTEE)
+        warnings.filterwarnings("ignore", r".*, which has no effect: [\w.]+ is 0\. ")
         yield
 
 

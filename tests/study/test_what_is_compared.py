@@ -268,3 +268,11 @@ def test_a_field_that_cannot_be_vectorised_is_named_once():
     assert [line for line in lines if "slower" in line] == [
         "Some runs train one at a time, which is slower: local.batch_size differs."
     ]
+
+
+def test_a_trial_without_a_pull_gives_no_advice_to_remove_its_period():
+    lines, rule = [], rs.rules.Leader(pull=0.1, global_pull=0.3, groups=2, global_every=2)
+    study = rs.Study("s", {"LSGD": small(rule=rule)}, tune={"trials": 6}).run(None, tell=lines.append)
+    assert any("global_pull=0," in line for line in lines)
+    assert study.tuning.winner_runs("LSGD")[0].values["rule.global_pull"] > 0
+    assert not [line for line in lines if "no effect" in line]

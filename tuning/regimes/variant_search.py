@@ -108,7 +108,7 @@ class VariantSearch:
     def _runner(self, make: Callable[..., Simulation], block: RegimesConfig) -> Runner:
         def run_and_count(simulations: Sequence[Simulation]) -> list[pd.DataFrame]:
             is_held = block is not self._experiments.block
-            with validation.trials_without_guarantee() if is_held else contextlib.nullcontext():
+            with validation.without_trial_warnings() if is_held else contextlib.nullcontext():
                 outcomes = self._run_all(simulations)
             for table in (each for each in outcomes if isinstance(each, pd.DataFrame)):
                 self._first_rows.setdefault(is_held, table.iloc[:1])
