@@ -6,7 +6,10 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+import pandas as pd
+
 from raysim.report import plots
+from raysim.report.tables import has_diverged
 from raysim.report.view import View
 from raysim.study import summary
 
@@ -22,7 +25,8 @@ Drawing = tuple[str, str, Sequence[str] | Mapping[str, str], View]
 def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
     """Draw up to three panels in a row, or more in two columns.
 
-    A line is the mean over seeds, and its name has the values that tuning chose.
+    A line is the mean over seeds, and its name has the values that tuning chose. If only some seeds diverged, the line
+    shows the others, and its name says so.
 
     Args:
         seeds: runs of each seed.
@@ -36,7 +40,7 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
     for i, (metric, against, labels, view) in enumerate(drawings):
         panel = figure.add_subplot(rows, columns, i + 1)
         named = labels if isinstance(labels, Mapping) else {label: label for label in labels}
-        runs = {name: [each[label] for each in seeds] for name, label in named.items()}
+        runs = dict(_drawn_runs(name, [each[label] for each in seeds]) for name, label in named.items())
         looks = [
             plots.variant_style(k) | {"label": _with_values(name, tables[0].attrs.get("chosen_text", ""))}
             for k, (name, tables) in enumerate(runs.items())
@@ -45,6 +49,14 @@ def panels(seeds: list[Runs], drawings: Sequence[Drawing]) -> Figure:
         panel.set_title(view.title or "", loc="left", fontsize="medium")
         panel.legend(loc="upper left", bbox_to_anchor=(0, -0.17), frameon=False, fontsize="small")
     return figure
+
+
+def _drawn_runs(name: str, tables: list[pd.DataFrame]) -> tuple[str, list[pd.DataFrame]]:
+    """Return a line's name and runs. In a mean, one diverged seed would hide all others."""
+    finite = [table for table in tables if not has_diverged(table)]
+    if len(finite) in (0, len(tables)):
+        return name, tables
+    return f"{name} ({len(tables) - len(finite)} of {len(tables)} diverged)", finite
 
 
 def _with_values(name: str, values: str) -> str:

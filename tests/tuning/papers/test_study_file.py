@@ -4,6 +4,7 @@ import sys
 from pathlib import Path
 
 import numpy as np
+import pandas as pd
 import pytest
 
 import raysim as rs
@@ -212,3 +213,11 @@ def test_a_retired_paper_stands_for_its_heirs(here, capsys, monkeypatch):
             sys.modules.pop(heir, None)
     assert "now tested by grad_align, mass" in capsys.readouterr().out
     assert {path.name for path in Path("yaml").iterdir()} == set(paper_files.RETIRED["small_cifar"])
+
+
+def test_one_diverged_seed_does_not_hide_the_others():
+    losses = [4, 2, 1], [4, 4, 3], [4, 1e20, float("nan")]
+    seeds = [{"SGD": pd.DataFrame({"round": [0, 1, 2], "loss": loss})} for loss in losses]
+    panel = panels(seeds, [("loss", "round", ["SGD"], View())]).axes[0]
+    assert panel.get_legend().get_texts()[0].get_text() == "SGD (1 of 3 diverged)"
+    assert list(panel.lines[0].get_ydata()) == [4, 3, 2]
