@@ -3,14 +3,15 @@
 Teng, Gao, Chalus, Choromanska, Goldfarb, Weller, Leader Stochastic Gradient Descent for Distributed Training of Deep
 Learning Models, 2019, https://arxiv.org/abs/1905.10395
 
-Workers of unequal speed train a small CNN on all of CIFAR-10 with plain SGD, for a fixed simulated time. First, four
-workers compare LSGD with asynchronous EASGD and DOWNPOUR, with 10 trials each. Bits count both directions, and are read
-from the same runs. Second, 16 workers in four machines with slow links follow one leader, or one in each machine; their
-12 trials also choose the steps between exchanges. Third, eight workers recover a matrix whose optima are symmetric.
+Workers of unequal speed train a small CNN on all of CIFAR-10, for a fixed simulated time. As in the authors' code, they
+use Nesterov's momentum, and leaders also pull in every step. First, four workers compare LSGD with asynchronous EASGD
+and DOWNPOUR. Bits count both directions, and are read from the same runs. Second, 16 workers in four machines with slow
+links follow one leader, or one in each machine; their 12 trials also choose the steps between exchanges. Third, eight
+workers recover a matrix whose optima are symmetric.
 
-Result: LSGD keeps pace with EASGD at first, with fewer bits, but levels off at 56 % while EASGD reaches 60 %. Leaders
-pull only at exchanges here; the authors' code also pulls in every step, and uses momentum. The matrix was run twice:
-200 rounds were too few for some seeds to reach the target.
+Result: On this small network, LSGD levels off at 58 % while EASGD reaches 62 %; per bit they are alike. Four leaders
+are 3 points ahead, but 12 trials are too few for a verdict. On the matrix, the leader is faster on three seeds and
+slower on one. On the fifth, tuned EAGD diverges, which makes the ratio 0.
 """
 
 from pathlib import Path
@@ -91,7 +92,7 @@ def draw(seeds):
                 "loss",
                 "round",
                 ("LGD", "EAGD"),
-                View(yscale="log", ylabel="loss", title="Recovering a matrix"),
+                View(yscale="log", ylim=(1e-6, 10), ylabel="loss", title="Recovering a matrix"),
             ),
         ],
     )
