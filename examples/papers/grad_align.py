@@ -6,11 +6,10 @@ https://arxiv.org/abs/2106.13897
 Ten of 500 clients with about two classes each train a small CNN on all of CIFAR-10, for 250 rounds. A round of FedGA
 has two exchanges, so its rivals are also tuned for 500 rounds. *Fresh* SCAFFOLD is the authors' form, which also has
 two. GradAlign trains an MLP on 2,000 images of MNIST in one batch, a task chosen because small batches do better on it.
-Every variant gets 10 trials.
 
-Result: Tuned FedAvg is as good as FedGA round for round, and so 4 points ahead for the same exchanges. Accuracy is
-still rising when these runs end, which favours more rounds; the authors train for 2,000. FedGA does beat SCAFFOLD as
-they run it, which needs a far smaller learning rate. GradAlign closes most of the small gap to small batches.
+Result: On this small network, tuning sets FedGA's β to 0, which makes it FedAvg with an idle exchange. So it trails
+FedAvg by 4 points at equal exchanges, and its lead over fresh SCAFFOLD owes nothing to alignment. Accuracy is still
+rising when these runs end; the authors train for 2,000 rounds. GradAlign closes two thirds of the gap to small batches.
 """
 
 from pathlib import Path
