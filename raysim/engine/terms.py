@@ -13,6 +13,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from raysim.engine.training.per_row import cut
+
 
 @dataclass(frozen=True)
 class Term:
@@ -31,11 +33,11 @@ class Term:
 
     def rows(self, a: int, b: int) -> Term:
         """The term of clients a..b-1."""
-        return self._each(lambda v: _rows_of(v, slice(a, b)))
+        return self._each(lambda v: cut(v, a, b))
 
     def picked(self, index_A: Tensor) -> Term:
         """The term of the clients ``index_A``."""
-        return self._each(lambda v: _rows_of(v, index_A))
+        return self._each(lambda v: v[index_A] if isinstance(v, Tensor) and v.dim() == 2 else v)
 
     def without_last(self, columns: int) -> Term:
         """The term without the last ``columns`` parameters."""
@@ -50,8 +52,9 @@ class Term:
 
         return Term(part(self.scale), part(self.linear))
 
-    def _each(self, cut: Callable[[Any], Any]) -> Term:
-        return Term(cut(self.scale), cut(self.linear), tuple((cut(s), cut(z)) for s, z in self.centres))
+    def _each(self, change: Callable[[Any], Any]) -> Term:
+        centres = tuple((change(s), change(z)) for s, z in self.centres)
+        return Term(change(self.scale), change(self.linear), centres)
 
     def __add__(self, other: Term) -> Term:
         """The sum of both terms."""
@@ -103,11 +106,6 @@ def correction(linear: Tensor) -> Term:
     return Term(0.0, linear)
 
 
-def _rows_of(value: Any, clients: slice | Tensor) -> Any:
-    """Return the rows of some clients; a value that all clients share stays as it is."""
-    return value[clients] if isinstance(value, Tensor) and value.dim() == 2 else value
-
-
 def _weighted_sum(scale: float | Tensor, square_CP: Tensor) -> Tensor:
     """Sum over the parameters of scale times the squares, [C]."""
     if not isinstance(scale, Tensor):
@@ -129,7 +127,7 @@ class Pull:
 
     def rows(self, a: int, b: int) -> Pull:
         """The pull on clients a..b-1."""
-        return Pull(_rows_of(self.strength, slice(a, b)), _rows_of(self.towards, slice(a, b)))
+        return Pull(cut(self.strength, a, b), cut(self.towards, a, b))
 
     def apply(self, y_CP: Tensor) -> None:
         """Move the rows, in place."""

@@ -113,8 +113,8 @@ def for_tuning(experiment: Simulation, seeds: int) -> Simulation:
 def without_trial_warnings() -> Iterator[None]:
     """Hide the warnings that a search itself causes. The compared runs give them if they apply.
 
-    Private trials may stop on the clients' examples, since they report no ε. A trial with a field at 0 may leave other
-    fields unused, which the user must not be told to remove.
+    Private trials may stop on the clients' examples, since they report no ε. Setting a field to 0 in a trial can
+    make other fields unused, although the experiment still needs them.
     """
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", NO_GUARANTEE)

@@ -29,9 +29,8 @@ def held_out_files(files: Sequence[str]) -> dict[str, Part]:
     training = [each for each in words.values() if any(word in PART_WORDS["train"] for word in each)]
     dev_is_part = bool(training) and not any("dev" in each for each in training)
     parts: dict[str, Part] = {word: part for word, part in _HELD.items() if word != "dev" or dev_is_part}
-    if all(
-        parts.keys() & each for each in words.values()
-    ):  # then "eval" is the subject, as in course_eval_1.csv
+    # If no file would be left to train on, "eval" is the subject, as in course_eval_1.csv.
+    if all(parts.keys() & each for each in words.values()):
         parts.pop("eval")
     rest = {file: tuple(w for w in words[file] if w not in parts and w not in _FILLERS) for file in files}
     held: dict[str, Part] = {file: parts[word] for file in files for word in words[file] if word in parts}
