@@ -49,6 +49,7 @@ from raysim.runtime.preparation.network_stage import Networks, build_network
 from raysim.runtime.preparation.resume_choices import ResumeChoices
 from raysim.runtime.preparation.sizes import ByteSizes, sizes_of, state_width
 from raysim.runtime.preparation.statistics_fit import fit_statistics
+from raysim.runtime.preparation.step_counters import require_warm_up_ends
 from raysim.runtime.privacy.example_privacy import with_example_noise
 from raysim.simulation import Simulation, fit_shards, fit_stop_rules
 from raysim.stopping import stops_of
@@ -232,6 +233,8 @@ def _prepare_on(
     is_usual = found == restarts.NOTHING and not resumed
     networks = reuse.get_or_make("network", sim, build) if is_usual else build()
     network = networks.function
+    if resumed is None:
+        require_warm_up_ends(sim, networks.module, network, dataset, shards)
     tell_of_plain_copies(sim, network, resumed is not None)
     keep = sim.keep or kept_by_rule(sim.rule, network)
     layout = layout_of(network, keep)

@@ -10,6 +10,9 @@ from torch import nn
 
 import raysim as rs
 
+# Python 3.12 warns of copies of itertools' objects.
+pytestmark = pytest.mark.filterwarnings("ignore:Pickle, copy, and deepcopy:DeprecationWarning")
+
 X = torch.randn(40, 4, generator=torch.Generator().manual_seed(0))
 Y = X[:, :3].argmax(1)
 COUNTERS = {
@@ -36,9 +39,6 @@ class WarmingUp(nn.Module):
         return self.head(x) * (0.1 if self.training and self.count() < 50 else 1.0)
 
 
-@pytest.mark.filterwarnings(
-    "ignore:Pickle, copy, and deepcopy:DeprecationWarning"
-)  # of itertools, in Python 3.12
 @pytest.mark.parametrize("kind", COUNTERS)
 def test_the_warm_up_ends(kind):
     net = WarmingUp(COUNTERS[kind]())
@@ -55,3 +55,52 @@ def test_the_warm_up_ends(kind):
             optimizer.step()
         net.load_state_dict(own.state_dict())
     torch.testing.assert_close(result.model().head.weight, net.head.weight)
+
+
+def short_rounds(net, rounds=8, **fields):
+    fields = {"local": rs.Local(rs.optimizers.SGD(0.1), steps=10)} | fields
+    return rs.Simulation(
+        data=(X, Y, -X, Y), partition=rs.partitions.IID(1), model=net, rounds=rounds, **fields
+    )
+
+
+@pytest.mark.parametrize("before", [nn.Identity(), nn.Dropout(), nn.BatchNorm1d(4)], ids=str)
+def test_a_warm_up_that_would_never_end_is_refused(before):
+    net = nn.Sequential(before, WarmingUp(itertools.count()))
+    with pytest.raises(rs.ConfigError, match=r"'1\.steps', and changes only after more than 10"):
+        short_rounds(net).run(None)
+    assert next(net[1].steps) == 0
+
+
+def test_the_form_own_trains_it_like_a_network_with_an_integer():
+    net = WarmingUp(itertools.count())
+    twin = copy.deepcopy(net)
+    twin.steps = 0
+    result = short_rounds(net, execution=rs.Execution(form="own")).run(None)
+    with pytest.warns(UserWarning, match="Each local training begins"):
+        assert torch.equal(result.x_P, short_rounds(twin).run(None).x_P)
+
+
+def test_a_training_function_can_count_across_rounds():
+    def descend(model, steps):
+        optimizer = torch.optim.SGD(model.parameters(), 0.1)
+        for _ in range(steps):
+            optimizer.zero_grad()
+            nn.functional.cross_entropy(model(X), Y).backward()
+            optimizer.step()
+
+    def train(model, loader, client):
+        model.steps = itertools.count(10 * client.round)
+        descend(model, 10)
+
+    net = WarmingUp(itertools.count())
+    result = short_rounds(net, local=rs.Local(train=train)).run(None)
+    descend(net, 80)
+    torch.testing.assert_close(result.model().head.weight, net.head.weight)
+
+
+@pytest.mark.parametrize(("start", "rounds"), [(0, 5), (50, 8)])
+def test_a_counter_without_an_effect_on_the_run_is_not_refused(start, rounds):
+    net = nn.Sequential(nn.Dropout(), WarmingUp(itertools.count(start)))
+    with pytest.warns(UserWarning, match="changes from call to call"):
+        short_rounds(net, rounds).run(None)

@@ -2,6 +2,7 @@
 
 network_stage.py, message_stage.py and execution_stage.py are the stages; resume_choices.py is what a resumed run keeps
 network_choice.py sends a network to plain copies if the fast forms cannot train it
+step_counters.py  refuses a network whose warm-up would never end
 reuse.py          shares data and checked networks among the trials of a sweep
 client_kinds.py   prepares a network for each kind of client, if they have different networks
 sizes.py          counts the memory of a client, the server and the data

@@ -1,0 +1,76 @@
+"""Refuses a network whose warm-up would never end, because each local training starts its ``itertools.count`` again.
+
+Other counters only get a warning: earlier releases saw them, and documented that they start again.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import torch
+from torch import Tensor, nn
+
+from raysim.core.interfaces import Dataset
+from raysim.core.plugin import ConfigError
+from raysim.engine.machine import global_generators
+from raysim.engine.round_plan import Shards
+from raysim.network.checks.errors import equal
+from raysim.network.checks.plain_steps import PlainSteps, StepBatch
+from raysim.network.checks.proof import few_examples
+from raysim.network.copying import deep_copy
+from raysim.network.function import NetworkFunction
+from raysim.network.modes import start_training
+
+if TYPE_CHECKING:
+    from raysim.simulation import Simulation
+
+MOST_SKIPPED = 10**7
+"""The most steps by which a counter is advanced."""
+
+
+@torch.no_grad()
+def require_warm_up_ends(
+    sim: Simulation, module: nn.Module, network: NetworkFunction, dataset: Dataset, shards: Shards
+) -> None:
+    """Refuse a counter that changes nothing during a local training, but would if it counted all steps of the run."""
+    if not network.facts.plain or sim.execution.form == "own" or sim.local.is_own or not _counters(module):
+        return
+    copy = deep_copy(module)
+    start_training(copy)
+    batch = StepBatch(*few_examples(dataset), None)
+
+    def loss() -> list[Tensor]:
+        with global_generators.seeded("counters"):
+            return [PlainSteps(copy, network).loss(batch)]
+
+    steps = int(sim.local.steps_of(shards.sizes_N).max())
+    trainings = sim.rounds * sim.cohort_size(shards.number)
+    first = loss()
+    if trainings < 2 or not all(equal(loss(), first) for _ in range(steps - 1)):
+        return
+    counters = _counters(copy)
+    skipped = min(steps * (trainings - 1) - 1, MOST_SKIPPED)
+    for counter in counters.values():
+        next(itertools.islice(counter, skipped, skipped), None)
+    try:
+        last = loss()
+    except LookupError:  # the counter indexes a table for the steps of one local training
+        return
+    if not equal(last, first):
+        raise ConfigError(
+            f"The model counts its calls in {' and '.join(map(repr, counters))}, and changes only after more than "
+            f"{steps} of them. That would never happen: each local training counts from the start, and ends before. "
+            "Set the count from client.round in a training function (Local.train), or set Execution.form to 'own' "
+            "to train the model as it is."
+        )
+
+
+def _counters(module: nn.Module) -> dict[str, Iterator[float]]:
+    return {
+        f"{layer_name}.{name}".lstrip("."): value
+        for layer_name, layer in module.named_modules()
+        for name, value in vars(layer).items()
+        if isinstance(value, itertools.count)
+    }
