@@ -56,7 +56,7 @@ def time_stack(name: str, simulations: list[Simulation]) -> str:
     turns = [(separate(), together()) for _ in range(TURNS)]
     alone, stack = (min(column) for column in zip(*turns, strict=True))
     return (
-        f"{name}: {len(simulations)} runs one by one {alone:.2f} s, as one stack {stack:.2f} s: "
+        f"{name}: {len(simulations)} runs one by one {alone:.2f} s, vectorised {stack:.2f} s: "
         f"{stack / alone:.2f} times the time"
     )
 
@@ -87,7 +87,7 @@ def main() -> None:
     measures: dict[str, Callable[[], str]] = {
         "digits": lambda: time_stack("digits", [digits(lr) for lr in np.geomspace(0.001, 1, 32).tolist()]),
         "mlp": lambda: time_stack("mlp", mlp()),
-        "trials": lambda: time_sweep("trials, as stacks", trivial(how="population")),
+        "trials": lambda: time_sweep("trials, vectorised", trivial(how="population")),
         "tune": lambda: time_sweep("trials, through Ray Tune", trivial(how="tune")),
     }
     for what in parser.parse_args().what:

@@ -76,10 +76,10 @@ class SweepConfig(Plugin):
             then follows a model of the results, also beyond the ranges. "optuna" chooses from the results so far, as
             do Ray Tune's searchers.
         concurrent: the most runs, or vectorised groups of them, that train at once; by default as many as fit.
-        how: "population" as stacks of trials without Ray Tune, "tune" through it. "auto" takes Ray Tune for schedulers
+        how: "population" vectorises the runs without Ray Tune; "tune" uses it. "auto" takes Ray Tune for schedulers
             and its searchers, and for a grid without variants that needs Ray. With "tune", an adaptive search uses
             Ray's processes directly.
-        chunk: maximum number of runs that train together in a stack; with 1 they equal single runs.
+        chunk: maximum number of runs in a vectorised group; with 1 they equal single runs.
         reports: maximum number of reports from a trial to Ray Tune.
         gpus: GPUs, or a fraction of one, for each Ray Tune trial that computes in its own process; 0 for CPUs. If not
             given, a sweep with enough work takes all GPUs, and fractions of them where several trials fit.

@@ -285,7 +285,7 @@ class RuleTraits(Plugin):
     sends_other_numbers: ClassVar[bool] = False
     """Clients also send numbers that are no rows of the model's length, which no privacy mechanism protects."""
     stacks: ClassVar[bool] = False
-    """Experiments that differ only in numbers can train as one stack, in sweeps.
+    """Experiments that differ only in numbers can be vectorised, in sweeps and studies.
 
     Then client functions act on the last axis, so that a number may be a column [C, 1] and a shared vector rows
     [C, P]. ``round`` runs once for each experiment, in a thread of its own. Columns are float32, so 1 - β loses digits

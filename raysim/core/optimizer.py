@@ -115,7 +115,7 @@ class Optimizer(Plugin):
     ``init`` creates the state, and ``update`` writes one step into ``x_CP`` and the state in place (they are
     buffers that the engine reuses). Operations act on the last axis, so that the same code serves one row, a thousand
     rows and the server's single row. A field that is a number may also be a column [C, 1] with a number for each row,
-    when several experiments train as one stack. So multiply by it, and do not pass it as ``alpha``.
+    in vectorised runs. So multiply by it, and do not pass it as ``alpha``.
     """
 
     searches: ClassVar[bool] = False

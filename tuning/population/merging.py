@@ -115,6 +115,8 @@ def merge_values(values: Sequence[Any], device: torch.device, what: str = "a val
     first = values[0]
     if all(same(first, v) for v in values[1:]):
         return first
+    if any(v is None for v in values):
+        raise NotStackable("some of them leave out a part of the update, as with a coefficient of 0")
     if any(type(v) is not type(first) for v in values):
         raise NotStackable(f"{what} is of different kinds ({_type_names(values)})")
     if isinstance(first, float):
