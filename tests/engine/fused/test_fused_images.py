@@ -73,7 +73,8 @@ SINGLE_GRADIENTS = {
     "full losses": {"rule": rs.rules.QFedAvg(q=1.0), "local": rs.Local(SGD(0.1), steps=2)},
     "line search": {"local": rs.Local(rs.optimizers.Armijo(lr=0.5), epochs=1, batch_size=7)},
     "SAM": {"local": rs.Local(rs.optimizers.SAM(lr=0.1), epochs=1, batch_size=7)},
-    "objective": {"local": rs.Local(SGD(0.1), steps=2, objective=rs.objectives.Adversarial(0.1))},
+    # Not "linf": it takes signs, and rounding turns that of a gradient near 1e-10, which moves the weights by 1e-3.
+    "objective": {"local": rs.Local(SGD(0.1), steps=2, objective=rs.objectives.Adversarial(1.0, norm="l2"))},
     "augmented": {},
 }
 
