@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import tarfile
 import tempfile
 import warnings
 import zlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from pickle import UnpicklingError
 from typing import Any, ClassVar
@@ -189,6 +190,11 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
     root = root.parent if root.is_file() else root  # the download itself was named
     needed = vision_files.needed_files(kind, root)
     found = vision_files.find_files(kind, root)
+    # Files elsewhere may be those of another set with the same names.
+    is_packed_in_place = list(found.values()) == [file.with_suffix(".gz") for file in needed]
+    if data.download and is_packed_in_place:
+        with contextlib.suppress(DataError):  # an interrupted download is repeated
+            return _read(replace(data, download=False))
     try:
         if data.download or len(found) < len(needed) or list(found.values()) == needed:
             return _parts(kind, root, data.download)
@@ -216,7 +222,8 @@ def _message(kind: Any, root: Path, found: dict[str, Path], download: bool, erro
     packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"
     looked = f"{kind.__name__} needs {', '.join(file.name for file in files)} in {folder}, or {packed}"
     if download:
-        return f"{looked}; downloading failed: {' '.join(str(error).split())}. Copy them there."
+        cure = "Copy them there" if missing else "Set download: false to read the files that are there"
+        return f"{looked}; downloading failed: {' '.join(str(error).split())}. {cure}."
     if missing:
         return (
             f"{looked}; missing: {', '.join(missing)}. Copy them there, change root (now {str(root)!r}), or set "

@@ -52,6 +52,28 @@ def test_mnist(form, place, tmp_path):
     assert sorted(folder.iterdir()) == files
 
 
+@pytest.fixture
+def offline(monkeypatch):
+    def fail(self):
+        raise RuntimeError("no network")
+
+    monkeypatch.setattr(vision.datasets().MNIST, "download", fail)
+
+
+def test_packed_files_are_downloaded_again_only_if_they_are_broken(tmp_path, offline):
+    folder = downloaded(tmp_path, "MNIST/raw")
+    data = rs.data.MNIST(tmp_path / "data", download=True)
+    assert content(data.load()) == content(rs.data.MNIST(tmp_path / "clean").load())
+    cut(folder / "t10k-labels-idx1-ubyte.gz", 9)
+    with pytest.raises(rs.DataError, match="no network"):
+        data.load()
+
+
+def test_a_failed_download_points_to_files_that_may_be_of_another_set(tmp_path, offline):
+    with pytest.raises(rs.DataError, match=r"no network\. Set download: false"):
+        rs.data.FashionMNIST(downloaded(tmp_path), download=True).load()
+
+
 def test_clothes_are_not_taken_for_digits(tmp_path):
     folder = downloaded(tmp_path)
     labels = bytes([9, 0, 0, 3, 0, 2, 7, 2, 1, 1, 1, 1])
