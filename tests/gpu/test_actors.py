@@ -20,7 +20,7 @@ from tests import rehearsal
 from tests.experiments import digits, same
 from tests.gpu.both import CPU, CUDA, ROOT, close, python, run
 from tests.gpu.test_networks import NETWORKS, experiment, odd
-from tests.plain import data
+from tests.plain import X, Y
 from tests.rehearsal.state import GPU
 
 pytestmark = pytest.mark.timeout(900)
@@ -51,7 +51,7 @@ class TestOnTwoCoresAndAGpu:
     @pytest.mark.sample(1, of="forms on a GPU's actors")
     def test_actors_return_their_warnings_and_their_form(self, tmp_path):
         with pytest.warns(UserWarning, match="nearest_exact.*in a loop"):
-            _, ready, warned = run(experiment(odd, data()), QUARTERS, tmp_path / "run")
+            _, ready, warned = run(experiment(odd, rs.data.Arrays(X, Y, -X, Y)), QUARTERS, tmp_path / "run")
         assert (ready.form, len(warned)) == ("loop", 1)
         assert json.loads((tmp_path / "run/run.json").read_text())["form"] == "loop"
 

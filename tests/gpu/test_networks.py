@@ -161,6 +161,8 @@ BUILT_IN = {
     "TwoLayer": (M.TwoLayer(), data()),
     "Widths": (M.Widths(M.MLP(), rates=(1, 0.5)), data()),
 }
+CHAINS = {"ByClient", "Custom", "DeepReLU", "Linear", "MLP", "TwoLayer", "Widths"}
+"""Networks of linear layers and activations alone."""
 
 
 @pytest.mark.sample(4)
@@ -182,7 +184,8 @@ def test_built_in_networks(name, tmp_path):
         model, arrays = BUILT_IN[name]
     local = rs.Local(rs.optimizers.SGD(lr=0.01), steps=1, batch_size=4)
     fields = {"partition": rs.partitions.IID(2), "cohort": None, "rounds": 1, "execution": rs.Execution()}
-    agree(digits(model=model, data=arrays, local=local, **fields), "stacked", 1e-3)
+    form = "inplace" if name in CHAINS else "stacked"
+    agree(digits(model=model, data=arrays, local=local, **fields), form, 1e-3)
 
 
 @pytest.mark.sample(8)
