@@ -104,3 +104,20 @@ def test_a_counter_without_an_effect_on_the_run_is_not_refused(start, rounds):
     net = nn.Sequential(nn.Dropout(), WarmingUp(itertools.count(start)))
     with pytest.warns(UserWarning, match="changes from call to call"):
         short_rounds(net, rounds).run(None)
+
+
+class Noise(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.generator = np.random.default_rng(0)
+
+    def forward(self, x):
+        return x + self.generator.normal() if self.training else x
+
+
+@pytest.mark.parametrize("build", [Noise, lambda: nn.utils.spectral_norm(nn.Linear(4, 4))])
+def test_a_counter_is_not_blamed_for_other_changes(build):
+    net = nn.Sequential(build(), WarmingUp(itertools.count(50)))
+    with pytest.warns(UserWarning, match="plain copies"):
+        result = short_rounds(net, local=rs.Local(rs.optimizers.SGD(0.1), steps=1)).run(None)
+    assert result.status == "finished"

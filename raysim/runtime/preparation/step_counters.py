@@ -37,25 +37,30 @@ def require_warm_up_ends(
     """Refuse a counter that changes nothing during a local training, but would if it counted all steps of the run."""
     if not network.facts.plain or sim.execution.form == "own" or sim.local.is_own or not _counters(module):
         return
+    steps = int(sim.local.steps_of(shards.sizes_N).max())
+    trainings = sim.rounds * sim.cohort_size(shards.number)
+    if trainings < 2 or not steps:
+        return
     copy = deep_copy(module)
     start_training(copy)
     batch = StepBatch(*few_examples(dataset), None)
 
-    def loss() -> list[Tensor]:
+    def loss(model: nn.Module) -> list[Tensor]:
         with global_generators.seeded("counters"):
-            return [PlainSteps(copy, network).loss(batch)]
+            return [PlainSteps(model, network).loss(batch)]
 
-    steps = int(sim.local.steps_of(shards.sizes_N).max())
-    trainings = sim.rounds * sim.cohort_size(shards.number)
-    first = loss()
-    if trainings < 2 or not all(equal(loss(), first) for _ in range(steps - 1)):
+    first = loss(copy)
+    if not all(equal(loss(copy), first) for _ in range(steps - 1)):
         return
-    counters = _counters(copy)
-    skipped = min(steps * (trainings - 1) - 1, MOST_SKIPPED)
+    # New copies differ only in their counters; calls may also have changed buffers and generators.
+    advanced = deep_copy(module)
+    start_training(advanced)
+    counters = _counters(advanced)
+    skipped = min(steps * trainings - 1, MOST_SKIPPED)
     for counter in counters.values():
         next(itertools.islice(counter, skipped, skipped), None)
     try:
-        last = loss()
+        last = loss(advanced)
     except LookupError:  # the counter indexes a table for the steps of one local training
         return
     if not equal(last, first):
