@@ -203,7 +203,7 @@ def _read(data: MNIST | FashionMNIST | CIFAR10 | CIFAR100) -> list[Any]:
             vision_files.unpack(found, vision_files.needed_files(kind, Path(scratch))[0].parent)
             return _parts(kind, Path(scratch), download=False)
     except _UNREADABLE as error:
-        raise DataError(_message(kind, root, found, data.download, error)) from error
+        raise DataError(_message(kind, root, found, data, error)) from error
 
 
 def _parts(kind: Any, root: Path, download: bool) -> list[Any]:
@@ -214,15 +214,25 @@ def _parts(kind: Any, root: Path, download: bool) -> list[Any]:
     return parts
 
 
-def _message(kind: Any, root: Path, found: dict[str, Path], download: bool, error: Exception) -> str:
+def _message(
+    kind: Any,
+    root: Path,
+    found: dict[str, Path],
+    data: MNIST | FashionMNIST | CIFAR10 | CIFAR100,
+    error: Exception,
+) -> str:
     """Return a message about the required files, what is wrong with them, and how to get them."""
     files = vision_files.needed_files(kind, root)
     missing = [file.name for file in files if file.name not in found]
     folder = [*found.values(), *files][0].parent.absolute()
     packed = f"{kind.filename} in {root.absolute()}" if hasattr(kind, "filename") else "their .gz files"
     looked = f"{kind.__name__} needs {', '.join(file.name for file in files)} in {folder}, or {packed}"
-    if download:
-        cure = "Copy them there" if missing else "Set download: false to read the files that are there"
+    if data.download:
+        try:
+            _read(replace(data, download=False))
+            cure = "Set download: false to read the files that are there"
+        except DataError:
+            cure = "Copy them there" if missing else "The files that are there cannot be read; replace them"
         return f"{looked}; downloading failed: {' '.join(str(error).split())}. {cure}."
     if missing:
         return (

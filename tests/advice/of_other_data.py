@@ -14,11 +14,13 @@ from PIL import Image
 from torch.utils.data import DataLoader, TensorDataset
 
 import raysim as rs
+from raysim import vision
 from raysim.data import TFF, Arrays, Corpus, HuggingFace, Leaf, Loaders, Text, TorchDataset
 from raysim.data.tokenizers import Bytes
 from raysim.engine.machine import memory
 from tests.advice.cases import advised, experiment, follows, said, same, settings, with_test_set
 from tests.advice.of_tables import more, new_says
+from tests.data.test_downloads import downloaded
 from tests.proposal.test_by_content import FORMS, PROSE, ROWS, new, write_leaf
 
 X = np.random.default_rng(0).normal(size=(20, 3)).astype(np.float32)
@@ -422,3 +424,10 @@ def _():
     np.testing.assert_array_equal(
         HuggingFace(dataset=rows, x="text", y="label", tokenizer=Bytes()).load().y_train, Y
     )
+
+
+@follows("Set download: false")
+def _():
+    data = rs.data.MNIST(downloaded(Path.cwd()), download=True)
+    with mock.patch.object(vision.datasets().MNIST, "download", side_effect=RuntimeError("no network")):
+        same(advised(data), rs.data.MNIST("clean"))

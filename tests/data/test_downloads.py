@@ -65,7 +65,7 @@ def test_packed_files_are_downloaded_again_only_if_they_are_broken(tmp_path, off
     data = rs.data.MNIST(tmp_path / "data", download=True)
     assert content(data.load()) == content(rs.data.MNIST(tmp_path / "clean").load())
     cut(folder / "t10k-labels-idx1-ubyte.gz", 9)
-    with pytest.raises(rs.DataError, match="no network"):
+    with pytest.raises(rs.DataError, match=r"no network\. The files that are there cannot be read"):
         data.load()
 
 
