@@ -5,7 +5,7 @@ import pytest
 
 from raysim.engine.host import ClientError
 from raysim.optimizers import SGD
-from raysim.rules import FedProx
+from raysim.rules import FedProx, Leader
 from tests.tuning.population.test_population_limits import Guarded, Unknown
 from tests.tuning.stacks import every, experiment, rates, rules
 from tuning.population import run_all, stackable_groups
@@ -39,6 +39,12 @@ def test_what_fails_as_a_stack_runs_one_by_one():
     for table, simulation in zip(tables, simulations, strict=True):
         assert table["loss"].equals(simulation.run(None).metrics["loss"])
     assert lines[0].startswith("2 experiments run one by one: guarded fails in vectorised runs: RuntimeError")
+
+
+def test_a_coefficient_of_0_is_named_as_the_reason():
+    lines = []
+    assert len(run_all(rules(Leader(pull=0.0), Leader(pull=0.1), cohort=7, rounds=2), lines.append)) == 2
+    assert "as with a coefficient of 0" in lines[0]
 
 
 def test_a_rule_of_ones_own_runs_one_by_one():
