@@ -270,6 +270,7 @@ NAMES = {
     "raysim.spec.reading.read_file": "raysim.experiment_file.read_file",
     "raysim.study.Panel": "raysim.study.variants.Panel",
     "raysim.study.is_study": "raysim.old_names.is_study",
+    "raysim.topologies.edge_lists.edges_in_file": "raysim.topologies.edge_files.edges_in_file",
     "raysim.tuning.population.grouped": "raysim.tuning.population.stackable_groups",
 }
 """New places of single names whose old module still exists."""

@@ -8,7 +8,10 @@ import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from raysim import old_names
 from raysim.core.plugin import ConfigError, shown
+
+__getattr__ = old_names.names(__name__)
 
 Node = int | str
 Edges = tuple[tuple[Node, Node], ...]

@@ -17,6 +17,7 @@ from tests.rules.test_laws import EXAMPLES, FEW
 
 HERE = Path(__file__).parent
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47"]
 CORRECTED = {("d55aaed", "MajorityVote")}  # votes on numbers that are exactly zero
 
 
@@ -34,9 +35,15 @@ def copied(release):
     return found
 
 
+@pytest.mark.parametrize("release", RELEASES)
+def test_copied_parts_import(release):
+    """Quick and never sampled, since any move of a name can break it."""
+    assert len(copied(release)) > 20
+
+
 @pytest.mark.sample(1)
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47"])
+@pytest.mark.parametrize("release", RELEASES)
 def test_copied_rules_train_as_those_of_raysim(release):
     rules = {}
     for module in copied(release).values():
