@@ -201,6 +201,13 @@ def assert_measuring_changes_no_weight(sim, folder):
     clients = range(sim.partition.clients)
     seldom = sim.replaced({"evaluation.models": ["server"]}, evaluate_every=sim.rounds)
     expected = seldom.run(folder / "seldom")
+    if not sim.rule.waits and sim.local.remembers:
+        # Tuning reads the optimisers' state, so clients then train as they arrive, and not ahead in one block. Blocks of
+        # other sizes round otherwise. The comparisons below have equal blocks, and are exact.
+        ahead_P = expected.x_P
+        seldom = sim.replaced(evaluate_every=sim.rounds)
+        expected = seldom.run(folder / "as they arrive")
+        torch.testing.assert_close(expected.x_P, ahead_P, rtol=0, atol=2e-7)
     often = sim.replaced(evaluate_every=1, record="clients", probes=list(accepted_probes(sim)))
     often.replaced(rounds=2).run(folder / "often")
     results = [rs.resume(folder / "often", often)]
