@@ -202,8 +202,8 @@ def assert_measuring_changes_no_weight(sim, folder):
     seldom = sim.replaced({"evaluation.models": ["server"]}, evaluate_every=sim.rounds)
     expected = seldom.run(folder / "seldom")
     if not sim.rule.waits and sim.local.remembers:
-        # Tuning reads the optimisers' state, so clients then train as they arrive, and not ahead in one block. Blocks of
-        # other sizes round otherwise. The comparisons below have equal blocks, and are exact.
+        # Tuning reads the optimisers' state, so clients then train as they arrive, and not ahead in one block. Blocks
+        # of other sizes round differently. The comparisons below have equal blocks, and are exact.
         ahead_P = expected.x_P
         seldom = sim.replaced(evaluate_every=sim.rounds)
         expected = seldom.run(folder / "as they arrive")

@@ -104,13 +104,14 @@ def test_a_sweep_of_an_experiment_in_python(old, ran, recwarn):
 @pytest.mark.parametrize("name", ["regimes", "regimes-stopped"])
 def test_the_runs_of_a_probe_are_found(old, name, monkeypatch):
     """With the evaluations that they had. The search begins as it did, and may then need other runs."""
-    monkeypatch.setattr(probe, "with_every_evaluation", lambda block, simulation: simulation)
+    if old != "7c846e47":  # it evaluated every round, as today
+        monkeypatch.setattr(probe, "with_every_evaluation", lambda block, simulation: simulation)
     monkeypatch.setattr(
         run_cache.RunCache, "_read_cached", lambda _, file, __: found.append(file) or read(file)
     )
     found, read, kept = [], run_cache._metrics, set(Path(name).glob("tried/*.parquet"))
     with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", ".*(reported other costs|chosen on test examples)")
+        warnings.filterwarnings("ignore", ".*(reported other costs|chosen on test examples|in every round)")
         assert call("regimes", "regimes.yaml", "--folder", name) == 0
     assert len({file.name for file in found} & {file.name for file in kept}) >= min(len(kept), 6)
 
@@ -142,6 +143,7 @@ def test_an_interrupted_study(old):
 
 
 @pytest.mark.sample(1)
+@pytest.mark.timeout(900)  # in a tuned study, the rule that joins is tuned too
 def test_the_study_of_all_rules(old, monkeypatch, capsys):
     """The release d55aaed held nothing out and had no devices: its runs go on so, and later rules join them."""
     from raysim.study import shipped
@@ -160,11 +162,12 @@ def test_the_study_of_all_rules(old, monkeypatch, capsys):
     assert call("compare", "--rules", "rounds=2", "--folder", "studies/rules") == 0
     said = capsys.readouterr().out
     assert {path: path.read_bytes() for path in runs} == runs
-    assert "earlier release" in said  # neither tuned its rules
+    assert ("earlier release" in said) == (old != "7c846e47")  # the first that tuned its rules, as today
     new = rs.Simulation.from_yaml(Path("studies/rules/FedAsync-0/experiment.yaml").read_text())
     assert (new.devices is None, new.evaluation.test) == ((True, 0.0) if old == "d55aaed" else (False, 0.2))
     assert call("compare", "--rules", "rounds=2", "--folder", "studies/rules", "--ended") == 0
-    assert call("compare", "--rules", "rounds=3", "--folder", "studies/rules") == 2
+    other = 1 if old == "7c846e47" else 3  # a tuned study takes more rounds, and tunes again
+    assert call("compare", "--rules", f"rounds={other}", "--folder", "studies/rules") == 2
 
 
 def test_a_calibration(old, monkeypatch):
