@@ -17,7 +17,6 @@ owner.json       behind a URL, in place of the lock: see stored/mirror.py
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import hashlib
 import os
 import re
@@ -29,6 +28,7 @@ from pathlib import Path
 from raysim.core.plugin import ConfigError
 from raysim.files.file_systems import StorageError
 from raysim.files.folder_names import command
+from raysim.files.locks import lock_file
 from raysim.runtime.jobs import checkpoints
 from raysim.runtime.listeners.logged_runs import IDS
 from raysim.stored import owner, storage
@@ -133,12 +133,18 @@ class Folder:
     def _lock_file(self, lock: int) -> None:
         """Lock an open file and write this process's pid."""
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            is_locked = lock_file(lock, wait=False)
         except BlockingIOError:
             pid = os.read(lock, 20).decode(errors="replace")
             raise ConfigError(
                 f"Another process is running the sweep in {self.place} (pid {pid}). Wait for it, or stop it."
             ) from None
+        if not is_locked:
+            warnings.warn(
+                "This disk has no file locks, so raysim cannot keep a second process out of the folder. Do not run "
+                "the same sweep or study twice at once.",
+                stacklevel=1,
+            )
         with contextlib.suppress(OSError):  # the lock holds even if the disk is full
             os.truncate(lock, 0)
             os.write(lock, str(os.getpid()).encode())

@@ -1,1 +1,1 @@
-"""Files and folders: paths as fields of an experiment, names of folders, encodings of text, and storage at URLs."""
+"""Files and folders: paths in an experiment, names of folders, encodings of text, locks, and storage at URLs."""

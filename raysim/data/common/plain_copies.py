@@ -5,10 +5,10 @@ Parquet and Zarr files can only be read hundreds of rows at a time; .npy files r
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 import platform
+import secrets
 import shutil
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -22,6 +22,7 @@ from raysim.core.plugin import ConfigError
 from raysim.data.common.arrow_columns import as_array
 from raysim.data.common.convert import NUMBERS
 from raysim.files.file_systems import advice, open_file_system, options_for, reason, with_retries
+from raysim.files.locks import lock_file
 
 ROWS = 256  # examples to read at once, or more if they are small
 _PIECE = 1 << 20  # bytes to read at once
@@ -57,9 +58,9 @@ class PlainCopy:
             if not file.exists():
                 folder.mkdir(parents=True, exist_ok=True)
                 with open(folder / f"{file.stem}.lock", "w") as lock:
-                    fcntl.flock(lock, fcntl.LOCK_EX)  # other processes on this machine wait
+                    is_locked = lock_file(lock.fileno(), wait=True)
                     if not file.exists():
-                        self._make(file)
+                        self._make(file, is_locked)
         except OSError as error:
             raise DataError(
                 f"{self.source} cannot be copied to {folder} on {platform.node()}: {error}. {advice(error)} Set the "
@@ -80,9 +81,10 @@ class PlainCopy:
         ]
         return hashlib.sha256("\n".join(facts).encode()).hexdigest()[:32]
 
-    def _make(self, file: Path) -> None:
+    def _make(self, file: Path, is_locked: bool) -> None:
         """Write the copy atomically."""
-        part = file.with_suffix(".part")
+        # Without a lock several processes may write at once. With one, a fixed name replaces what a kill has left.
+        part = file.with_suffix(".part" if is_locked else f".{secrets.token_hex(4)}.part")
         try:
             if self.source.endswith(".npy"):
                 fs, root = open_file_system(self.source)
@@ -90,7 +92,8 @@ class PlainCopy:
                 with_retries(lambda: fs.get_file(root, str(part)))
             else:
                 _write(part, _open_array(self.source, self.name))
-            part.replace(file)
+            if not file.exists():  # another process may be reading its own copy by now
+                part.replace(file)
         finally:
             part.unlink(missing_ok=True)
 

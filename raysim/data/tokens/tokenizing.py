@@ -7,7 +7,6 @@ done, and their digest. To continue, these are read again and compared, which is
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import hashlib
 import itertools
 import os
@@ -26,6 +25,7 @@ from raysim.data.tokenizers import Pretrained, portable
 from raysim.data.tokenizers.pretrained import size_of, tokenise_texts, tokenizer_from
 from raysim.data.tokens import documents
 from raysim.data.tokens.token_folder import TOKENIZER, Record
+from raysim.files.locks import lock_file
 from raysim.files.staging import staged_folder
 
 USUAL = "openai-community/gpt2"
@@ -206,11 +206,9 @@ def _lock_folder(folder: Path) -> Iterator[None]:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(descriptor, wait=False)
         except BlockingIOError:
             raise ConfigError(f"Another process is writing {folder}. Wait until it ends.") from None
-        except OSError:  # some network file systems have no locks
-            pass
         yield
     except OSError as error:
         raise ConfigError(

@@ -7,7 +7,6 @@ none but the outermost counts references to arrays: together this saves most of 
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import hashlib
 import threading
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from llvmlite import binding
 from numba import cfunc, config as numba_config, njit, types
 
 from raysim.engine.fused.cache import folder
+from raysim.files.locks import lock_file
 
 config: Any = numba_config  # its names are created when it is loaded
 
@@ -95,9 +95,10 @@ def _by_one_process(name: str, types: str = "") -> Iterator[None]:
         yield
         return
     with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError):  # a full disk, or a network drive without locks
+        with contextlib.suppress(OSError):  # a full disk
             # One lock for all types, since they share an index file.
-            fcntl.flock(stack.enter_context(open(done.with_name(f"{name}.lock"), "w")), fcntl.LOCK_EX)
+            lock = stack.enter_context(open(done.with_name(f"{name}.lock"), "w"))
+            lock_file(lock.fileno(), wait=True)
         yield
         with contextlib.suppress(OSError):
             done.touch()

@@ -15,7 +15,6 @@ process of its own, which does not need the server either.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import shutil
 import signal
@@ -32,6 +31,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from raysim.core.machine.cores import cores as available_cores
 from raysim.core.plugin import ConfigError
 from raysim.files.folder_names import command
+from raysim.files.locks import lock_file
 from raysim.web.queue.untrusted import NAME
 from raysim.web.root_paths import inside
 
@@ -147,7 +147,7 @@ class QueuedRun:
         """Open and lock the file that its process holds as long as it lives. Return None if it is locked."""
         file = os.open(self.place / "alive", os.O_RDWR | flags, 0o666)
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file, wait=False)
         except BlockingIOError:
             os.close(file)
             return None
@@ -260,14 +260,18 @@ class RunQueue:
         """Exclude other servers and threads from the queue.
 
         Raises:
-            ConfigError: the folder cannot be written.
+            ConfigError: the folder cannot be written or locked.
         """
         with contextlib.ExitStack() as stack:
             try:
                 self.place.mkdir(exist_ok=True)
                 lock = os.open(self.place / "lock", os.O_RDWR | os.O_CREAT, 0o666)
                 stack.callback(os.close, lock)
-                fcntl.flock(lock, fcntl.LOCK_EX)
+                if not lock_file(lock, wait=True):  # only its lock shows that a run is alive
+                    raise ConfigError(
+                        "The page cannot start runs, because the served folder's disk has no file locks. Start them "
+                        "in a terminal, or serve a folder on another disk."
+                    )
                 yield
             except OSError as error:
                 raise ConfigError(f"The served folder cannot be written: {error}.") from None
