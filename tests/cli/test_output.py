@@ -46,7 +46,10 @@ def shell(line):
     [
         "raysim run e.yaml --folder r 2>&1 | true; exit ${PIPESTATUS[0]}",
         "raysim run e.yaml --folder r >&- 2>&-",
-        "raysim run e.yaml --folder r >/dev/full",
+        pytest.param(
+            "raysim run e.yaml --folder r >/dev/full",
+            marks=pytest.mark.skipif(sys.platform != "linux", reason="writes to /dev/full"),
+        ),
     ],
 )
 def test_a_run_continues_without_a_reader_of_its_output(here, line):

@@ -95,6 +95,7 @@ available_node_types:
 """
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_limits_are_those_of_the_autoscaler_of_this_cluster(tmp_path):
     """Found by its process; keys of the configuration that may hold secrets stay there."""
     file, monitor = tmp_path / "cloud.yaml", tmp_path / "monitor.py"

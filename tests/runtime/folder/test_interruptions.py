@@ -2,6 +2,7 @@
 
 import errno
 import json
+import sys
 
 import pandas as pd
 import pytest
@@ -118,6 +119,7 @@ def test_a_full_disk_leaves_the_last_checkpoint(tmp_path, monkeypatch):
     assert same(sim.run(None), rs.resume(tmp_path))
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="writes to /dev/full")
 def test_a_full_disk_between_checkpoints(tmp_path):
     """A line of metrics cannot be written."""
     sim, metrics, written = digits(rounds=6, checkpoint_every=2), tmp_path / "metrics.jsonl", []
