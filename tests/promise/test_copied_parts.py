@@ -1,4 +1,7 @@
-"""Parts that users copied from a release into files of their own still import, and rules among them still train."""
+"""Parts that users copied from a release into files of their own still import, and rules among them still train.
+
+``parts-COMMIT.tar.gz`` is the ``git archive`` of a release's folders of parts.
+"""
 
 import sys
 import tarfile
@@ -17,7 +20,7 @@ from tests.rules.test_laws import EXAMPLES, FEW
 
 HERE = Path(__file__).parent
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13"]
 CORRECTED = {("d55aaed", "MajorityVote")}  # votes on numbers that are exactly zero
 
 

@@ -45,6 +45,7 @@ MISREAD = {
     "210cbca3": ("book",),
     "81c7064e": (),
     "7c846e47": (),
+    "19c3fe13": (),
 }
 NO_SHAPES = [
     ("d55aaed", "npz"),

@@ -21,7 +21,8 @@ from tuning.regimes import Regimes, probe
 from tuning.sweep import Sweep
 
 HERE = Path(__file__).parent / "sweeps"
-RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47"]
+RELEASES = ["d55aaed", "0a81547", "2910da0", "210cbca3", "81c7064e", "7c846e47", "19c3fe13"]
+SINCE_SIXTH = RELEASES[5:]
 
 
 @pytest.fixture(params=RELEASES)
@@ -104,7 +105,7 @@ def test_a_sweep_of_an_experiment_in_python(old, ran, recwarn):
 @pytest.mark.parametrize("name", ["regimes", "regimes-stopped"])
 def test_the_runs_of_a_probe_are_found(old, name, monkeypatch):
     """With the evaluations that they had. The search begins as it did, and may then need other runs."""
-    if old != "7c846e47":  # it evaluated every round, as today
+    if old not in SINCE_SIXTH:  # those evaluated every round, as today
         monkeypatch.setattr(probe, "with_every_evaluation", lambda block, simulation: simulation)
     monkeypatch.setattr(
         run_cache.RunCache, "_read_cached", lambda _, file, __: found.append(file) or read(file)
@@ -118,7 +119,7 @@ def test_the_runs_of_a_probe_are_found(old, name, monkeypatch):
 
 @pytest.mark.sample(1)
 def test_a_probe_with_rare_evaluations_is_corrected(old):
-    if old == "7c846e47":
+    if old in SINCE_SIXTH:
         pytest.skip("it evaluated every round; test_wrong_studies.py has its regimes")
     with pytest.warns(UserWarning, match="evaluate_every") as said:
         resumed = Regimes.from_yaml(Path("regimes.yaml").read_text(), name="regimes").run(folder="regimes")
@@ -162,11 +163,11 @@ def test_the_study_of_all_rules(old, monkeypatch, capsys):
     assert call("compare", "--rules", "rounds=2", "--folder", "studies/rules") == 0
     said = capsys.readouterr().out
     assert {path: path.read_bytes() for path in runs} == runs
-    assert ("earlier release" in said) == (old != "7c846e47")  # the first that tuned its rules, as today
+    assert ("earlier release" in said) == (old not in SINCE_SIXTH)  # those tuned their rules, as today
     new = rs.Simulation.from_yaml(Path("studies/rules/FedAsync-0/experiment.yaml").read_text())
     assert (new.devices is None, new.evaluation.test) == ((True, 0.0) if old == "d55aaed" else (False, 0.2))
     assert call("compare", "--rules", "rounds=2", "--folder", "studies/rules", "--ended") == 0
-    other = 1 if old == "7c846e47" else 3  # a tuned study takes more rounds, and tunes again
+    other = 1 if old in SINCE_SIXTH else 3  # a tuned study takes more rounds, and tunes again
     assert call("compare", "--rules", f"rounds={other}", "--folder", "studies/rules") == 2
 
 
