@@ -11,6 +11,7 @@ import pytest
 
 import raysim as rs
 from raysim.cli import app
+from raysim.stored.identity import ExperimentRecord
 from raysim.stored.reading import read_metrics
 from raysim.user_code.import_paths import remember_imports
 from raysim.web.index.folder_scan import scan
@@ -104,6 +105,17 @@ def test_a_studys_folder_alone_repeats_a_cell_and_opens_without_its_code(project
         command("plot", "--devices", run)
     with pytest.warns(UserWarning, match="without its experiment"):
         rs.Result.read(run)
+    assert not Path("ran").exists()
+
+
+def test_comparing_a_stored_run_imports_nothing_from_its_folder(project, tmp_path, monkeypatch):
+    run = tmp_path / "sent"
+    command("run", "e.yaml", "--folder", run)
+    monkeypatch.chdir(tmp_path)
+    shutil.rmtree(project)
+    (run / "loop_rules.py").write_text("open('ran', 'w').close()")
+    with pytest.raises(rs.ConfigError):
+        ExperimentRecord.from_yaml((run / "experiment.yaml").read_text(), run)
     assert not Path("ran").exists()
 
 

@@ -1,5 +1,7 @@
 """Sweeps through Ray Tune: the numbers of this process, processes that are kept, crashes, and Ray's own tools."""
 
+import logging
+
 import numpy as np
 import pytest
 from ray import tune
@@ -82,3 +84,10 @@ def test_resuming_runs_again_what_failed_and_nothing_else(swept):
     assert {line.split()[1] for line in new} == {"2.0"}
     assert len(again.runs) == 10
     assert len(again.failed) == 2
+
+
+def test_a_ray_without_the_hook_for_usage_statistics(monkeypatch):
+    """The name is private, so a later Ray may lack it. Tune's messages must still be turned off."""
+    monkeypatch.delattr("ray.air._internal.usage.tag_callbacks")
+    with runner._quiet():
+        assert logging.getLogger("ray.tune").level == logging.CRITICAL
