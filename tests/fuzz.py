@@ -37,7 +37,7 @@ ROOT = Path(__file__).parents[1]
 FILES = sorted(
     [*ROOT.glob("examples/*.yaml"), *ROOT.glob("raysim/study/*.yaml"), *ROOT.glob("cluster/*.yaml")]
 )
-SECONDS = 5.0
+SECONDS = 20.0  # a hang; the valid study of all rules alone takes 5 to 7 s on a slow core
 CHEAP = 100_000  # numbers of a data set that is also loaded
 
 

@@ -215,7 +215,8 @@ ABSENT = rs.Devices(step_seconds=100, availability=d.Sessions(on=20, off=20))
     ],
 )
 @pytest.mark.filterwarnings("ignore")
-def test_a_run_in_which_no_client_answers_in_time_says_so(rule, fields, said):
+def test_a_run_in_which_no_client_answers_in_time_says_so(rule, fields, said, monkeypatch):
+    monkeypatch.setattr("raysim.clock.flight.HOPELESS", 20)  # another test reaches the real limit
     result = few(rule, rounds=3, **fields).run(None)
     assert result.status == "finished"
     assert said in result.reason

@@ -155,7 +155,9 @@ def test_every_rule_resumes(rule, tmp_path):
     needs = {"optimizer": {"name": "SGD", "lr": 0.01}, "steps": 2, **(rule.local_needs or {})}
     local = rs.spec.build(rs.Local, needs | {"batch_size": 2, "shuffle": "across rounds"}, "")
     fields = {"partition": rs.partitions.IID(6), "cohort": None, "execution": rs.Execution(form="stacked")}
-    simulation = digits(rule=rule, local=local, rounds=3 if rule.waits else 14, **fields)
+    simulation = digits(
+        data=rs.data.Digits(test=1000), rule=rule, local=local, rounds=3 if rule.waits else 14, **fields
+    )
     simulation.replaced(rounds=2).run(tmp_path)
     assert torch.equal(rs.resume(tmp_path, simulation).x_P, simulation.run(None).x_P)
 

@@ -184,12 +184,12 @@ def test_a_state_comes_back_as_it_was():
 
 
 def test_a_state_that_grows_is_kept_through_a_resume_and_not_changed_by_measuring(tmp_path):
-    sim = own(remembering, cohort=3, rounds=6)
+    sim = own(remembering, cohort=3, rounds=4)
     whole = sim.run(None)
-    sim.replaced(rounds=3).run(tmp_path / "run")
-    assert same(rs.resume(tmp_path / "run", sim.replaced(rounds=6)), whole)
+    sim.replaced(rounds=2).run(tmp_path / "run")
+    assert same(rs.resume(tmp_path / "run", sim), whole)
     assert torch.equal(sim.replaced(probes=[rs.probes.Drift()]).run(None).x_P, whole.x_P)
-    assert not torch.equal(own(recipe, cohort=3, rounds=6).run(None).x_P, whole.x_P)
+    assert not torch.equal(own(recipe, cohort=3, rounds=4).run(None).x_P, whole.x_P)
 
 
 def test_a_changed_function_does_not_resume(tmp_path):

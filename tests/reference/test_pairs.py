@@ -59,12 +59,18 @@ def test_as_the_plain_simulator(choice):
     assert not found, f"{choice}\n" + "\n".join(found)
 
 
-IN_PLAIN_COPIES = [c for c in CHOICES if c["form"] not in OWN_CODE and c["clipping"] != "private"]
+def beside_plain_copies():
+    """Enough experiments to pair plain copies with each value of each feature. The test above has the other pairs."""
+    seen = set()
+    for choice in CHOICES:
+        if choice["form"] not in OWN_CODE and choice["clipping"] != "private" and choice.items() - seen:
+            seen |= set(choice.items())
+            yield choice
 
 
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.sample(8)
-@pytest.mark.parametrize("choice", IN_PLAIN_COPIES, ids=described)
+@pytest.mark.parametrize("choice", list(beside_plain_copies()), ids=described)
 def test_in_plain_copies(choice):
     looped = experiment({**choice, "form": "looped"})
     result = looped.replaced({"execution.form": "own"}).run(None)

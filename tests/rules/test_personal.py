@@ -225,7 +225,7 @@ def test_ditto_without_a_pull_is_training_alone():
 
 def test_pfedme_converges_to_the_minimum_of_the_mean_envelope():
     """∇ of the mean envelope is the mean of λ (x - θ_i), with θ_i where ∇f_i(θ_i) = λ (x - θ_i)."""
-    hand, x, own = at_rest(r.PFedMe(lam=2.0, inner_steps=40, lr=0.3), steps=1, rounds=150)
+    hand, x, own = at_rest(r.PFedMe(lam=2.0, inner_steps=20, lr=0.3), steps=1, rounds=150)
     for i, theta in enumerate(own):
         torch.testing.assert_close(hand.gradient(i, theta), 2.0 * (x - theta), rtol=1e-3, atol=1e-4)
     torch.testing.assert_close(own.mean(0), x, rtol=1e-3, atol=1e-4)

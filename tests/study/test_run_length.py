@@ -223,5 +223,7 @@ def test_regimes_show_epsilon_and_plan_the_prediction():
     assert (probe.predict(4).rounds, rate(probe.predict(4)).rounds) == (6, 6)
     assert (
         "planned for 30 rounds"
-        in rs.tuning.regimes(small(0.2, uplink=NOISE), target=0.9, max_rounds=30, **block).text()
+        in rs.tuning.regimes(
+            small(0.2, uplink=NOISE), target=0.9, max_rounds=30, **block | {"values": [3, 4]}
+        ).text()
     )

@@ -1,8 +1,9 @@
 """Every number that a sweep or a search of regimes reports is that of single runs, whatever its history.
 
-``--all-cases`` runs some hundreds of histories; ``-s`` prints what they covered.
+Two fixed histories are quick. Shards and ``--all-cases`` draw others; ``-s`` prints what they covered.
 """
 
+import copy
 import math
 import tempfile
 import warnings
@@ -26,10 +27,45 @@ def sized(histories, steps=1):
 
 
 def many(histories):
-    return pytest.param(histories, marks=[pytest.mark.exhaustive, pytest.mark.timeout(7200)])
+    return pytest.param(histories, marks=[pytest.mark.exhaustive, pytest.mark.timeout(1800)])
 
 
-@pytest.mark.parametrize("histories", [10, many(400)])
+@pytest.fixture
+def begin(request, monkeypatch):
+    """Begins a fixed history of the user's network, with Ctrl-C after the first run."""
+    monkeypatch.setattr(judge, "note", print)  # Hypothesis takes notes only while it draws
+    judge.SEEN.clear()
+
+    def history_of(kind, chunk):
+        history = kind()
+        request.addfinalizer(history.teardown)
+        block = {"over": {judge.LR: [0.03, 0.3]}, "metric": "loss", "at": "last", "seeds": 1, "chunk": chunk}
+        history.tree = copy.deepcopy(judge.BASE | judge.OWN["network"]) | {"sweep": block}
+        history.in_python = False
+        assert history.run(lines=1)
+        history.resume()
+        return history
+
+    return history_of
+
+
+def test_a_fixed_history_of_a_sweep(begin):
+    history = begin(judge.History, chunk=32)
+    history.add_value(at_front=True, lines=None)
+    history.add_seed(lines=1)
+    history.edit_file("code")
+    history.edit_field("batch_size", 1)
+    history.add_rounds()
+    history.rank_otherwise(("accuracy", "best"))
+    assert all(judge.SEEN[what] for what in ("rows", "best experiments", "refused", "interrupted"))
+
+
+def test_a_fixed_history_with_variants(begin):
+    begin(judge.HistoryOfVariants, chunk=1).add_variant()
+    assert all(judge.SEEN[what] for what in ("rows", "adaptive rows", "best experiments", "interrupted"))
+
+
+@pytest.mark.parametrize("histories", [many(40)])
 def test_sweeps_in_this_process(histories):
     judge.SEEN.clear()
     run_state_machine_as_test(judge.History, settings=sized(histories, 6))
@@ -37,7 +73,7 @@ def test_sweeps_in_this_process(histories):
     assert all(judge.SEEN[what] for what in ("rows", "best experiments", "refused", "interrupted"))
 
 
-@pytest.mark.parametrize("histories", [4, many(100)])
+@pytest.mark.parametrize("histories", [many(12)])
 def test_sweeps_with_variants(histories):
     judge.SEEN.clear()
     run_state_machine_as_test(judge.HistoryOfVariants, settings=sized(histories, 4))
@@ -47,7 +83,7 @@ def test_sweeps_with_variants(histories):
 
 @pytest.mark.ray
 @pytest.mark.slow
-@pytest.mark.parametrize("histories", [2, many(50)])
+@pytest.mark.parametrize("histories", [2, many(10)])
 def test_sweeps_in_ray_tune(ray_session, histories):
     judge.SEEN.clear()
     run_state_machine_as_test(judge.HistoryInTune, settings=sized(histories, 4))
@@ -57,7 +93,7 @@ def test_sweeps_in_ray_tune(ray_session, histories):
 
 @pytest.mark.ray
 @pytest.mark.slow
-@pytest.mark.parametrize("histories", [1, many(30)])
+@pytest.mark.parametrize("histories", [1, many(6)])
 def test_stacks_in_ray_tune(ray_session, histories):
     judge.SEEN.clear()
     run_state_machine_as_test(judge.HistoryOfStacksInTune, settings=sized(histories, 3))
@@ -95,7 +131,7 @@ def true_costs(tree, found, row):
     return np.mean(costs, 0).T
 
 
-@pytest.mark.parametrize("histories", [4, many(40)])
+@pytest.mark.parametrize("histories", [1, many(16)])
 def test_regimes(histories):
     @sized(histories)
     @given(

@@ -429,6 +429,7 @@ def test_the_command_writes_experiments_for_each_variant(monkeypatch, tmp_path, 
             "p.yaml",
             *COHORT,
             f"regimes.over.{LR}=auto",
+            "regimes.trials=8",
             "regimes.variants={a: {}, b c: {seed: 5}}",
         ]
         assert call(*arguments) == 0
