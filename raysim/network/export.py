@@ -145,7 +145,7 @@ def _export_program(module: nn.Module, inputs: Inputs) -> torch.export.ExportedP
             config.use_cache = False
     args, named = arguments(_first(inputs, _TRACED))
     batch = {0: torch.export.Dim("batch")}
-    shapes = torch.export.ShapesCollection()
+    shapes: Any = torch.export.ShapesCollection()  # the types of torch 2.13 omit it as an argument of export
     for t in (*args, *named.values()):
         shapes[t] = batch
     with explained(_NOT_EXPORTED), torch.no_grad():
