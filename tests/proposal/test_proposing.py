@@ -107,6 +107,12 @@ def test_what_cannot_be_read_is_refused_with_the_cause(tmp_path, name, content, 
         propose(tmp_path / name, tmp_path)
 
 
+def test_random_bytes_are_not_taken_for_tokens(tmp_path):
+    (tmp_path / "a.bin").write_bytes(np.random.default_rng(0).bytes(400_000))
+    with pytest.raises(rs.DataError, match="kind"):
+        propose(tmp_path / "a.bin", tmp_path)
+
+
 def test_the_command_writes_a_file_once(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     sales().to_csv("sales.csv", index=False)

@@ -109,11 +109,11 @@ def test_a_studys_folder_alone_repeats_a_cell_and_opens_without_its_code(project
 
 
 def test_comparing_a_stored_run_imports_nothing_from_its_folder(project, tmp_path, monkeypatch):
-    run = tmp_path / "sent"
-    command("run", "e.yaml", "--folder", run)
+    run = tmp_path / "sent" / "ours-few-0"
+    command("compare", "s.yaml", "--folder", run.parent)
     monkeypatch.chdir(tmp_path)
     shutil.rmtree(project)
-    (run / "loop_rules.py").write_text("open('ran', 'w').close()")
+    (run.parent / "loop_rules.py").write_text("open('ran', 'w').close()")
     with pytest.raises(rs.ConfigError):
         ExperimentRecord.from_yaml((run / "experiment.yaml").read_text(), run)
     assert not Path("ran").exists()

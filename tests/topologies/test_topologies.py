@@ -82,6 +82,11 @@ def test_random_push_has_stochastic_columns(out):
         topology.fit(out)
 
 
+def test_random_push_gives_advice_that_one_client_can_follow():
+    with pytest.raises(ConfigError, match="or more clients"):
+        T.RandomPush(out=1).fit(1)
+
+
 def test_every_topology_is_tested():
     tested = {type(t) for t in PLAIN + RANDOM} | {T.ExplicitMixing, T.Graph, T.RandomPush, T.RandomPairs}
     assert tested == set(spec.classes(Topology).values())
