@@ -59,7 +59,7 @@ settings.register_profile("seeded", derandomize=True, deadline=None)
 settings.load_profile("seeded")
 
 
-pytest_plugins = ["tests.sampling", "tests.first_tier", "tests.slow_share"]
+pytest_plugins = ["tests.schedule.plugin", "tests.schedule.recording"]
 collect_ignore = ["gpu"]  # unless it is named: see its conftest.py
 
 
@@ -74,27 +74,6 @@ def pytest_configure(config):
         config.addinivalue_line("filterwarnings", f"ignore:.* no effect.? {reason}:UserWarning")
     # Ray Tune leaves the logs of interrupted trials to the garbage collector, which may run in any later test.
     config.addinivalue_line("filterwarnings", "ignore:unclosed file .*driver_artifacts:ResourceWarning")
-
-
-LONGEST = ("test_fused.py", "test_pairs.py", "test_fused_images.py", "test_fused_tokens.py")
-"""One process compiles Numba's loops while the other has the longest file; both would wait for the same lock."""
-
-
-def pytest_collection_modifyitems(items):
-    """Begin with the files that have the most time, so that several processes end together.
-
-    Files with quick tests on Ray come last: once it runs, an idle Ray takes a twentieth of a core.
-    """
-    longest, on_ray = {}, set()
-    for item in items:
-        mark = item.get_closest_marker("timeout")
-        longest[item.path] = max(longest.get(item.path, 0), mark.args[0] if mark else 0)
-        uses_ray = "ray_session" in item.fixturenames or item.get_closest_marker("ray")
-        if uses_ray and not item.get_closest_marker("slow"):
-            on_ray.add(item.path)
-    rank = {name: number for number, name in enumerate(LONGEST)}
-    place = lambda path: (rank.get(path.name, len(LONGEST)), path in on_ray, -longest[path])
-    items.sort(key=lambda item: place(item.path))
 
 
 def pytest_collection_finish():

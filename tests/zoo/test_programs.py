@@ -9,6 +9,7 @@ from torch import nn
 from torch.nn.utils import parametrizations
 
 import raysim as rs
+from raysim import vision
 from raysim.network.copying import copy_network
 from raysim.runtime import conduct
 from raysim.runtime.actors.transport import wrap_for_ray
@@ -19,6 +20,14 @@ from tests.zoo.runs import EXPECTED_WARNINGS, ROUNDS, assert_agrees, assert_same
 pytestmark = EXPECTED_WARNINGS
 EACH = pytest.mark.parametrize("program", PROGRAMS.values(), ids=list(PROGRAMS))
 MU = 0.5
+
+
+@pytest.fixture(autouse=True)
+def torchvision_operators(request):
+    """Detection needs compiled operators, which a torchvision of another build lacks. A shard has both kinds."""
+    vision.models()
+    if vision.LIBRARIES and request.node.name.endswith("[detection]"):
+        pytest.skip("needs a torchvision that matches torch")
 
 
 def crossed(program, **changes):
