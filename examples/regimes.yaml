@@ -6,8 +6,8 @@
 #   raysim regimes examples/regimes.yaml regimes.along=clients 'regimes.values=[1,2,4,8,16,32,64,128]' \
 #     regimes.examples_per_round=null local.batch_size=4 regimes.max_rounds=8000         clients in place of the batch
 #
-# Result: m* = 88 (76 to 102), where the gradient noise scale along the run is 103 (66 to 222). Takes a minute on two
-# cores.
+# Result: m* = 88 (76 to 102), where the gradient noise scale along the run is 103 (66 to 222). Takes up to three
+# minutes on two cores.
 #
 # One client iterates over shuffled epochs of 28,740 images. That is many times the largest batch: with batches near the
 # size of the training set, draws without replacement would look better than the independent ones that theory assumes.

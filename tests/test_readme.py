@@ -8,7 +8,6 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 import raysim as rs
-from raysim import spec
 from tests import docs
 from tests.docs import ROOT
 
@@ -22,15 +21,11 @@ def blocks(language):
 def test_ci_runs_all_test_commands():
     install, first = (block.strip() for block in blocks("sh")[:2])
     assert install.endswith("raysim run examples/quickstart.yaml")
-    assert first.endswith("-m first")
+    assert first.endswith("&& .venv/bin/pytest")
     assert all("pip install -c tests/constraints.txt" in line for line in (install, first))
     ci = (ROOT / ".ci" / "run").read_text()
-    for pattern, line in zip(re.findall(r"^  from_readme '(.+)'", ci, re.M), (install, first), strict=True):
+    for pattern, line in zip(re.findall(r"^  from_readme '(.+)'", ci, re.M), (first, install), strict=True):
         assert [each for each in README.splitlines() if pattern in each] == [line]
-    later = docs.blocks((ROOT / "docs" / "development.md").read_text(encoding="utf-8"), "sh")[0].code
-    _, quick, slow = later.strip().splitlines()
-    assert quick in ci
-    assert slow in ci
 
 
 def test_the_tested_versions_fit_the_ranges_and_leave_torch_open():
@@ -51,33 +46,42 @@ def test_the_python_example(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     code = blocks("python")[0].replace("clients=1000", "clients=40").replace("cohort=100", "cohort=10")
     assert code.count("\n") <= 13
-    exec(code.replace("rounds=50", "rounds=2").replace("copies=20", "copies=1"), {})
+    exec(code.replace("rounds=20", "rounds=2").replace("copies=20", "copies=1"), {})
     assert (tmp_path / "loss.png").stat().st_size > 10_000
     assert (tmp_path / "runs" / "run-1" / "experiment.yaml").exists()
 
 
-def test_the_yaml_example():
-    """As printed, but with fewer clients and rounds."""
-    sim = rs.Simulation.from_yaml(
-        blocks("yaml")[-1], ["partition.clients=20", "data.copies=1", "cohort=10", "rounds=2"]
-    )
-    assert sim.run(None).metrics["sim_seconds"].iloc[-1] > 0
+def run_after_the_first(code):
+    """Run an example on the first one's experiment, with less data and one round. Return its variables."""
+    page = {}
+    exec(blocks("python")[0].partition("result =")[0], page)
+    page["sim"] = page["sim"].replaced({"data.copies": 1, "partition.clients": 20, "cohort": 5, "rounds": 1})
+    exec(code, page)
+    return page
 
 
-def test_the_block_regimes_is_that_of_its_example():
-    whole = spec.read((ROOT / "examples" / "regimes_width.yaml").read_text())["regimes"]
-    assert spec.read(blocks("yaml")[0])["regimes"].items() <= whole.items()
+@pytest.mark.ray
+def test_the_sweep_goes_through_ray_tune(tmp_path, monkeypatch, ray_session):
+    monkeypatch.chdir(tmp_path)
+    assert len(run_after_the_first(blocks("python")[1])["sweep"].table()) == 6
+    assert list(tmp_path.rglob("tune/tuner.pkl"))
 
 
 def test_the_four_families(tmp_path, monkeypatch):
-    """As printed, but with less data, one round and two trials, which shows the traffic that the page states."""
     monkeypatch.chdir(tmp_path)
-    first, families = blocks("python")
-    code = first.partition("result =")[0] + families.replace("rounds=20", "rounds=1")
-    page = {}
-    exec(code.replace("seeds=4, tune=True", "tune={'trials': 2}").replace("copies=20", "copies=1"), page)
+    page = run_after_the_first(
+        blocks("python")[2].replace('seeds=4, tune={"trials": 12}', "tune={'trials': 2}")
+    )
     bits = page["study"].table()["bits_up"]
     assert list(bits / bits["averaging"]) == pytest.approx([1, 2, 1 / 16, 2], rel=0.01)
+
+
+def test_the_papers_and_their_components_exist():
+    rows = re.findall(r"`rs\.(\w+)\.(\w+)` \| `raysim papers (\w+)", README)
+    assert len(rows) == 5
+    for kind, component, paper in rows:
+        assert hasattr(getattr(rs, kind), component)
+        assert (ROOT / "examples" / "papers" / f"{paper}.py").exists()
 
 
 def test_the_quick_start_is_an_experiment():
