@@ -28,6 +28,7 @@ VALUES = {
     "Evaluation.better": [{"elbo": "max"}],
     "Evaluation.function": [lambda model, loader: 1.0],
     "Evaluation.models": [("tuned",)],
+    "Graph.edges": [tuple((0, i) for i in range(1, 6))],
     "LoRA.targets": [("nothing",)],
     "LoRA.trained": [("*.bias",)],
     "Layers.max_axes": [1],

@@ -225,6 +225,7 @@ STARTS = {
     "Chosen": {"clients": (0,), "value": 0.1},
     "FedGA": {"beta": 0.5},
     "GossipAGA": {"topology": rs.topologies.Ring(), "period": 1},
+    "Graph": {"edges": [(i, (i + 1) % 6) for i in range(6)]},
     "MajorityVote": {"vote": rs.compressors.Sign(scale="row"), "lr": 0.01},
     "Oort": {"window": 2, "decay": 0.7, "least": 0.3, "seconds": 2.0},
     "PowerOfChoice": {"candidates": 6},
