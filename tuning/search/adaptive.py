@@ -24,7 +24,7 @@ from .local_steps import LocalSteps
 from .model import ScoreModel, size_of
 from .quasi_random import even_draws
 
-STAGE = 3  # trials of each stage but the first
+STAGE = 3  # trials that a search proposes at once, by default
 CANDIDATES = 400
 REACH = (1.0, 0.6, 0.3, 0.3, 0.15, 0.15, 0.07, 0.03)  # decades by which candidates lie from a good trial
 CENTRES = 3  # the good trials
@@ -60,6 +60,7 @@ class AdaptiveSearch:
         admits: returns whether a configuration is a valid experiment.
         neutral: by field, the values with which the method is its special case.
         leads: configurations that did well on a similar problem; they take the place of the first draws.
+        at_once: the trials of a stage; ``STAGE`` if not given. The first stage may have more.
     """
 
     def __init__(
@@ -70,7 +71,9 @@ class AdaptiveSearch:
         admits: Callable[[Point], bool],
         neutral: Point | None = None,
         leads: Sequence[Point] = (),
+        at_once: int | None = None,
     ) -> None:
+        self.at_once = at_once or STAGE
         self._spaces, self._seed, self._admits, self._leads = spaces, seed, admits, leads
         self._axes = {path: Axis(space) for path, space in spaces.items()}
         self._free = Coordinates(spaces, []).paths
@@ -83,13 +86,13 @@ class AdaptiveSearch:
         self._limits: dict[str, tuple[float, float]] | None = None
 
     def first_stage(self) -> list[Point]:
-        """Return the first configurations: the start, its special case, and draws; three more than fields."""
+        """Return the first configurations: the start, its special case, and draws."""
         return list(self._first_points)
 
     @functools.cached_property
     def _first_points(self) -> list[Point]:
         box = {path: self._axes[path] for path in self._free}
-        number = min(len(box), 6) + 2
+        number = max(min(len(box), 6) + 2, self.at_once - 1)
         drawn = [
             self._start
             | {
@@ -102,16 +105,22 @@ class AdaptiveSearch:
         return self._take_new(itertools.chain(wanted, self._around(self._start)), [], number + 1)
 
     def next_stage(
-        self, points: Sequence[Point], scores: Sequence[float], size: int = STAGE, is_stuck: bool = False
+        self,
+        points: Sequence[Point],
+        scores: Sequence[float],
+        size: int | None = None,
+        is_stuck: bool = False,
     ) -> list[Point]:
         """Return so many new configurations; none if every one has been tried.
 
         Args:
             points: all that were tried.
             scores: their scores.
-            size: how many.
+            size: how many; ``at_once`` if not given.
             is_stuck: the best run has learnt next to nothing, so the order of the scores may be chance.
         """
+        if size is None:
+            size = self.at_once
         best, finite = points[int(np.argmin(scores))], sum(map(math.isfinite, scores))
         wanted: Iterable[Point] = ()
         if is_stuck and finite >= 2 and self._free and len(set(scores)) == 1:  # steps vanish in the rounding
