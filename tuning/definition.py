@@ -151,7 +151,6 @@ class SweepDefinition(ReleasedMembers):
             self.initial_points = self.sampler.first_stage()[: most_points(block, self.spaces)]
             if not self.initial_points:
                 self.simulation(self.first_point)  # raises the reason
-        self.how = checks.how
         checks.check(len(self.initial_points))
         self.kinds = distinct_kinds(self.known_experiments()) or [self.base]
         self.shared_metric = self._add_shared_metric()

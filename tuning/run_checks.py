@@ -10,10 +10,10 @@ from raysim.report import judging
 from raysim.report.headline import caution
 from raysim.report.units import better, is_cost
 from raysim.runtime.measuring.guessed_loss import is_guessed
-from raysim.runtime.processes import on_workers
 
 from .definition import NotMeasured, SweepDefinition
 from .results import comparable
+from .route import choose_route
 from .tune.given_objects import OfRayTune
 
 
@@ -80,7 +80,7 @@ def describe_unused_placement(definition: SweepDefinition, on_gpus: bool = False
         reasons["timeout"] = "there are no actors to wait for"
     elif place.gpus_per_actor and place.device == "cpu":
         reasons["device"] = "actors use the GPU that gpus_per_actor gives them"
-    if definition.how == "population" and not (on_gpus or on_workers(place)):
+    if choose_route(definition.block, place) in ("either", "process") and not (on_gpus or place.actors):
         reasons["wait"] = "this sweep runs in one process"
     given = [name for name in reasons if getattr(place, name) != getattr(usual, name)]
     return [f"placement.{name} has no effect: {reasons[name]}." for name in given]

@@ -53,7 +53,7 @@ def search_of(sweep: OpenSweep) -> Search:
     if not sweep.runs:
         try_metric(sweep.definition)
     # Loggers hold one sweep at a time.
-    is_alone = sweep.uses_tune or bool(sweep.definition.base.loggers)
+    is_alone = sweep.route_on() == "tune" or bool(sweep.definition.base.loggers)
     return Search(work_of(sweep), functools.partial(_run, sweep), is_alone)
 
 
@@ -73,7 +73,7 @@ def _run(sweep: OpenSweep, runner: Runner) -> None:
             for text in filter(None, (*cautions, describe_substitution(definition))):
                 watch.warn(text)
             warn_of_earlier(definition, sweep.runs)
-            if sweep.uses_tune or (hardware.share and sweep.suits_tune):
+            if sweep.route_on(hardware) == "tune":
                 _run_in_tune(sweep, runner)
             else:
                 with each_warning_once(watch.warn if watch.has_output else None):

@@ -1,8 +1,7 @@
-"""How a sweep runs, and what it must refuse."""
+"""What a sweep must refuse."""
 
 from __future__ import annotations
 
-import functools
 import importlib.util
 import math
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from raysim.core.plugin import ConfigError
 from raysim.simulation import Simulation
 from raysim.study.variants import require_few
 
+from .route import choose_route
 from .spaces import Listed, Range, Space
 from .sweep_block import FINALISTS, SweepConfig
 from .tune.schedulers import PBT, Scheduler
@@ -48,36 +48,10 @@ class SweepChecks:
         require_few("This sweep", number, self.block.seeds)
         require_few("The recheck of this sweep", FINALISTS, self.block.rechecks)
 
-    @functools.cached_property
-    def how(self) -> str:
-        """The route: "tune" if Ray Tune is needed or requested, else "population", unless there are several GPUs."""
-        needs = self._needs_tune()
-        if self.block.how == "population" and needs:
-            raise ConfigError(
-                f"sweep.how is population, but {needs} needs Ray Tune. Write how: tune, or leave it out."
-            )
-        place = self.base.placement
-        # Earlier releases wrote gpus: 0 into every folder, and gave each stack a whole GPU.
-        as_released = place.device == "cuda" and self.block.gpus == 0
-        on_ray = self.block.gpus or (place.address is not None and not as_released)
-        on_ray = on_ray and self.block.search != "adaptive"  # Ray Tune would start again for every stage
-        return (
-            "tune"
-            if needs or self.block.how == "tune" or (self.block.how == "auto" and on_ray)
-            else "population"
-        )
-
-    def _needs_tune(self) -> str:
-        if self.scheduler is not None:
-            return f"the scheduler {getattr(self.scheduler, 'kind', type(self.scheduler).__name__.lower())}"
-        if self.block.is_proposed:
-            return f"the search {getattr(self.block.search, 'kind', self.block.search)}"
-        actors = self.base.placement.actors
-        return f"an experiment with placement.actors={actors}" if actors else ""
-
     def check(self, configurations: int) -> None:
         """Refuse fields that cannot be varied, and options that do not go together."""
         block, place = self.block, self.base.placement
+        route = choose_route(block, place)
         for path in self.spaces:
             reason = _FIXED.get(path.partition(".")[0])
             if reason:
@@ -90,7 +64,7 @@ class SweepChecks:
         self._require_effect()
         if block.search == "optuna" and importlib.util.find_spec("optuna") is None:
             raise ConfigError("sweep.search is optuna, which is not installed. Run: pip install optuna")
-        lacks_gpus = self.how == "tune" and place.device == "cuda" and block.gpus == 0
+        lacks_gpus = route == "tune" and place.device == "cuda" and block.gpus == 0
         if not place.actors and (lacks_gpus or (block.gpus and place.device == "cpu")):
             raise ConfigError(
                 f"sweep.gpus is {block.gpus:g}, but placement.device is {place.device}. Write sweep.gpus=null to go by "

@@ -12,22 +12,24 @@ from pathlib import Path
 
 from raysim.core.plugin import ConfigError
 from raysim.runtime.jobs.hardware import MOST_KINDS, ManyRuns
-from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
+from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.simulation import Simulation
 
 from . import spaces
 from .definition import Key, SweepDefinition
+from .earlier.released_members import ReleasedRoutes
 from .population.limits import divide_stacks, stackable_groups
 from .records import Run
 from .results.progress import Watch
 from .resuming import Records, key_of
+from .route import Route, choose_route
 from .run_lengths import RunLengths
 from .search.adaptive import STAGE
 from .search.stages import Proposal, StagedSearch
 from .sweep_folder import Folder
 
 
-class OpenSweep:
+class OpenSweep(ReleasedRoutes):
     """A sweep while it runs.
 
     Args:
@@ -75,17 +77,10 @@ class OpenSweep:
         """The sweep's folder; None if it has none."""
         return self.folder.place if self._records else None
 
-    @property
-    def suits_tune(self) -> bool:
-        """True if one loop of Ray Tune can run the whole job: it has neither stages nor variants."""
-        return self.definition.block.how == "auto" and not (self.definition.sampler or self.watch.label)
-
-    @property
-    def uses_tune(self) -> bool:
-        """True if it runs through Ray Tune on any hardware."""
-        definition = self.definition
-        is_asked = definition.block.how == "tune" and not definition.sampler
-        return is_asked or not definition.one_trial_per_seed or (definition.how == "tune" and self.suits_tune)
+    def route_on(self, hardware: Hardware = AS_PLACED) -> Route:
+        """Return its route on some hardware; by default, the route before that is chosen."""
+        place = self.definition.base.placement
+        return choose_route(self.definition.block, place, bool(self.watch.label), hardware)
 
     def digest(self) -> str:
         """Return a digest of its configurations, to tell Ray Tune's snapshot of another sweep."""
@@ -170,13 +165,7 @@ def work_of(sweep: OpenSweep) -> ManyRuns:
     block = definition.block
     place = definition.base.placement
     ended = [run for run in sweep.runs if run.status != "failed"]
-    route = "either"
-    if sweep.uses_tune:
-        route = "tune"
-    elif block.how == "tune" or on_workers(place):
-        route = "ray"
-    elif block.how == "population" or block.gpus == 0:
-        route = "process"
+    route = sweep.route_on()
     seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
     runs = math.ceil((sweep.search.total - (0 if block.is_proposed else len(ended))) / seeds)
     if definition.sampler:

@@ -1,4 +1,4 @@
-"""The members that ``SweepDefinition`` had up to format 7. Only users' programs call them.
+"""The members that ``SweepDefinition`` and ``OpenSweep`` had up to format 7. Only users' programs call them.
 
 They give no warning if their new places are internal. They are hidden from type checkers, to keep raysim off them.
 """
@@ -28,6 +28,12 @@ def _as_property(function: str) -> property:
 
 def _forward(path: str) -> property:
     return property(attrgetter(path))
+
+
+def _how(definition: Any) -> str:
+    place = definition.base.placement
+    route = _find("route:choose_route")(definition.block, place)
+    return "tune" if "tune" in (route, definition.block.how) or place.actors else "population"
 
 
 class ReleasedMembers:
@@ -62,6 +68,7 @@ class ReleasedMembers:
         total = _forward("_search.total")
         written_rounds = _forward("outline.written_rounds")
 
+        how = functools.cached_property(_how)
         period = _as_property("tune.judging:common_period")
         stops = _as_property("results.table:has_stop_rules")
 
@@ -78,3 +85,19 @@ class ReleasedMembers:
         with_point = _as_method("definition:with_point")
         without_effect = _as_method("run_checks:describe_unused_placement")
         written = _as_method("sweep_text:recorded_text")
+
+
+class ReleasedRoutes:
+    """What ``OpenSweep`` said about its route."""
+
+    if not TYPE_CHECKING:
+
+        @property
+        def suits_tune(self) -> bool:
+            """True if ``how`` is auto, and the sweep has neither stages nor variants."""
+            return self.definition.block.how == "auto" and not (self.definition.sampler or self.watch.label)
+
+        @property
+        def uses_tune(self) -> bool:
+            """True if it runs through Ray Tune on any hardware."""
+            return self.route_on() == "tune"

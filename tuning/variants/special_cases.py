@@ -36,9 +36,7 @@ def _is_special_case(special: SweepDefinition, general: SweepDefinition) -> bool
     further = general.spaces.keys() - special.spaces.keys()
     if not (special.spaces.keys() < general.spaces.keys() and further <= general.sampler.neutral.keys()):
         return False
-    if special.how != general.how or not all(
-        _may_be_alike(special, general, name) for name in ("partition", "cohort", "rounds", "model")
-    ):
+    if not all(_may_be_alike(special, general, name) for name in ("partition", "cohort", "rounds", "model")):
         return False  # as under other conditions, which is quick to see
     with contextlib.suppress(ConfigError):
         parts = {owner: field_at(general.base, owner)[1] for owner in {p.rpartition(".")[0] for p in further}}
