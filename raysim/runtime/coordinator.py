@@ -41,6 +41,7 @@ from raysim.runtime.actors.local_fleet import HostLost, NoHosts, RunFleet
 from raysim.runtime.audit.schedule import Auditor
 from raysim.runtime.folder.checkpoint_timer import CheckpointTimer
 from raysim.runtime.folder.run_folder import RunRecord
+from raysim.runtime.listeners import heartbeat
 from raysim.runtime.listeners.events import EventLog
 from raysim.runtime.measuring.cohort_table import cohort_table, losses
 from raysim.runtime.measuring.evaluating import before_evaluation, measure, require_apart
@@ -318,6 +319,7 @@ class Coordinator:
 
     def accept(self, after: Server, clients: Clients | Arrivals, seconds: float) -> Verdict:
         """Decide whether a round counts, and if so continue from the server after it."""
+        heartbeat.beat()
         tally = dataclasses.replace(self.tally)
         measured = clients.measured()
         tally.add(clients, seconds)

@@ -16,6 +16,7 @@ _PATHS = {
     "JobID": "ray._raylet:JobID",
     "Node": "ray._private.node:Node",
     "RayParams": "ray._private.parameter:RayParams",
+    "draining_nodes": "ray._private.state:state.get_draining_nodes",
     "free_resources": "ray._private.state:available_resources_per_node",
     "get_cluster_config": "ray._private.state:state.get_cluster_config",
     "get_cluster_status": "ray.autoscaler.v2.sdk:get_cluster_status",

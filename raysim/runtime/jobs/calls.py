@@ -6,14 +6,16 @@ import contextlib
 import gc
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from raysim.core.interfaces import DataError
 from raysim.core.plugin import ConfigError
 from raysim.engine.host import ClientError
 from raysim.runtime.listeners.events import interruptible
-from raysim.user_code.errors import short_traceback
+from raysim.user_code.errors import as_raised, short_traceback
 
 if TYPE_CHECKING:
     from raysim.runtime.cluster.driver_node import DriverNode
@@ -26,6 +28,27 @@ STOPPING = threading.Event()
 
 driver: DriverNode | None = None
 """In a worker, the node that has the job's data and folder."""
+
+
+class JobStopped(KeyboardInterrupt):
+    """Ends a search because of a signal, or an error elsewhere in its job. The job then raises that cause."""
+
+
+@dataclass(frozen=True)
+class Answer:
+    """A call's result, or its error with the traceback; and its warnings."""
+
+    result: Any = None
+    error: BaseException | None = None
+    warnings: tuple[str, ...] = ()
+
+    def unpack(self) -> Any:
+        """Give the warnings again, and return the result or raise the error."""
+        for text in self.warnings:
+            warnings.warn(text, stacklevel=2)
+        if self.error is not None:
+            raise as_raised(self.error)
+        return self.result
 
 
 @contextlib.contextmanager

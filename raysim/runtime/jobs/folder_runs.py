@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import zlib
 from pathlib import Path
 
 import pandas as pd
@@ -69,13 +68,10 @@ def _run_on_worker(
     text = origin.experiment_text(simulation)  # only this process is sure to know where the user's code is
     absolute = place.resolve() if isinstance(place, Path) else place
     # Runs with one seed, data set and partition share their prepared data.
-    rank = (
-        1
-        + (abs(simulation.seed) << 32)
-        + zlib.crc32(ascii((type(simulation.data), simulation.partition)).encode())
-    )
+    affinity = simulation.seed, type(simulation.data), ascii(simulation.partition)
+    name = f"the run {run_name(place, simulation)}"
     try:
-        table = runner.call(functools.partial(_train, simulation, text, absolute), rank)
+        table = runner.call(functools.partial(_train, simulation, text, absolute), affinity, name)
     except owner.Superseded:
         raise
     except BaseException as error:

@@ -1,7 +1,7 @@
 """Makes the calls of a job's searches: in this process one after the other, or side by side on workers.
 
-A search is a plain function that waits for its results. With workers, searches have threads of their own. These take
-turns, and change only where one waits for the runner, so searches need no locks.
+A search is a plain function that asks for runs and waits for their results. With workers, each search is a coroutine
+(a greenlet), and one loop resumes it when its future is done. There is one thread, so searches need no locks.
 """
 
 from __future__ import annotations
@@ -12,21 +12,22 @@ import sys
 import threading
 import warnings
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from concurrent.futures import Future
+from typing import Any, TypeVar
+
+import greenlet
 
 from raysim.core.placement import Placement
-from raysim.runtime.jobs.calls import call_and_collect
+from raysim.runtime.jobs.calls import JobStopped, call_and_collect
+from raysim.runtime.jobs.pool import Call, Pool
 from raysim.runtime.listeners.events import interruptible
 from raysim.runtime.processes import AS_PLACED, Hardware
 
-if TYPE_CHECKING:
-    from raysim.runtime.jobs.local_workers import LocalWorkers
-    from raysim.runtime.jobs.workers import Workers
-
 T = TypeVar("T")
 Item = TypeVar("Item")
-THREADS = 1000  # at most; further work waits for one of them
+LOOKAHEAD = 128  # items that ``each`` begins beyond one for each worker, to bound its memory
+POLL_SECONDS = 0.1
 _CURRENT: contextvars.ContextVar[Runner | None] = contextvars.ContextVar("runner", default=None)
 
 
@@ -42,12 +43,13 @@ class Runner:
     def __init__(self, hardware: Hardware = AS_PLACED) -> None:
         self.hardware = hardware
 
-    def call(self, function: Callable[[], T], rank: int = 0) -> T:
+    def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """Return the result of a function that trains. It may be pickled, and is repeated if its process is lost.
 
         Args:
             function: takes no arguments.
-            rank: calls of a lower rank go first; 0 for those on which further runs depend.
+            affinity: equal for calls that share their data. None for trials, which go first since others wait for them.
+            name: for messages.
 
         Raises:
             KeyboardInterrupt: the job was stopped.
@@ -64,6 +66,10 @@ class Runner:
     def wait_for(self, event: threading.Event) -> None:
         """Wait for an event that an earlier search sets."""
 
+    def count_free_workers(self) -> int:
+        """Return how many further calls could begin on workers at once."""
+        return 0
+
     def release(self) -> None:
         """Give back all resources, until the next call."""
 
@@ -79,12 +85,12 @@ class Runner:
 
 
 def current_runner() -> Runner:
-    """Return the runner of the job that this thread works for; outside a job, one for this process."""
+    """Return the runner of the job that this code works for; outside a job, one for this process."""
     return _CURRENT.get() or Runner()
 
 
 class PoolRunner(Runner):
-    """Runs calls on workers of Ray or of this machine, which start with the first; arguments as for ``Workers``."""
+    """Runs calls on workers of Ray or of this machine, which start with the first; arguments as for ``RayPool``."""
 
     has_workers = True
 
@@ -96,75 +102,107 @@ class PoolRunner(Runner):
         self._tell = tell
         self._reused = reused
         self._held = contextlib.ExitStack()
-        self._workers: Workers | LocalWorkers | None = None
+        self._pool: Pool[Any] | None = None
         self._is_stopping = False
-        self._error: Exception | None = None
-        self._threads = 0
-        self._turn = threading.Lock()
-        self._turn.acquire()
+        self._error: BaseException | None = None
+        self._loop = greenlet.getcurrent()
+        self._ready: deque[greenlet.greenlet] = deque()
+        self._awaited: dict[threading.Event, Future[None]] = {}
 
-    def _start_workers(self) -> Workers | LocalWorkers:
-        """The job's own thread is the first to come here, so Ctrl-C can end the wait for resources."""
-        if self._is_stopping:
-            raise KeyboardInterrupt
-        if self._workers is None:
-            try:
-                self._workers = self._new_workers()
-            except Exception as error:  # a search would take it for the failure of one run
-                self._error = error
-                self._is_stopping = True
-                raise KeyboardInterrupt from None
-            self._held.callback(self._workers.close)
-            self._held.enter_context(interruptible(self._stop))
-        return self._workers
-
-    def _new_workers(self) -> Workers | LocalWorkers:
+    def _create_pool(self) -> Pool[Any]:
         from raysim.runtime.cluster import driver_node, placement_groups  # import Ray
-        from raysim.runtime.jobs.local_workers import LocalWorkers
-        from raysim.runtime.jobs.workers import Workers
+        from raysim.runtime.jobs.local_workers import LocalPool
+        from raysim.runtime.jobs.ray_workers import RayPool
 
         if self.hardware.is_local:
-            return LocalWorkers(self.hardware.most, self._tell, self._reused)
+            return LocalPool(self.hardware.most, self._tell, self._reused)
         placement_groups.connect(self._placement)
         driver = self._held.enter_context(driver_node.serve_files())
-        return Workers(self._placement, self.hardware, driver, self._tell, self._reused)
+        return RayPool(self._placement, self.hardware, driver, self._tell, self._reused)
 
-    def _stop(self) -> None:
+    def _open_pool(self) -> Pool[Any]:
+        if not (self._pool or self._is_stopping):
+            try:
+                self._pool = self._create_pool()
+            except Exception as error:  # a search would take it for the failure of one run
+                self._stop(error)
+            else:
+                self._held.callback(self._pool.close)
+                self._held.enter_context(interruptible(self._stop))
+        if self._is_stopping or not self._pool:
+            raise JobStopped
+        return self._pool
+
+    def _stop(self, error: BaseException | None = None) -> None:
+        self._error = self._error or error
         self._is_stopping = True
-        if self._workers:
-            self._workers.stop()
+        if self._pool:
+            self._pool.stop()
 
-    @contextlib.contextmanager
-    def _let_others_work(self) -> Iterator[None]:
-        """Python's settings for warnings belong to the process, but each search has its own."""
+    def _await(self, future: Future[T]) -> T:
+        """A coroutine yields to the loop; the job itself runs the loop."""
+        settings = warnings.filters, warnings.showwarning  # these are global, but each search has its own
+        current = greenlet.getcurrent()
+        if current is not self._loop:
+            future.add_done_callback(lambda _: self._ready.append(current))
+            self._loop.switch()
+        while self._pool and not future.done():
+            try:
+                self._resume_searches(self._pool)
+                warnings.filters, warnings.showwarning = settings
+                if not future.done():
+                    self._pool.advance(0.0 if self._ready else POLL_SECONDS)
+            except BaseException as error:  # the pool has given up, or Ctrl-C was pressed again
+                if self._error:
+                    raise
+                self._stop(error)
+                self._pool.close()
+        warnings.filters, warnings.showwarning = settings
+        return future.result(0)
+
+    def _resume_searches(self, pool: Pool[Any]) -> None:
+        """Searches come before the pool, so that a free worker gets the next trial rather than a run that can wait."""
+        until = pool.now() + POLL_SECONDS
+        while self._ready and pool.now() < until:
+            self._ready.popleft().switch()
+            for event in [each for each in self._awaited if each.is_set() or self._is_stopping]:
+                self._awaited.pop(event).set_result(None)
+
+    def _spawn(self, work: Callable[[], None]) -> Future[None]:
+        future: Future[None] = Future()
         settings = warnings.filters, warnings.showwarning
-        self._turn.release()
-        try:
-            yield
-        finally:
-            self._turn.acquire()
-            warnings.filters, warnings.showwarning = settings
 
-    def call(self, function: Callable[[], T], rank: int = 0) -> T:
+        def run() -> None:
+            warnings.filters, warnings.showwarning = settings
+            future.set_result(work())
+
+        coroutine = greenlet.greenlet(run, self._loop)
+        coroutine.gr_context = contextvars.copy_context()
+        self._ready.append(coroutine)
+        return future
+
+    def call(self, function: Callable[[], T], affinity: Hashable = None, name: str = "a pilot run") -> T:
         """See ``Runner``."""
-        workers = self._start_workers()
-        with self._let_others_work():
-            answer = workers.answer(function, rank)
-        return answer.unpack()
+        future = self._open_pool().submit(Call(function, affinity, name))
+        return self._await(future).unpack()
+
+    def count_free_workers(self) -> int:
+        """See ``Runner``."""
+        return self._pool.count_free() if self._pool else self.hardware.most
 
     def wait_for(self, event: threading.Event) -> None:
         """See ``Runner``."""
-        with self._let_others_work():
-            event.wait()
+        if not event.is_set():
+            self._await(self._awaited.setdefault(event, Future()))
         if self._is_stopping:
-            raise KeyboardInterrupt
+            raise JobStopped
 
     def each(self, search: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
         """See ``Runner``."""
         left = deque(enumerate(items))
         if len(left) < 2:
             return [search(item) for _, item in left]
-        self._start_workers()
+        self._open_pool()
         results: list[Any] = [None] * len(left)
         errors: list[BaseException] = []
 
@@ -177,40 +215,15 @@ class PoolRunner(Runner):
                     errors.append(error)
                     self._stop()
 
-        threads = [self._start_thread(work) for _ in range(min(len(left) - 1, THREADS - self._threads))]
-        work()
-        with self._let_others_work():
-            for thread in threads:
-                thread.join()
+        for future in [self._spawn(work) for _ in range(min(len(left), self.hardware.most + LOOKAHEAD))]:
+            self._await(future)
         if errors:  # the others were stopped because of the first real one
             raise min(errors, key=lambda error: isinstance(error, KeyboardInterrupt))
         return results
 
-    def _start_thread(self, work: Callable[[], None]) -> threading.Thread:
-        settings = warnings.filters, warnings.showwarning
-
-        def take_turns() -> None:
-            with self._turn:
-                warnings.filters, warnings.showwarning = settings
-                work()
-                self._threads -= 1
-
-        thread = threading.Thread(target=contextvars.copy_context().run, args=(take_turns,), daemon=True)
-        thread.start()
-        self._threads += 1
-        return thread
-
     def release(self) -> None:
-        """See ``Runner``.
-
-        Raises:
-            ConfigError: the workers have given up, since the cluster has no room for them.
-            KeyboardInterrupt: a signal came, which no call has seen.
-        """
-        workers = self._workers
-        self._workers = None
+        """See ``Runner``. Raises the error with which the pool has given up, or KeyboardInterrupt after a signal."""
+        self._pool = None
         self._held.close()
-        if error := (workers.error if workers else self._error):
-            raise error from None
-        if self._is_stopping and sys.exc_info()[1] is None:
-            raise KeyboardInterrupt
+        if self._error or (self._is_stopping and sys.exc_info()[0] in (None, JobStopped)):
+            raise self._error or KeyboardInterrupt from None

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
+import socket
 import warnings
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 import ray
@@ -22,29 +23,12 @@ from raysim.runtime.actors.transport import wrap_for_ray
 from raysim.runtime.cluster import local_ray, placement_groups
 from raysim.runtime.cluster.driver_node import DriverNode
 from raysim.runtime.jobs import calls
+from raysim.runtime.jobs.calls import Answer
+from raysim.runtime.listeners import heartbeat
 from raysim.runtime.listeners.events import hear_warnings
 from raysim.runtime.preparation.reuse import Reuse
 from raysim.runtime.snapshot import ending, snapshot
-from raysim.user_code.errors import as_raised, short_traceback
-
-GRACE = 25.0  # seconds in which calls may reach a checkpoint after a signal. Slurm usually kills after 30
-
-
-@dataclass(frozen=True)
-class Answer:
-    """A call's result, or its error with the traceback; and its warnings."""
-
-    result: Any = None
-    error: BaseException | None = None
-    warnings: tuple[str, ...] = ()
-
-    def unpack(self) -> Any:
-        """Give the warnings again, and return the result or raise the error."""
-        for text in self.warnings:
-            warnings.warn(text, stacklevel=2)
-        if self.error is not None:
-            raise as_raised(self.error)
-        return self.result
+from raysim.user_code.errors import short_traceback
 
 
 class Worker:
@@ -67,9 +51,9 @@ class Worker:
         self._driver = calls.driver = driver
         self._reuse = Reuse(reused)
 
-    def node(self) -> str:
-        """Return the id of its node."""
-        return ray.get_runtime_context().get_node_id()
+    def name(self) -> str:
+        """Return where the user finds this process."""
+        return f"process {os.getpid()} on {socket.gethostname()}"
 
     def call(self, pickled: bytes) -> Answer:
         """Make a call. Only the loss of another process is raised, so that the call is repeated."""
@@ -92,6 +76,10 @@ class Worker:
         ending.flush_files()
         texts = (str(w.message) for w in caught if issubclass(w.category, UserWarning))
         return replace(answer, warnings=tuple(dict.fromkeys([*texts, *snapshot.cautions()])))
+
+    def take_beat(self) -> bool:
+        """Return whether a round has ended since the last question."""
+        return heartbeat.take_beat()
 
     def stop(self) -> None:
         """Ask the call in progress to end."""

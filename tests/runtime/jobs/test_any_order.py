@@ -4,19 +4,15 @@ import itertools
 import os
 import random
 import signal
-import threading
-import time
 
 import pandas as pd
 import pytest
 
 import raysim as rs
+from raysim.planning.virtual_clock import VirtualRunner
 from raysim.runtime.actors.local_fleet import LocalFleet
 from raysim.runtime.coordinator import Coordinator
 from raysim.runtime.jobs import searches
-from raysim.runtime.jobs.runner import PoolRunner
-from raysim.runtime.jobs.worker import Answer
-from raysim.runtime.processes import Hardware
 from tests.tuning.parts import LR, Brittle, refused, tiny, training
 from tuning.population import run_all
 from tuning.regimes import regimes as find_regimes
@@ -65,50 +61,27 @@ def require_same(a, b):
     pd.testing.assert_frame_equal(a, b, check_exact=True, check_like=True)
 
 
-class LateWorkers:
-    """In place of Ray's processes: makes each call here, after ``delay(function)``."""
-
-    error = None
-
-    def __init__(self, runner, delay):
-        self.turn, self.delay = runner._turn, delay
-
-    def answer(self, function, rank):
-        self.delay(function)
-        with self.turn:
-            try:
-                return Answer(function())
-            except Exception as error:
-                return Answer(error=error)
-
-    def stop(self):
-        pass
-
-    close = stop
-
-
 def on_late_workers(monkeypatch, delay):
-    monkeypatch.setattr(searches, "choose_hardware", lambda *_: Hardware(most=4))
-    monkeypatch.setattr(PoolRunner, "_new_workers", lambda runner: LateWorkers(runner, delay))
+    """Put jobs on four virtual workers, where a call takes ``delay(function)`` seconds."""
+    runner = VirtualRunner(4, lambda function, _: delay(function))
+    monkeypatch.setattr(searches, "choose_hardware", lambda *_: runner.hardware)
+    monkeypatch.setattr(searches, "PoolRunner", lambda *_: runner)
+    return runner
 
 
 @pytest.mark.parametrize("job", JOBS)
 def test_the_order_in_which_runs_end_changes_no_bit(job, monkeypatch, tmp_path):
     in_order, draws = job(tmp_path / "a", concurrent=1), random.Random(0)
-    on_late_workers(monkeypatch, lambda _: time.sleep(0.3 * draws.random() ** 3))
+    on_late_workers(monkeypatch, lambda _: draws.random() ** 3)
     require_same(job(tmp_path / "b"), in_order)
 
 
 def test_a_method_is_compared_while_another_is_still_tuned(monkeypatch):
-    compared = threading.Event()
-
-    def hold_scaffold(function):
-        if "Scaffold" in repr(function):
-            assert compared.wait(100)
-
-    on_late_workers(monkeypatch, hold_scaffold)
-    tell = lambda line: line.startswith("FedProx, seed 0:") and compared.set()
+    runner = on_late_workers(monkeypatch, lambda function: 1000 if "Scaffold" in repr(function) else 1)
+    compared_at = []
+    tell = lambda line: line.startswith("FedProx, seed 0:") and compared_at.append(runner.now())
     assert not rs.Study("s", VARIANTS, tune={"trials": 7}).run(None, tell=tell).tuning.failed
+    assert compared_at[0] < runner.now() - 2000
 
 
 class Rounds:
@@ -159,7 +132,7 @@ def test_a_stack_is_stored_whole_before_anything_is_said_of_it(tmp_path):
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_a_failed_run_stops_no_other_in_any_tool(has_workers, monkeypatch, tmp_path):
     if has_workers:
-        on_late_workers(monkeypatch, lambda _: None)
+        on_late_workers(monkeypatch, lambda _: 1)
     broken = training(Brittle(lr=0.1, breaks=0.1))
     swept = rs.tuning.sweep(broken, {LR: [0.1, 0.2]}, folder=None)
     assert sorted(run.status for run in swept.runs) == ["failed", "finished"]

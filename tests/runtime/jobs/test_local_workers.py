@@ -6,16 +6,16 @@ import subprocess
 import sys
 import time
 import warnings
-from types import SimpleNamespace
 
 import pytest
 import ray
+import threadpoolctl
 import torch
 
 import raysim as rs
 from raysim.engine.machine import memory, threads
 from raysim.runtime.actors.local_fleet import HostLost
-from raysim.runtime.jobs import hardware, local_room, local_workers
+from raysim.runtime.jobs import hardware, local_room, local_workers, pool
 from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.processes import Hardware
@@ -66,21 +66,24 @@ def test_other_jobs_stay_in_this_process(fields, four_cores):
 )
 def test_processes_change_no_bit(job, four_cores, monkeypatch, tmp_path):
     monkeypatch.setattr(local_room, "WORTH", 0)
-    alone, pools, close = job(tmp_path / "a", concurrent=1), [], local_workers.LocalWorkers.close
-    monkeypatch.setattr(local_workers.LocalWorkers, "close", lambda pool: (pools.append(pool), close(pool)))
+    alone, sizes, close = job(tmp_path / "a", concurrent=1), [], pool.Pool.close
+    monkeypatch.setattr(pool.Pool, "close", lambda it: (sizes.append(len(it._processes)), close(it)))
     require_same(job(tmp_path / "b", concurrent=2), alone)
-    assert [len(pool._processes) for pool in pools] == [2]
+    assert sizes == [2]
     assert not list(tmp_path.rglob("learning_curve.png"))
 
 
 @pytest.mark.slow
 def test_the_pool_survives_its_calls_and_leaves_no_process(four_cores, monkeypatch):
-    monkeypatch.setattr(local_workers, "RETRIES", 1)
+    monkeypatch.setattr(pool, "RETRIES", 1)
+    monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
     lines = []
     runner = PoolRunner(rs.Placement(), Hardware(most=2, is_local=True), lines.append)
     with runner.active():
-        pids = set(runner.each(lambda _: runner.call(os.getpid), range(6)))
-        assert len(pids) == 2
+        pids = set()
+        until(lambda: pids.update(runner.each(lambda _: runner.call(os.getpid), range(6))) or len(pids) == 2)
+        libraries = runner.call(threadpoolctl.threadpool_info)
+        assert {each["num_threads"] for each in libraries if "numpy" in each["filepath"]} <= {1}
         assert runner.call(lambda: (torch.get_num_threads() > 1, ray.is_initialized())) == (True, False)
         with pytest.raises(ZeroDivisionError):
             runner.call(lambda: 1 / 0)
@@ -131,16 +134,3 @@ def test_no_process_outlives_a_command_with_own_code(is_killed, tmp_path):
             job.kill()
     if not is_killed:
         assert [rs.Result.read(tmp_path / "out" / name).status for name in ("a-0", "b-0")] == ["stopped"] * 2
-
-
-def test_a_seed_stays_with_the_process_that_has_its_data():
-    pool = local_workers.LocalWorkers(2, print, 1)
-    pool._processes = [SimpleNamespace(rank=1), SimpleNamespace(rank=3)]
-    pool._free = pool._processes[1:]
-    assert [rank for rank, _ in sorted(((rank, 0) for rank in range(5)), key=pool._order_of)] == [
-        0,
-        3,
-        2,
-        4,
-        1,
-    ]

@@ -8,7 +8,7 @@ import ray
 
 import raysim as rs
 from raysim.runtime.actors.local_fleet import HostLost
-from raysim.runtime.jobs import workers
+from raysim.runtime.jobs import pool, ray_workers
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.processes import Hardware
 from tests.processes import until
@@ -22,8 +22,8 @@ def groups():
 
 
 def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch):
-    monkeypatch.setattr(workers, "IDLE", 1.0)
-    monkeypatch.setattr(workers, "RETRIES", 1)
+    monkeypatch.setattr(ray_workers.RayPool, "idle_seconds", 1.0)
+    monkeypatch.setattr(pool, "RETRIES", 1)
     lines, before = [], groups()
     runner = PoolRunner(rs.Placement(), Hardware(most=2), lines.append)
 
@@ -41,7 +41,7 @@ def test_the_pool_grows_to_its_limit_shrinks_and_survives_its_calls(monkeypatch)
             runner.call(fail)
         with pytest.raises(HostLost, match="died 2 times"):
             runner.call(lambda: os._exit(1))
-        until(lambda: groups() == before)
+        until(lambda: runner.call(os.getpid) and groups() == before + 1)
         assert runner.call(os.getpid) != os.getpid()
     assert groups() == before
     assert sum("lost its process" in line for line in lines) == 1
