@@ -6,12 +6,14 @@ import atexit
 import functools
 import logging
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import threading
+import warnings
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
@@ -21,7 +23,9 @@ import ray
 
 from raysim.core.machine.children import ignore_signal, let_children_end
 from raysim.core.machine.cores import cores
+from raysim.core.plugin import ConfigError
 from raysim.engine.machine import memory
+from raysim.files.file_systems import reason
 from raysim.runtime.cluster import ray_internals
 from raysim.runtime.listeners.events import BATCH_SIGNALS
 
@@ -32,6 +36,9 @@ time that way as through the object store, so a Ray started here gets 1 MB inste
 LONGEST_TMPDIR = 35
 """Bytes. The path of a socket may have 103 on macOS and 107 on Linux, and Ray adds up to 68."""
 
+ATTEMPTS = 3
+"""Ray gives its processes a fixed time to start, which a busy machine or a slow disk can exceed."""
+
 _started: list[str] = []
 
 
@@ -40,9 +47,13 @@ def start(cpus: int = 1) -> None:
 
     Args:
         cpus: the least number of CPUs that it counts; it has one for each core otherwise.
+
+    Raises:
+        ConfigError: Ray has failed to start several times.
     """
     import torch
 
+    assert not ray.is_initialized(), "this process has joined a Ray already"
     # With Ray's default of 15, clients would run after every other program of the machine.
     os.environ.setdefault("RAY_worker_niceness", "0")
     # Ray would free objects once a second, and its store would hold the models and sums of two rounds.
@@ -52,10 +63,57 @@ def start(cpus: int = 1) -> None:
     gpus = torch.cuda.device_count() if torch.cuda.is_available() else 0
     quiet = {"log_to_driver": False, "logging_level": logging.ERROR}
     resources = {"num_cpus": max(cpus, cores()), "num_gpus": gpus, "object_store_memory": object_store()}
-    with _on_this_machine_only(), without_api_server(), block_batch_signals():
-        ray.init(address="local", include_dashboard=False, **resources, **_folders(), **quiet)
+    _start_with_retries(resources | _folders() | quiet)
     end_by_sigkill(ray_internals.global_node)
     _started.append(ray.get_runtime_context().gcs_address)
+
+
+def _start_with_retries(options: dict[str, Any]) -> None:
+    import psutil
+
+    for attempt in range(1, ATTEMPTS + 1):
+        earlier = set(psutil.pids())
+        with _on_this_machine_only(), without_api_server(), block_batch_signals():
+            try:
+                ray.init(address="local", include_dashboard=False, **options)
+                return
+            except BaseException as error:
+                _end_failed_start(earlier)
+                if not isinstance(error, Exception):
+                    raise
+                why = reason(error)
+        if attempt < ATTEMPTS:
+            warnings.warn(f"Ray did not start, so raysim tries again: {why}.", stacklevel=2)
+            continue
+        logs = Path(options.get("_temp_dir", Path(_usual_folder(), "ray")), "session_latest", "logs")
+        kept = " until this process ends" if "_temp_dir" in options else ""
+        raise ConfigError(
+            f"Ray did not start in {ATTEMPTS} attempts: {why}. The usual causes are a busy machine (its load is "
+            f"{os.getloadavg()[0]:.1f} on {os.cpu_count()} cores) and a slow or full disk. Try again later, or set "
+            f"RAY_TMPDIR to a folder on a local disk. Ray's logs are in {logs}{kept}."
+        )
+
+
+def _end_failed_start(earlier: set[int]) -> None:
+    """Kill what a failed start has left running; ``earlier`` are the ids of all processes before it."""
+    import psutil
+
+    killed = []
+    for pid in set(psutil.pids()) - earlier:
+        with suppress(psutil.Error, OSError):  # it has ended, or is another user's
+            process = psutil.Process(pid)
+            if os.getsid(pid) == os.getsid(0) and _belongs_to_own_ray(process):
+                process.kill()
+                killed.append(process)
+    psutil.wait_procs(killed, timeout=5)
+    ray.shutdown()
+
+
+def _belongs_to_own_ray(process: Any) -> bool:
+    """The agents of a dead raylet are orphans, but they use Ray's folder, whose name has this process's id."""
+    text = " ".join([*process.cmdline(), *(file.path for file in process.open_files())])
+    is_reaper = process.ppid() == os.getpid() and "ray_process_reaper" in text  # on macOS
+    return is_reaper or bool(re.search(rf"/session_[\d_-]+_{os.getpid()}/", text))
 
 
 def started_here() -> bool:

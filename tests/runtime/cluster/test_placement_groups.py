@@ -259,6 +259,7 @@ def test_a_ray_that_starts_here_is_on_loopback_unless_the_environment_says_other
         raise LookupError(services.get_node_ip_address())
 
     monkeypatch.setattr(ray, "init", init)
-    with pytest.raises(LookupError, match=expected):
+    monkeypatch.setattr(ray, "shutdown", lambda: None)
+    with pytest.warns(UserWarning, match="tries again"), pytest.raises(rs.ConfigError, match=expected):
         placement_groups.connect(rs.Placement(actors=1))
     assert services.get_node_ip_address() == "10.0.0.5"  # for a cluster that is joined later
