@@ -11,7 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from raysim.core.plugin import ConfigError
-from raysim.runtime.jobs.hardware import MOST_KINDS, ManyRuns
+from raysim.runtime.jobs.hardware import ManyRuns
+from raysim.runtime.jobs.local_room import MOST_KINDS
 from raysim.runtime.processes import AS_PLACED, Hardware
 from raysim.simulation import Simulation
 

@@ -11,14 +11,19 @@ from raysim.tuning.regimes.regimes_config import read
 from raysim.tuning.sweep_folder import Folder
 
 import raysim as rs
+from raysim.engine.machine import gpu_memory, memory
+from raysim.runtime.cluster import local_ray
+from raysim.runtime.jobs import hardware as job_hardware, runner
 from raysim.runtime.jobs.hardware import ManyRuns, choose_hardware
+from raysim.runtime.processes import Hardware
+from raysim.user_code import import_paths
 from tests import rehearsal
-from tests.gpu.both import CPU, run
+from tests.gpu.both import CPU, CUDA, run
 from tests.gpu.counted_network import network
 from tests.gpu.test_actors import shared_modules
 from tests.rehearsal.state import GPU
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("gpu", "blank_figures")]
+pytestmark = [pytest.mark.timeout(900), pytest.mark.usefixtures("gpu", "blank_figures", "set_cores")]
 LR = "local.optimizer.lr"
 RATES = [0.02, 0.05, 0.1, 0.2]
 
@@ -28,6 +33,36 @@ def modest(model=None, **changes):
     local = rs.Local(rs.optimizers.SGD(lr=0.1), steps=1, batch_size=128)
     fields = {"data": rs.data.Digits(), "partition": rs.partitions.IID(8), "local": local, "rounds": 2}
     return rs.Simulation(**(fields | changes), model=model or rs.models.MLP(hidden=(256, 256)))
+
+
+def heavy(**changes):
+    """Alone it is faster on a GPU than on a few cores."""
+    return modest(**changes).replaced({"local.steps": 4})
+
+
+@pytest.fixture
+def set_cores(monkeypatch):
+    """The choice depends on the machine, which has four cores until this function is called."""
+
+    def set_cores(number):
+        monkeypatch.setattr(job_hardware, "cores", lambda: number)
+        monkeypatch.setattr(job_hardware, "usable_cores", lambda: number)
+
+    monkeypatch.setattr(memory, "physical", lambda: 1e12)
+    set_cores(4)
+    return set_cores
+
+
+@pytest.fixture
+def choose(monkeypatch):
+    """Chooses the hardware for equal stacks, which are tried in this process instead of a worker."""
+
+    def choose(experiment, stacks=24, stacked=1, **fields):
+        job = ManyRuns(experiment.placement, [[experiment] * stacked] * stacks, stacks * stacked, **fields)
+        return choose_hardware(job, print)
+
+    monkeypatch.setattr(job_hardware, "PoolRunner", lambda *_: runner.Runner())
+    return choose
 
 
 def swept(experiment, rates=RATES, folder=None, **options):
@@ -61,6 +96,7 @@ def test_a_sweep_is_worth_the_gpu_although_its_trials_are_not(gpu):
     ("experiment", "options", "said"),
     [
         (modest(rs.models.Linear()), {}, "too little work"),
+        (modest(), {"chunk": 1}, "too little work"),
         (modest(), {"gpus": 0}, "sweep.gpus is 0"),
         (modest(placement=CPU), {}, "were vectorised"),
     ],
@@ -74,7 +110,7 @@ def test_sweeps_that_stay_on_the_cpu(gpu, experiment, options, said):
 
 def test_a_sweep_says_once_why_it_leaves_the_gpu(gpu):
     gpu.others = gpu.memory - (1 << 30)
-    found, lines = swept(modest(), chunk=1)
+    found, lines = swept(heavy(), chunk=1)
     assert [line for line in lines if "GPU" in line] == lines[:1]
     assert "are free. Set placement.device=cuda" in lines[0]
     assert devices(found) == {"cpu"}
@@ -118,7 +154,7 @@ class TestOnTwoGpusAndOneCore:
         """An experiment, and the GPUs that have worked for it."""
         (folder := tmp_path / "gpus").mkdir()
         model = {"name": "tests.gpu.counted_network:network", "folder": str(folder)}
-        return modest().replaced({"model": model}), lambda: {file.name for file in folder.iterdir()}
+        return heavy().replaced({"model": model}), lambda: {file.name for file in folder.iterdir()}
 
     @pytest.mark.sample(1, of="jobs on several GPUs")
     @pytest.mark.parametrize(
@@ -185,13 +221,76 @@ class TestOnTwoGpusAndOneCore:
     ],
 )
 def test_trials_share_a_gpu_as_far_as_memory_cores_and_work_allow(
-    gpu, monkeypatch, gigabytes, cores, runs, share
+    gpu, choose, set_cores, gigabytes, cores, runs, share
 ):
-    """On two GPUs. The runs are tried in this process instead of a worker."""
-    from raysim.runtime.jobs import hardware as job_hardware, runner
-
+    """On two GPUs."""
     gpu.count, gpu.memory, torch.cuda._cached_device_count = 2, int(gigabytes * (1 << 30)), None
-    monkeypatch.setattr(job_hardware, "cores", lambda: cores)
-    monkeypatch.setattr(job_hardware, "PoolRunner", lambda *_: runner.Runner())
-    hardware = choose_hardware(ManyRuns(rs.Placement(), [[modest()]] * runs, runs), lambda _: None)
+    set_cores(cores)
+    hardware = choose(heavy(), runs)
     assert (hardware.device, hardware.share, hardware.cpus) == ("cuda", share, 1)
+
+
+LONG = heavy(rounds=10_000)
+
+
+@pytest.mark.parametrize(
+    ("experiment", "fields", "processes"),
+    [
+        (LONG, {}, 4),
+        (LONG.replaced(placement=CUDA), {}, 4),
+        (LONG, {"stacks": 2, "stacked": 8}, 2),
+        (LONG, {"stacked": 8, "concurrent": 2}, 2),
+    ],
+)
+def test_one_gpu_is_shared_among_the_stacks(choose, experiment, fields, processes):
+    hardware = choose(experiment, **fields)
+    assert (hardware.device, hardware.share, hardware.most) == ("cuda", 1 / processes, processes)
+
+
+@pytest.mark.parametrize(
+    ("experiment", "fields"),
+    [
+        pytest.param(heavy(rounds=50), {}, id="short on a GPU"),
+        pytest.param(LONG, {"stacks": 1, "stacked": 24}, id="one stack"),
+        pytest.param(heavy(model=network, rounds=10_000), {}, id="own code"),
+        pytest.param(LONG.replaced({"loggers": ["TensorBoard"]}), {}, id="loggers"),
+        pytest.param(LONG, {"writes_to_url": True}, id="folder at a URL"),
+        pytest.param(LONG, {"route": "process"}, id="population"),
+        pytest.param(LONG, {"concurrent": 1}, id="concurrent"),
+    ],
+)
+def test_other_jobs_have_one_gpu_in_this_process(choose, experiment, fields):
+    assert choose(experiment, **fields) == Hardware("cuda")
+
+
+def test_a_gpu_with_free_memory_for_one_process_is_not_shared(gpu, choose):
+    gpu.others = gpu.memory - (1 << 30)
+    assert choose(LONG.replaced(placement=CUDA)) == Hardware("cuda")
+
+
+def test_the_gpu_competes_with_the_cores_that_the_job_would_use(choose, set_cores):
+    set_cores(128)
+    assert choose(LONG, 128) == Hardware("cpu", most=128, is_local=True)
+    assert choose(LONG, 128, stacked=8).share == 0.25
+    set_cores(8)
+    assert choose(LONG, 128).share == 0.25
+
+
+@pytest.mark.slow
+def test_four_runs_train_on_quarters_of_one_gpu_unasked(tmp_path, monkeypatch):
+    """They are planned for many rounds, and reach their target early. The folder exists only in this process."""
+    monkeypatch.setattr(import_paths, "is_command", lambda: True)  # a command's own code may leave it
+    model = {"name": "tests.gpu.counted_network:network_of_four", "folder": str(tmp_path)}
+    experiment = LONG.replaced({"model": model, "stop": {"target": {"loss": 2.29}}, "evaluate_every": 1})
+    monkeypatch.setenv("PYTHONPATH", shared_modules()["PYTHONPATH"])
+    monkeypatch.setattr(local_ray, "cores", lambda: 4)
+    ray.shutdown()
+    try:
+        found, lines = swept(experiment, [0.1, 0.2, 0.3, 0.4], f"memory://{tmp_path.name}/sweep", chunk=1)
+    finally:
+        ray.shutdown()
+    assert lines[0] == "The runs train on 1 GPU, in processes with 0.25 GPU each."
+    fractions = [float(file.read_text()) for file in tmp_path.glob("*.share")]
+    assert fractions == pytest.approx([0.25 - gpu_memory.CONTEXT / GPU.memory] * 4)
+    assert devices(found) == {"cuda"}
+    require_cpu_numbers(found, experiment)

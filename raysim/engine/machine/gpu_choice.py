@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import warnings
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -151,6 +151,20 @@ def training_flops(network: NetworkFunction, dataset: Dataset, as_released: bool
         torch.backends.mha.set_fastpath_enabled(fast)
 
 
+class RoundTimes(NamedTuple):
+    """The estimated seconds of a round.
+
+    Args:
+        on_core: of its arithmetic on one core; 0 if it belongs on the CPU in any case.
+        on_gpu: of starting its operations on a GPU.
+        is_compiled: it has compiled loops, which can use several cores.
+    """
+
+    on_core: float
+    on_gpu: float
+    is_compiled: bool
+
+
 def worth_gpu(
     network: NetworkFunction,
     dataset: Dataset,
@@ -165,6 +179,20 @@ def worth_gpu(
     """
     if execution.form == "fused":
         return False
+    times = estimate_round(network, dataset, shards, local, cohort, execution)
+    cores = CORES if times.is_compiled else 1
+    return times.on_core > 0 and times.on_core / cores >= times.on_gpu
+
+
+def estimate_round(
+    network: NetworkFunction,
+    dataset: Dataset,
+    shards: Shards,
+    local: Local,
+    cohort: int,
+    execution: Execution,
+) -> RoundTimes:
+    """Return the times of a round in which ``cohort`` clients train."""
     steps_N = local.steps_of(shards.sizes_N)
     batch_N = np.minimum(shards.sizes_N, local.examples_per_step or shards.sizes_N)
     number, flops = operations(network, dataset)
@@ -174,5 +202,6 @@ def worth_gpu(
     stacks = cohort if alone else number_of_blocks(cohort, block)
     launches = LAUNCHES * number * int(steps_N.max()) * local.accumulate * stacks
     compiled = network.chain is not None or not against_fused(network, local, usual_batch(shards, local))
-    cores = CORES if compiled else 1
-    return work >= COMPILED_FROM and work / (cores * CORE_FLOPS) >= launches * LAUNCH_S
+    if execution.form == "fused" or work < COMPILED_FROM:
+        work = 0.0
+    return RoundTimes(work / CORE_FLOPS, launches * LAUNCH_S, compiled)

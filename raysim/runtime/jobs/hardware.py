@@ -5,42 +5,38 @@ The choice is made once, from all of the work, so that runs which are compared t
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import itertools
 import math
 import os
 import sys
 import warnings
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 import torch
 
 from raysim import spec
-from raysim.core.common.equality import same
 from raysim.core.machine import portable
 from raysim.core.machine.cores import cores
 from raysim.core.placement import IN_JOB, Placement
 from raysim.engine.machine import gpu_memory
-from raysim.engine.machine.gpu_choice import CORES, worth_gpu
+from raysim.engine.machine.gpu_choice import CORES, RoundTimes, estimate_round
 from raysim.engine.machine.stack_sizes import ROOM
-from raysim.engine.machine.threads import threads, usable_cores
+from raysim.engine.machine.threads import usable_cores
 from raysim.files.file_systems import reason
 from raysim.report.events import Event, Ready
 from raysim.report.units import count_text
-from raysim.runtime.jobs.local_room import count_processes
+from raysim.runtime.jobs.local_room import WORTH, Kind, count_processes, find_kinds, measure_each
 from raysim.runtime.jobs.runner import PoolRunner
 from raysim.runtime.preparation.device import find_obstacle, has_usable_gpu, written_for_gpu
-from raysim.runtime.preparation.reuse import Reuse
-from raysim.runtime.prepare import Prepared, prepare
+from raysim.runtime.prepare import Prepared
 from raysim.runtime.processes import AS_PLACED, Hardware, on_workers
 from raysim.simulation import Simulation
 
 MOST_PROCESSES = 200  # that a job asks for unless ``concurrent`` says more, as in Ray Tune
 MOST_SHARING = 4  # processes on a GPU; they take turns on it, and gain only while it waits for their launches
-MOST_KINDS = 32  # kinds of runs that are looked at
 MEASURED = 4096  # examples whose activations a process must have room for, to evaluate
 
 _WORDS = {"cpu": "CPUs", "cuda": "GPUs"}
@@ -97,6 +93,24 @@ class ManyRuns:
         """True if the user has asked for GPUs, so that machines may be started for them."""
         return self.placement.device == "cuda" or bool(self.share or self.placement.gpus_per_actor)
 
+    @property
+    def limit(self) -> int:
+        """The most processes that it may have."""
+        return min(self.runs, self.concurrent or MOST_PROCESSES)
+
+    @functools.cached_property
+    def all_stacks(self) -> list[Sequence[Simulation]]:
+        """The stacks, which can be read only once."""
+        return list(self.stacks)
+
+    @functools.cached_property
+    def local_processes(self) -> int:
+        """How many processes of this machine it is worth; 0 if it stays in this one."""
+        most = min(self.limit, usable_cores())
+        if most < 2 or self.route == "process" or self.placement.threads or self.writes_to_url:
+            return 0
+        return count_processes(self.all_stacks, most, self.reused)
+
 
 class _Gpus(NamedTuple):
     """The GPUs that a job can use, the fewest cores for each on any node, and how many a cluster can grow to."""
@@ -106,11 +120,13 @@ class _Gpus(NamedTuple):
     possible: float = 0
 
 
-class _Sample(NamedTuple):
-    """An experiment that stands for all of the same sizes and code, and the number of runs in its stack."""
+class _Work(NamedTuple):
+    """A kind's rounds and their times; whether a run alone would choose a GPU, and whether its code may need one."""
 
-    simulation: Simulation
-    stacked: int
+    rounds: float
+    times: RoundTimes
+    chooses_gpu: bool
+    needs_gpu: bool
 
 
 class _Fit(NamedTuple):
@@ -128,9 +144,7 @@ def choose_hardware(job: ManyRuns, tell: Tell) -> Hardware:
     """
     if not job.runs:
         return AS_PLACED
-    job = replace(job, runs=min(job.runs, job.concurrent or MOST_PROCESSES))
-    for_device, for_limit = (replace(job, stacks=stacks) for stacks in itertools.tee(job.stacks))
-    hardware = _with_limit(for_limit, _choose_device(for_device, tell), tell)
+    hardware = _with_limit(job, _choose_device(job, tell), tell)
     device = hardware.device_of(job.placement)
     if job.began_on in _WORDS and job.began_on != device:
         text = (
@@ -154,17 +168,18 @@ def _choose_device(job: ManyRuns, tell: Tell) -> Hardware:
             tell("The runs train on the CPU, since sweep.gpus is 0.")
         return Hardware("cpu")
     gpus = _find_gpus(job)
-    if job.share or not gpus.number:  # Ray may start machines for it, or refuses it
-        return _as_asked(job, gpus, tell) if is_asked else _without_gpus(job, gpus, tell)
-    stacks = list(job.stacks)
-    kinds, total = _sample_stacks(stacks), sum(map(len, stacks))
-    with Reuse().active():
-        if not (is_asked or job.began_on == "cuda" or _is_worth_gpus(kinds, total)):
-            tell("The runs train on the CPU: they have too little work for a GPU.")
-            return AS_PLACED
-        if job.began_on == "cpu" and not is_asked:
-            return _on_cpus("earlier runs trained on CPUs", tell)
-        return _on_gpus(job, gpus, kinds, math.ceil(job.runs * len(stacks) / total), tell)
+    if gpus.number and not job.share:
+        return _weigh_gpus(job, gpus, tell)
+    if is_asked and job.route == "process":
+        return _in_this_process(tell) if gpus.number else Hardware("cuda")
+    if job.share or (is_asked and _needs_ray(job)):  # Ray may start machines for it, or refuses it
+        return _on_ray(job, gpus, job.share or 1.0, tell)
+    if is_asked or not gpus.possible:
+        return AS_PLACED  # runs that need a GPU say why there is none
+    if job.began_on != "cuda":
+        return _on_cpus("too few machines with free GPUs are running", tell)
+    tell("Earlier runs trained on GPUs, so the job asks for one. For more, set placement.device=cuda.")
+    return _on_ray(job, _Gpus(1), 1.0, tell)
 
 
 def advice_in(event: Event) -> list[str]:
@@ -198,7 +213,7 @@ def _find_gpus(job: ManyRuns) -> _Gpus:
     number = int(sum(node["GPU"] for node in nodes))
     if possible > number and not job.asks_for_gpus:  # to wait for a busy GPU would start another machine
         number = capacity.free_gpus()
-        number = 0 if job.asks_at_once and number < job.runs else number
+        number = 0 if job.asks_at_once and number < job.limit else number
     return _Gpus(number, min(node["CPU"] / node["GPU"] for node in nodes), possible)
 
 
@@ -206,62 +221,60 @@ def _needs_ray(job: ManyRuns) -> bool:
     return job.route in ("ray", "tune") or on_workers(job.placement)
 
 
-def _without_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
-    """Return the hardware of a job that has not asked for GPUs, and finds none."""
-    if not gpus.possible:
-        return AS_PLACED
-    if job.began_on != "cuda":
-        return _on_cpus("too few machines with free GPUs are running", tell)
-    tell("Earlier runs trained on GPUs, so the job asks for one. For more, set placement.device=cuda.")
-    return _on_ray(job, _Gpus(1), 1.0, tell)
-
-
-def _as_asked(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
-    """Return the share of a GPU that the user has set, or else a whole one."""
-    if job.route == "process":
-        return _in_this_process(tell) if gpus.number else Hardware("cuda")
-    if not (job.share or _needs_ray(job)):
-        return AS_PLACED  # the runs say why there is no GPU
-    return _on_ray(job, gpus, job.share or 1.0, tell)
-
-
-def _on_gpus(job: ManyRuns, gpus: _Gpus, kinds: list[_Sample], stacks: int, tell: Tell) -> Hardware:
-    """Return the hardware of a job that is worth GPUs, unless one shows that its runs should avoid it."""
-    is_asked = job.placement.device == "cuda"
+def _weigh_gpus(job: ManyRuns, gpus: _Gpus, tell: Tell) -> Hardware:
+    """Return the hardware of a job that has found GPUs, and may choose its shares of them."""
+    kinds = find_kinds(job.all_stacks)
+    width = min(job.limit, math.ceil(job.runs * len(job.all_stacks) / sum(map(len, job.all_stacks))))
+    # Ray fills one GPU before the next, so there must be work for every share.
+    wanted = min(math.ceil(width / gpus.number), job.limit // gpus.number, MOST_SHARING)
+    sharing = max(1, min(wanted, int(gpus.cores_each / job.placement.process_cpus)))
+    may_stay = min(gpus.number, job.limit) == 1 and not _needs_ray(job)
+    if may_stay and sharing > 1:
+        sharing = min(sharing, job.local_processes or 1)
+    is_free = not job.asks_for_gpus and job.began_on != "cuda"
+    works = measure_each(kinds, _estimate_work) if is_free or (may_stay and sharing > 1) else []
+    if may_stay and sum(work.rounds * work.times.on_gpu for work in works) < WORTH:
+        sharing = 1
+    if is_free and not _is_worth_gpus(job, works, gpus, width, sharing):
+        tell("The runs train on the CPU: they have too little work for a GPU.")
+        return Hardware("cpu") if any(work.chooses_gpu for work in works) else AS_PLACED
+    if is_free and job.began_on == "cpu":
+        return _on_cpus("earlier runs trained on CPUs", tell)
     examine = functools.partial(_examine, kinds, job.seeds)
-    if _needs_ray(job) or min(gpus.number, job.runs) > 1:
-        try:
-            runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1), tell)
-            with runner.active():
-                fit = runner.call(examine)
-        except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
-            if not _needs_ray(job):
-                tell(f"The runs cannot train in other processes: {reason(error)}.")
-            elif is_asked:
-                raise
-            else:
-                return _on_cpus(reason(error), tell)
-        else:
-            if fit.obstacle:
-                return _on_cpus(fit.obstacle, tell)
-            # Ray fills one GPU before the next, so there must be work for every share.
-            wanted = min(math.ceil(stacks / gpus.number), job.runs // gpus.number)
-            by_cores = int(gpus.cores_each / job.placement.process_cpus)
-            return _on_ray(job, gpus, 1 / max(1, min(wanted, by_cores, fit.processes, MOST_SHARING)), tell)
-    obstacle = "" if is_asked else examine().obstacle
+    if sharing > 1 or not may_stay:
+        fit = _examine_on_worker(job, gpus, examine, tell)
+        if not fit.obstacle and (fit.processes > 1 or not may_stay):
+            return _on_ray(job, gpus, 1 / max(1, min(sharing, fit.processes)), tell)
+        if _needs_ray(job):
+            return _on_cpus(fit.obstacle, tell)
+    obstacle = "" if job.asks_for_gpus else examine().obstacle
     return _on_cpus(obstacle, tell) if obstacle else _in_this_process(tell)
+
+
+def _examine_on_worker(job: ManyRuns, gpus: _Gpus, examine: Callable[[], _Fit], tell: Tell) -> _Fit:
+    try:
+        runner = PoolRunner(job.placement, _gpu_share(gpus, 1.0, 1), tell)
+        with runner.active():
+            return runner.call(examine)
+    except Exception as error:  # the experiment cannot leave this process, or no GPU has become free
+        if not _needs_ray(job):
+            tell(f"The runs cannot train in other processes: {reason(error)}.")
+        elif job.asks_for_gpus:
+            raise
+        return _Fit(reason(error))
 
 
 def _gpu_share(gpus: _Gpus, share: float, most: int) -> Hardware:
     """Return a share of a GPU with so few CPUs that no GPU is idle for lack of them. Ray counts four decimals."""
-    cut = lambda amount: max(1, math.floor(amount * 10_000)) / 10_000
-    return Hardware("cuda", cut(share), cut(min(1.0, gpus.cores_each * share)), most)
+    amounts = share, min(1.0, gpus.cores_each * share)
+    share, cpus = (max(1, math.floor(amount * 10_000)) / 10_000 for amount in amounts)
+    return Hardware("cuda", share, cpus, most)
 
 
 def _on_ray(job: ManyRuns, gpus: _Gpus, share: float, tell: Tell) -> Hardware:
     sharing = max(1, math.floor(1 / share + 1e-3))
     allowed = max(gpus.number, gpus.possible) if job.asks_for_gpus else gpus.number
-    most = max(1, int(min(job.runs, allowed * sharing / max(1.0, share))))
+    most = max(1, int(min(job.limit, allowed * sharing / max(1.0, share))))
     used = math.ceil(most * max(1.0, share) / sharing)
     where = count_text(used, "GPU")
     if used < gpus.number:
@@ -294,11 +307,13 @@ def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
     place = job.placement
     is_cluster = place.address is not None or IN_JOB in os.environ
     if not (place.actors or hardware.share or _needs_ray(job)):
-        return _with_local_limit(job, hardware, tell)
-    if not is_cluster and (
-        hardware.share or job.route == "tune"
-    ):  # Ray Tune checks the machine before Ray starts
-        return replace(hardware, most=hardware.most or job.runs)
+        may_use_gpu = hardware.device_of(place) == "cuda" or (job.began_on == "any" and has_usable_gpu())
+        if may_use_gpu or not (most := job.local_processes):
+            return hardware
+        tell(f"The runs train in up to {most} processes. The field concurrent sets a lower limit.")
+        return replace(hardware, most=most, is_local=True)
+    if not is_cluster and (hardware.share or job.route == "tune"):  # Tune checks the machine itself
+        return replace(hardware, most=hardware.most or job.limit)
     from raysim.runtime.cluster import capacity, local_ray, placement_groups, seats  # import Ray
 
     placement_groups.connect(place)
@@ -310,7 +325,7 @@ def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
         return hardware
     if job.route != "tune":
         placement_groups.require_room(place, bundles)
-    most = max(1, int(min(hardware.most or job.runs, room)))
+    most = max(1, int(min(hardware.most or job.limit, room)))
     if is_cluster or most > 1:
         total = {kind: most * sum(bundle.get(kind, 0) for bundle in bundles) for kind in bundles[0]}
         limit = "" if job.concurrent or most == 1 else " The field concurrent sets a lower limit."
@@ -318,97 +333,52 @@ def _with_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
     return replace(hardware, most=most)
 
 
-def _with_local_limit(job: ManyRuns, hardware: Hardware, tell: Tell) -> Hardware:
-    most = min(job.runs, usable_cores())
-    may_use_gpu = hardware.device_of(job.placement) == "cuda" or (job.began_on == "any" and has_usable_gpu())
-    if most < 2 or may_use_gpu or job.route == "process" or job.placement.threads or job.writes_to_url:
-        return hardware
-    number = count_processes(list(job.stacks), most, job.reused)
-    if not number:
-        return hardware
-    tell(f"The runs train in up to {number} processes. The field concurrent sets a lower limit.")
-    return replace(hardware, most=number, is_local=True)
-
-
 # ---- the work ----------------------------------------------------------------------------------------------------
 
 
-def _sample_stacks(stacks: Sequence[Sequence[Simulation]]) -> list[_Sample]:
-    """Return a stack of each size of work and each set of the user's parts; of very many, an even sample."""
-    keys: list[Any] = []
-    kinds: list[_Sample] = []
-    for stack in stacks:
-        sim, local = stack[0], stack[0].local
-        sizes = len(stack), sim.cohort, local.steps, local.epochs, local.batch_size, local.accumulate
-        own = [part.where for part in spec.own_parts(sim)]
-        key = sizes, own, type(sim.rule), sim.execution, sim.model, sim.loss, sim.partition, sim.data
-        if not any(same(key, other) for other in keys[-MOST_KINDS:]):
-            keys.append(key)
-            kinds.append(_Sample(sim, len(stack)))
-    return kinds[:: math.ceil(len(kinds) / MOST_KINDS)]
+def _estimate_work(ready: Prepared, kind: Kind) -> _Work:
+    sim = ready.simulation
+    rows = kind.stacked * ready.cohort
+    times = estimate_round(ready.network, ready.setup.dataset, ready.shards, sim.local, rows, sim.execution)
+    chooses_gpu = ready.device == "cuda" or bool(ready.unused)
+    needs_gpu = written_for_gpu(sim) or (chooses_gpu and any(spec.own_parts(sim)))
+    return _Work(kind.rounds, times, chooses_gpu, needs_gpu)
 
 
-def _prepare_each(kinds: list[_Sample]) -> Iterator[tuple[Prepared, int]]:
-    """Yield each kind that can be prepared, with the runs in its stack. The runs themselves report errors."""
-    for simulation, stacked in kinds:
-        try:
-            ready = prepare(simulation)
-        except Exception:
-            continue
-        yield ready, stacked
+def _is_worth_gpus(job: ManyRuns, works: list[_Work], gpus: _Gpus, width: int, sharing: int) -> bool:
+    """Return whether GPUs are faster than the cores that the job would use, with ``width`` stacks at once."""
+    if _needs_ray(job):
+        processes = threads = min(width * job.placement.process_cpus, gpus.number * gpus.cores_each)
+    else:
+        processes = min(width, job.local_processes or 1)
+        threads = job.placement.threads or min(usable_cores(), CORES * processes)
+    gain = 0.0
+    for rounds, times, *_ in works:
+        on_cpus = times.on_core / (threads if times.is_compiled else processes)
+        gain += rounds * (on_cpus - times.on_gpu / min(width, gpus.number * sharing))
+    return gain > 0 or any(work.needs_gpu for work in works)
 
 
-@contextlib.contextmanager
-def _hide_warnings(kinds: list[_Sample]) -> Iterator[None]:
-    """The runs give the same warnings again."""
-    with warnings.catch_warnings(), threads(kinds[0].simulation.placement.threads):
-        warnings.simplefilter("ignore")
-        yield
-
-
-def _is_worth_gpus(kinds: list[_Sample], total: int) -> bool:
-    """Return whether any stack is worth a GPU, or any runs that would otherwise train side by side on its cores."""
-
-    def is_worth(ready: Prepared, stacked: int) -> bool:
-        sim, clients = ready.simulation, ready.cohort * max(stacked, min(total, CORES))
-        is_alone = ready.device == "cuda" or bool(ready.unused) or written_for_gpu(sim)
-        return is_alone or worth_gpu(
-            ready.network, ready.setup.dataset, ready.shards, sim.local, clients, sim.execution
-        )
-
-    with _hide_warnings(kinds):
-        return any(is_worth(*each) for each in _prepare_each(kinds))
-
-
-def _examine(kinds: list[_Sample], seeds: int) -> _Fit:
+def _examine(kinds: list[Kind], seeds: int) -> _Fit:
     """Try the runs on the GPU of this process."""
     if not has_usable_gpu():
         return _Fit(gpu_memory.why_none())
-    largest = 0.0
-    with _hide_warnings(kinds), Reuse().active():
-        for ready, stacked in _prepare_each(kinds):
-            if obstacle := _obstacle(ready):
-                return _Fit(obstacle)
-            largest = max(largest, seeds * _bytes_of(ready, stacked))
-    memory = torch.cuda.get_device_properties(torch.cuda.current_device()).total_memory
-    return _Fit(processes=int(memory / (gpu_memory.CONTEXT + largest)))
+    fits = measure_each(kinds, functools.partial(_examine_kind, seeds=seeds))
+    return min(fits, key=lambda fit: (not fit.obstacle, fit.processes), default=_Fit())
 
 
-def _obstacle(ready: Prepared) -> str:
-    """Return why a run would avoid the GPU even if it had enough work; "" if it would not."""
-    if ready.device == "cuda":
-        return ""
-    setup = ready.setup
-    is_meant = written_for_gpu(ready.simulation)
-    return find_obstacle(ready.simulation, setup.module, ready.network, setup.dataset, ready.shards, is_meant)
-
-
-def _bytes_of(ready: Prepared, stacked: int) -> float:
-    """Return the memory with which a GPU holds the data, and trains a stack's whole round at once."""
-    if ready.network.facts.uncalled:  # only the user's function knows
-        return math.inf
-    sizes, rows = ready.sizes, stacked * ready.cohort
+def _examine_kind(ready: Prepared, kind: Kind, seeds: int) -> _Fit:
+    """A process needs the memory to hold the data, and to train the whole round of each of its stacks at once."""
+    sim = ready.simulation
+    parts = ready.setup.module, ready.network, ready.setup.dataset, ready.shards
+    obstacle = "" if ready.device == "cuda" else find_obstacle(sim, *parts, written_for_gpu(sim))
+    if obstacle or ready.network.facts.uncalled:  # only the user's function knows what it needs
+        return _Fit(obstacle)
+    sizes = ready.sizes
+    rows = kind.stacked * ready.cohort
     # Four bytes each, for the output, what its layer saves, and its gradient.
     activations = 12 * ready.network.activations() * max(rows * ready.batch, MEASURED)
-    kept = stacked * ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
-    return 2 * sizes.data + (sizes.frozen + rows * sizes.training_client + activations + kept) / ROOM
+    kept = kind.stacked * ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
+    needed = 2 * sizes.data + (sizes.frozen + rows * sizes.training_client + activations + kept) / ROOM
+    free = gpu_memory.available()[0] + gpu_memory.CONTEXT  # this process will make room
+    return _Fit(processes=int(free / (gpu_memory.CONTEXT + seeds * needed)))

@@ -1,17 +1,20 @@
-"""Decides how many processes a job on this machine's CPUs has. No result depends on that."""
+"""Estimates the work of a job, and how many processes it is worth on this machine."""
 
 from __future__ import annotations
 
+import contextlib
 import warnings
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
 
 import numpy as np
 
 from raysim import spec
 from raysim.core.common.equality import same
 from raysim.engine.machine import allocator, memory
-from raysim.engine.machine.gpu_choice import training_flops
+from raysim.engine.machine.gpu_choice import CORE_FLOPS, training_flops
 from raysim.engine.machine.threads import threads
 from raysim.runtime.launch import with_absolute_paths
 from raysim.runtime.preparation.footprint import footprint
@@ -21,37 +24,72 @@ from raysim.runtime.prepare import Prepared, prepare
 from raysim.simulation import Simulation
 from raysim.user_code import import_paths
 
-WORTH = 10.0
-"""Seconds of known work from which processes pay. On such a core they take three to start."""
-ROUND, STEP, FLOPS = 1e-3, 2e-4, 5e10
-"""Of a fast core: seconds of an empty round, of a client's step through torch's layers, and operations a second."""
-MEMORY_SHARE = 0.5
-"""Of the machine's memory, for all processes together."""
+WORTH = 10.0  # seconds of known work from which processes pay. On a fast core they take three to start
+ROUND = 1e-3  # seconds of an empty round on such a core
+STEP = 2e-4  # seconds of a client's step through torch's layers
+MEMORY_SHARE = 0.5  # of the machine's memory, for all processes together
+MOST_KINDS = 32  # kinds of stacks that are prepared
 
+T = TypeVar("T")
 Stacks = Sequence[Sequence[Simulation]]
 
 
-def count_processes(stacks: Stacks, most: int, reused: int) -> int:
-    """Return the processes for a job; 0 if it is to stay in this one.
+@dataclass
+class Kind:
+    """The stacks with the same sizes and code: one experiment, the runs in each stack, and the rounds of all."""
 
-    Args:
-        stacks: the runs that are known, in the groups that train together.
-        most: the limit from cores and from the user.
-        reused: how many prepared experiments a process keeps.
-    """
-    if len(stacks) < 2 or not all(_can_leave(stack[0]) for stack in stacks):
+    simulation: Simulation
+    stacked: int
+    rounds: float = 0
+
+
+def find_kinds(stacks: Stacks) -> list[Kind]:
+    """Return the kinds of a job's stacks; of very many, an even sample that has the rounds of all."""
+    experiments = {id(stack[0]): stack[0] for stack in stacks}  # a large job repeats a few objects
+    found: list[tuple[Any, Kind]] = []
+    for (name, stacked), number in Counter((id(stack[0]), len(stack)) for stack in stacks).items():
+        sim = experiments[name]
+        sizes = (
+            stacked,
+            sim.cohort,
+            sim.local.steps,
+            sim.local.epochs,
+            sim.local.batch_size,
+            sim.local.accumulate,
+        )
+        code = [part.where for part in spec.own_parts(sim)], type(sim.rule), sim.execution, sim.loss
+        key = sizes, code, sim.local.keep_state, sim.model, sim.partition, sim.data
+        kind = next((kind for other, kind in found[-MOST_KINDS:] if same(key, other)), None)
+        if kind is None:
+            kind = Kind(sim, stacked)
+            found.append((key, kind))
+        kind.rounds += number * sim.rounds
+    step = len(found) // MOST_KINDS + 1
+    return [Kind(with_absolute_paths(k.simulation), k.stacked, step * k.rounds) for _, k in found[::-step]]
+
+
+def measure_each(kinds: list[Kind], measure: Callable[[Prepared, Kind], T]) -> list[T]:
+    """Prepare and measure each kind. The runs report errors and warnings, so those that fail are left out."""
+    results = []
+    with warnings.catch_warnings(), Reuse().active():
+        warnings.simplefilter("ignore")
+        for kind in kinds:
+            with contextlib.suppress(Exception), threads(kind.simulation.placement.threads):
+                results.append(measure(prepare(kind.simulation), kind))
+    return results
+
+
+def count_processes(stacks: Stacks, most: int, reused: int) -> int:
+    """Return up to ``most`` processes, each of which keeps ``reused`` experiments; 0 to stay in this process."""
+    experiments = {id(stack[0]): stack[0] for stack in stacks}
+    if len(stacks) < 2 or not all(map(_can_leave, experiments.values())):
         return 0
-    try:
-        with warnings.catch_warnings(), threads(None), Reuse().active():
-            warnings.simplefilter("ignore")  # the runs show their own warnings
-            seconds, sizes = zip(*_estimate_costs(stacks, reused), strict=True)
-    except Exception:  # the runs report it, if it is a fault
-        return 0
-    number = int(min(most, MEMORY_SHARE * memory.physical() / max(sizes)))
-    if number < 2 or sum(seconds) < WORTH:
+    costs = measure_each(find_kinds(stacks), lambda ready, kind: _estimate_cost(ready, kind, reused))
+    if sum(seconds for seconds, _ in costs) <= WORTH:
         return 0
     allocator.give_back()
-    return number
+    number = int(min(most, MEMORY_SHARE * memory.physical() / max(size for _, size in costs)))
+    return number if number > 1 else 0
 
 
 def _can_leave(sim: Simulation) -> bool:
@@ -71,28 +109,14 @@ def _can_leave(sim: Simulation) -> bool:
     return True
 
 
-def _estimate_costs(stacks: Stacks, reused: int) -> Iterator[tuple[float, float]]:
-    """Yield the seconds and the bytes of each stack. Those with the network and data of the last are not prepared."""
-    ready = None
-    flops = 0
-    sizes_of = lambda sim: (with_absolute_paths(sim).data, sim.partition, sim.model)
-    for sim, *others in stacks:
-        if ready is None or not same(sizes_of(sim), sizes_of(ready.simulation)):
-            ready = prepare(sim)
-            flops = training_flops(ready.network, ready.setup.dataset)
-        ready = replace(ready, simulation=sim, cohort=sim.cohort_size(ready.shards.number))
-        sizes = ready.sizes
-        kept = ready.shards.number * (sizes.kept_client + sizes.maybe_kept)
-        further = (
-            min(len(others) * kept, memory.STACKED) + reused * sizes.data
-        )  # data are read into new memory
-        size = sum(footprint(ready, 0)) - LIBRARIES + further
-        yield sim.rounds * (1 + len(others)) * _round_seconds(ready, flops), size
-
-
-def _round_seconds(ready: Prepared, flops: int) -> float:
+def _estimate_cost(ready: Prepared, kind: Kind, reused: int) -> tuple[float, float]:
+    """Return the seconds of all stacks of a kind on one core, and the bytes of a process that trains one."""
     local = ready.simulation.local
     sizes_N = ready.shards.sizes_N
     batch_N = np.minimum(sizes_N, local.examples_per_step or sizes_N)
-    step_N = batch_N * (flops / FLOPS) + STEP * (ready.form in ("loop", "own"))
-    return ROUND + ready.cohort * float((local.steps_of(sizes_N) * step_N).mean())
+    flops = training_flops(ready.network, ready.setup.dataset)
+    step_N = batch_N * (flops / CORE_FLOPS) + STEP * (ready.form in ("loop", "own"))
+    seconds = ROUND + ready.cohort * float((local.steps_of(sizes_N) * step_N).mean())
+    kept = ready.shards.number * (ready.sizes.kept_client + ready.sizes.maybe_kept)
+    further = min((kind.stacked - 1) * kept, memory.STACKED) + reused * ready.sizes.data
+    return kind.rounds * kind.stacked * seconds, sum(footprint(ready, 0)) - LIBRARIES + further
