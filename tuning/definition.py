@@ -162,7 +162,9 @@ class SweepDefinition(ReleasedMembers):
             with contextlib.suppress(ConfigError):  # only another varied part has the field
                 start[path] = space.encode_value(field_at(self.base, path)[1])
         neutral = neutral_values(self.base, self.spaces)
-        return AdaptiveSearch(self.spaces, start, self.block.seed, self.admits, neutral)
+        return AdaptiveSearch(
+            self.spaces, start, self.block.seed, self.admits, neutral, at_once=self.block.at_once
+        )
 
     def admits(self, point: dict[str, Any]) -> bool:
         """Return whether a configuration is a valid experiment."""

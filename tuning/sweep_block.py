@@ -39,7 +39,7 @@ from raysim.spec.registry import suggestion
 
 from . import spaces
 from .results import ranking
-from .search.adaptive import trial_limit
+from .search.adaptive import STAGE, trial_limit
 from .search.declared import AUTO
 from .spaces import Range
 from .tune.given_objects import OfRayTune, with_own_terms
@@ -88,6 +88,8 @@ class SweepConfig(Plugin):
         columns: more columns of the metrics for the table, such as bits_up.
         recheck: further seeds for the three best configurations of an adaptive search. If it is not given, they
             get 2, and with ``trials: auto`` a noisy search goes on with more trials and seeds.
+        at_once: trials that an adaptive search proposes at once; 3 if not given. With more, it takes more trials but
+            fewer stages, and so ends sooner on a large machine. Unlike ``concurrent``, it changes the trials.
     """
 
     over: dict[str, Any] = field(default_factory=dict)
@@ -107,6 +109,7 @@ class SweepConfig(Plugin):
     variants: dict[str, Any] = field(default_factory=dict)
     columns: tuple[str, ...] = ()
     recheck: CountOrZero | None = None
+    at_once: Count | None = None
 
     @property
     def is_proposed(self) -> bool:
@@ -129,6 +132,11 @@ class SweepConfig(Plugin):
         if self.search != "adaptive":
             return 0
         return RECHECK if self.recheck is None else self.recheck
+
+    @property
+    def stage_size(self) -> int:
+        """The number of trials that an adaptive search proposes at once."""
+        return self.at_once or STAGE
 
     def count_runs(self, configurations: int) -> int:
         """Return the number of runs for so many configurations."""
@@ -155,6 +163,10 @@ def _require_consistent(block: SweepConfig, name: str) -> None:
         )
     if block.search != "adaptive" and block.recheck is not None:
         raise ConfigError(f"{name}.recheck belongs to search: adaptive. Leave it out.")
+    if block.search != "adaptive" and block.at_once is not None:
+        raise ConfigError(
+            f"{name}.at_once belongs to search: adaptive. To limit the runs that train at once, write concurrent."
+        )
     if block.search != "adaptive" and block.is_open_ended:
         raise ConfigError(f"{name}.trials is auto, which belongs to search: adaptive. Write a number.")
     if not isinstance(block.at, dict):
@@ -219,7 +231,15 @@ def with_spaces(block: SweepConfig, over: dict[str, Any]) -> SweepConfig:
     """Return a variant's block. Fields of the search are dropped where it has nothing to search or draw."""
     block = replace(block, over=over, variants={})
     if not over:
-        return replace(block, search="random", samples=None, recheck=None, scheduler="none", concurrent=None)
+        return replace(
+            block,
+            search="random",
+            samples=None,
+            recheck=None,
+            at_once=None,
+            scheduler="none",
+            concurrent=None,
+        )
     if block.search in ("random", "quasi") and all(map(_is_grid, over.values())):
         return replace(block, samples=None)
     return block
@@ -241,7 +261,7 @@ def drawn_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> list[di
 def most_points(block: SweepConfig, varied: dict[str, spaces.Space]) -> int:
     """Return the number of configurations that a search tries. An adaptive one may leave a range, but no list."""
     is_open = block.search == "adaptive" and any(isinstance(space, Range) for space in varied.values())
-    trials = (
-        trial_limit(sum(s.size > 1 for s in varied.values())) if block.is_open_ended else block.sample_count
-    )
+    trials = block.sample_count
+    if block.is_open_ended:
+        trials = trial_limit(sum(space.size > 1 for space in varied.values()), block.stage_size)
     return int(min(trials, math.inf if is_open else spaces.size(varied)))

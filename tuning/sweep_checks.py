@@ -47,6 +47,7 @@ class SweepChecks:
         number = math.prod(len(s.values) for s in listed) * (self.block.sample_count if drawn else 1)
         require_few("This sweep", number, self.block.seeds)
         require_few("The recheck of this sweep", FINALISTS, self.block.rechecks)
+        require_few("A stage of this sweep", self.block.at_once or 1, self.block.seeds)
 
     def check(self, configurations: int) -> None:
         """Refuse fields that cannot be varied, and options that do not go together."""

@@ -72,7 +72,7 @@ def _block_fields(definition: SweepDefinition) -> dict[str, Any]:
     given = {f.name: getattr(definition.block, f.name) for f in fields(SweepConfig)}
     given |= {"columns": list(definition.block.columns)}
     given = {name: v.as_mapping() if isinstance(v, OfRayTune) else v for name, v in given.items()}
-    unset = {"variants": {}, "columns": [], "recheck": None}
+    unset = {"variants": {}, "columns": [], "recheck": None, "at_once": None}
     return {name: value for name, value in given.items() if name not in unset or value != unset[name]}
 
 

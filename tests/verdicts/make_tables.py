@@ -10,6 +10,7 @@ The keys are "TABLE/NAME", and each array begins with the axes [tuning, conditio
     results         [..., 64]: the winner's test metric on new seeds; infinite where it diverged
     optimum         the least geometric mean of that metric that is known for any settings
     runs, trials    how many the tuning took
+    stages          in how many batches, one after the other; only in some tables
     fields          how many it tuned
     settled         whether the search says that little is left to gain
     examples        the number of validation examples
@@ -42,9 +43,12 @@ class Job(NamedTuple):
     repeats: int
     trials: int | str = "auto"
     metrics: tuple = ("loss",)
+    at_once: int | None = None
 
     def table_name(self, metric):
         name = "exact" if self.task == "exact" else f"{self.task} {metric}"
+        if self.at_once:
+            return f"{name}, {self.at_once} at once"
         return name if self.trials == "auto" else f"{name}, {self.trials} trials"
 
     @property
@@ -64,12 +68,18 @@ JOBS = [
     Job("exact", 8, trials=6),
     Job("digits", 20, trials=12),
     Job("exact", 8, trials=12),
+    Job("exact", 8, at_once=12),
+    Job("mnist", 4, at_once=12),
+    Job("digits", 20, at_once=12),
+    Job("teacher", 20, at_once=12),
+    Job("fresh", 4, at_once=12),
 ]
 
 
 def make_exact_table(job):
     entries = [
-        tunings.entry_of_exact_problem(name, number, job.trials) | {"optimum": exact.optimum(name)[1]}
+        tunings.entry_of_exact_problem(name, number, job.trials, job.at_once)
+        | {"optimum": exact.optimum(name)[1]}
         for number in job.numbers
         for name in exact.PROBLEMS
     ]
@@ -80,7 +90,7 @@ def make_training_tables(job, conditions):
     entries = {metric: [] for metric in job.metrics}
     for number in job.numbers:
         for condition in conditions:
-            sweeps = tunings.tune_methods(condition, number, job.trials)
+            sweeps = tunings.tune_methods(condition, number, job.trials, job.at_once)
             for metric in job.metrics:
                 entries[metric] += tunings.entries_of_methods(condition, sweeps, metric)
     shape = (job.repeats, len(conditions), len(tasks.METHODS))

@@ -20,11 +20,12 @@ def starting_rate(number):
     return float(f"{0.2 * 10 ** (2 * (number * 0.618034 % 1) - 1):.1g}")
 
 
-def tune_methods(condition, number, trials="auto"):
+def tune_methods(condition, number, trials="auto", at_once=None):
     """Return the finished sweep of each method. Each number has its own start, draws and seeds."""
     seed = 1000 + 100 * number
     variants = {method: condition.experiment(method, starting_rate(number), seed) for method in METHODS}
-    sweeps = rs.Study("judge", variants, seeds=15, tune={"trials": trials, "seed": number}).tuning.variants
+    tune = {"trials": trials, "seed": number, "at_once": at_once}
+    sweeps = rs.Study("judge", variants, seeds=15, tune=tune).tuning.variants
 
     def rows_of_run(method, point, seed):
         first = trainer.initial_metrics(condition, seed)
@@ -52,10 +53,11 @@ def entries_of_methods(condition, sweeps, metric):
     return entries
 
 
-def entry_of_exact_problem(name, number, trials="auto"):
+def entry_of_exact_problem(name, number, trials="auto", at_once=None):
     """Tune a problem whose expected results are known, and return its entry."""
     problem = exact.PROBLEMS[name]
-    sweep = exact.tuned({"": problem}, exact.start_of(name, number, 30), number, trials, NOISE).variants[""]
+    start = exact.start_of(name, number, 30)
+    sweep = exact.tuned({"": problem}, start, number, trials, NOISE, at_once).variants[""]
     luck = np.random.default_rng([number, *name.encode()]).normal(0, NOISE, trainer.SEEDS)
     entry = _describe_search(sweep, "loss")
     entry["results"] = problem.exact(sweep.search.state.winner) * np.exp(luck)
@@ -90,6 +92,7 @@ def _describe_search(sweep, column):
         row[: len(runs)] = [run.rows[-1][column] for run in runs]
     return {
         "runs": len(sweep.runs),
+        "stages": sweep.stages,
         "trials": len(first_runs),
         "fields": len(definition.spaces),
         "settled": has_settled(sweep),

@@ -3,6 +3,9 @@
 The first stage has the experiment's own values, the method's special case, and quasi-random draws from the ranges. Each
 later one maximises the expected improvement (Jones, Schonlau, Welch, 1998), among candidates around the best trials
 and along their valley. The candidates may leave the ranges. A stage depends on the earlier ones alone.
+
+A wide search has more trials in a stage than the default. It spends trials to save stages: it makes its checks in
+every stage instead of at the end, and settles as soon as a whole stage has gained little.
 """
 
 from __future__ import annotations
@@ -40,12 +43,13 @@ STALLED_AFTER = 10  # and from which it settles if its later trials have gained 
 NEGLIGIBLE = 0.01  # the gain that is not worth leaving a neutral value, as a share of ``size_of``
 PROMISING = 0.25  # a trial this far behind the best one may still be the best on other seeds
 CLIFF = 0.5  # decades between the best trial and one that diverged, below which a search takes its time
+WIDE_STAGES = 3  # the most stages of a wide search, besides one for each field
 _LIMIT = 30 * PER_DECADE
 
 
-def trial_limit(fields: int) -> int:
+def trial_limit(fields: int, at_once: int = STAGE) -> int:
     """Return the most trials of a search that goes on until it has settled."""
-    return 6 + PER_FIELD * fields
+    return max(6 + PER_FIELD * fields, at_once * (WIDE_STAGES + fields))
 
 
 class AdaptiveSearch:
@@ -85,6 +89,11 @@ class AdaptiveSearch:
         self._special_cases = [self.neutral, *single] if len(single) > 1 else single
         self._limits: dict[str, tuple[float, float]] | None = None
 
+    @property
+    def is_wide(self) -> bool:
+        """True if its stages have more trials than the default."""
+        return self.at_once > STAGE
+
     def first_stage(self) -> list[Point]:
         """Return the first configurations: the start, its special case, and draws."""
         return list(self._first_points)
@@ -96,9 +105,11 @@ class AdaptiveSearch:
         drawn = [
             self._start
             | {
-                path: axis.nearest(axis.low + share * (axis.high - axis.low), 0)
+                path: axis.nearest(axis.low + share * (axis.high - axis.low), halvings)
                 for (path, axis), share in zip(box.items(), shares.tolist(), strict=True)
             }
+            # Many draws round to the same value; finer values fill their places.
+            for halvings in range(FINEST + 1 if self.is_wide else 1)
             for shares in (even_draws(self._free, number, self._seed, 0) if box else ())
         ]
         wanted = [self._start, self._start | self.neutral, *self._leads, *drawn]
@@ -128,8 +139,11 @@ class AdaptiveSearch:
             wanted = self._far_away(points, highest, diverges=False, least=3 * FAR)
         elif finite < 2 or (is_stuck and len(points) < len(self.first_stage()) + STAGE):
             wanted = self._far_away(points, best, diverges=finite < 2)
+            if self.is_wide and finite >= 2 and self._free:
+                wanted = itertools.chain(wanted, self._most_promising(points, scores))
         elif self._free:
-            wanted = self._most_promising(points, scores)
+            checks = self.last_checks(points, scores, CENTRES)[: size // 3] if self.is_wide else []
+            wanted = itertools.chain(checks, self._most_promising(points, scores))
         return self._take_new(itertools.chain(wanted, self._around(best)), points, size)
 
     def has_settled(self, points: Sequence[Point], scores: Sequence[float], is_stuck: bool = False) -> bool:
@@ -148,10 +162,18 @@ class AdaptiveSearch:
         if len(points) < thorough and (is_at_cliff or is_stuck or len(points) < FLAT_AFTER * dimensions):
             return False
         tolerance = TOLERANCE * size_of(np.array(scores))
+        if self.is_wide and not self._has_last_stage_stalled(scores, tolerance):
+            return False
         has_stalled = (
             len(points) >= min(thorough, STALLED_AFTER * dimensions) and _recent_gain(scores) <= tolerance
         )
         return has_stalled or _has_flat_top(scores, tolerance)
+
+    def _has_last_stage_stalled(self, scores: Sequence[float], tolerance: float) -> bool:
+        """The trials of a wide stage lie close together, so their scores agree even while the search moves on."""
+        earlier = scores[: -self.at_once]
+        stages = min(len(self._free), 2)
+        return len(earlier) >= stages * self.at_once and min(earlier) - min(scores) <= tolerance
 
     def last_checks(self, points: Sequence[Point], scores: Sequence[float], finalists: int) -> list[Point]:
         """Return what a search that has settled must still try: neutral values, and leaps from its best trials."""
@@ -164,7 +186,7 @@ class AdaptiveSearch:
             steps = LocalSteps(self._spaces, points, scores)
             wanted += filter(steps.is_unexplored, steps.higher_rates(best, doublings=[2]))
             # Only after the neutral values, which may show that smaller values are not worth following.
-            if not self._take_new(wanted, points, 1):
+            if self.is_wide or not self._take_new(wanted, points, 1):
                 good = [points[trial] for trial in _near_best(scores, TOLERANCE)]
                 wanted += filter(steps.is_unexplored, steps.beyond(good))
         return self._take_new(wanted, points, len(wanted))
@@ -251,7 +273,10 @@ class AdaptiveSearch:
         best, known = float(process.predict(model.best_nd[:1])[0][0]), set(map(_name, points))
         is_left_m, chance_m = np.ones(len(at_md), bool), model.chance(at_md)
         worth_m = chance_m * model.improvement(process, at_md, best)
-        is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], points)
+        planned = list(points)
+        is_wanted_m = is_left_m
+        if len(points) % STAGE < self.at_once:  # also in short stages, only one of three trials explores
+            is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], planned)
         for _ in at_md:
             i = int(np.where(is_left_m, np.where(is_wanted_m, worth_m, -1), -2).argmax())
             is_left_m[i] = False
@@ -264,7 +289,10 @@ class AdaptiveSearch:
             known.add(_name(roundings[r]))
             if self._admits(roundings[r]):
                 yield roundings[r]
+                planned.append(roundings[r])
                 is_wanted_m = is_left_m
+                if self.is_wide and (len(planned) - len(points)) % STAGE == 0:
+                    is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], planned)
                 best = min(best, float(process.predict(rounded_rd[r : r + 1])[0][0]))
                 process = process.with_expected_trial(rounded_rd[r])
                 worth_m = chance_m * model.improvement(process, at_md, best)
@@ -288,7 +316,7 @@ class AdaptiveSearch:
     def _to_explore(
         self, coordinates: Coordinates, at_md: np.ndarray, best_d: np.ndarray, points: Sequence[Point]
     ) -> np.ndarray:
-        """Return the candidates for a stage's first trial: in turn the special case, and each side of the best trial.
+        """Return the candidates for a trial that explores: in turn the special case, and each side of the best trial.
 
         A valley may fall so gently that the model takes it for flat, and would never look along it.
         """

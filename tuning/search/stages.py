@@ -18,7 +18,6 @@ from ..earlier.searches import is_earlier_search
 from ..records import Run, group_by_trial
 from ..results.table import summary_table
 from ..sweep_block import FINALISTS, most_points
-from .adaptive import STAGE
 from .coordinates import Point
 from .refinement import Refinement, Trials, needs_refinement
 from .scores import scores_of
@@ -50,6 +49,7 @@ class SearchState:
         points: the configurations, in the order of their numbers.
         max_trials: the most configurations that it will have.
         finalists: the numbers of those that get further seeds.
+        special: the numbers of its special cases' winners. They become finalists last, but run beside the first ones.
         stored: by number, the configurations that have runs in its folder.
         rechecked: the numbers of those that have runs with further seeds there.
         is_earlier: an earlier release began it, so it chooses the winner in that release's way.
@@ -61,6 +61,7 @@ class SearchState:
     points: list[Point]
     max_trials: int
     finalists: list[int] = field(default_factory=list)
+    special: list[int] = field(default_factory=list)
     stored: dict[int, Point] = field(default_factory=dict)
     rechecked: list[int] = field(default_factory=list)
     is_earlier: bool = False
@@ -121,10 +122,22 @@ class StagedSearch:
     @property
     def due(self) -> list[Key]:
         """The runs of all stages so far, seed by seed."""
+        return self._list_runs(self._with_further_seeds)
+
+    @property
+    def stage(self) -> list[Key]:
+        """The runs of the latest stage, also those that have ended."""
+        return [key for key in self.due if key not in self._before_stage]
+
+    @property
+    def _with_further_seeds(self) -> list[int]:
+        return list(dict.fromkeys([*self.state.finalists, *self.state.special]))
+
+    def _list_runs(self, finalists: Sequence[int]) -> list[Key]:
         seeds = self.definition.seeds
         shared = self.definition.block.seeds
         of_all = [(trial, seed) for seed in seeds[:shared] for trial in range(len(self.points))]
-        of_finalists = [(trial, seed) for seed in seeds[shared:] for trial in self.state.finalists]
+        of_finalists = [(trial, seed) for seed in seeds[shared:] for trial in finalists]
         extra = self.state.refinement.extra_runs if self.state.refinement else []
         return of_all + of_finalists + extra
 
@@ -140,7 +153,7 @@ class StagedSearch:
         block = self.definition.block
         is_drawn = block.search in ("random", "quasi")
         planned = block.count_runs(len(self.points) if is_drawn else self.state.max_trials)
-        return planned + max(0, len(self.state.finalists) - FINALISTS) * block.rechecks
+        return planned + max(0, len(self._with_further_seeds) - FINALISTS) * block.rechecks
 
     @property
     def depth(self) -> int:
@@ -157,6 +170,7 @@ class StagedSearch:
         if self.special_cases:  # their winners are tried too
             points = points[: max(2, max_trials - len(self.special_cases))]
         self.state = SearchState(points, max_trials)
+        self._before_stage: set[Key] = set()
         self.resume([])
 
     def set_special_cases(self, searches: Iterable[StagedSearch]) -> None:
@@ -203,14 +217,18 @@ class StagedSearch:
 
     def advance(self) -> bool:
         """Begin the next stage if all results are in, and return whether there is one. ``ask`` does so by itself."""
-        if self._pending or self.state.winner or not self._add_stage():
+        if self._pending or self.state.winner:
             return False
+        before = set(self.due)
+        if not self._add_stage():
+            return False
+        self._before_stage = before
         self._queue_due_runs()
         return True
 
     def _add_stage(self) -> bool:
         state = self.state
-        ended = [self._results[key] for key in self.due]
+        ended = [self._results[key] for key in self._list_runs(state.finalists)]
         # If all runs have failed, other values will hardly help.
         if self.definition.sampler is None or all(run.status == "failed" for run in ended):
             state.has_ended = True
@@ -226,11 +244,13 @@ class StagedSearch:
         order = summary_table(ended, self.definition.outline)["trial"].tolist()
         trials = group_by_trial(ended)
         if state.refinement is None:
+            if self._awaits_special_case():  # which of them ends first must not change the stacks
+                return False
+            winners = self._winners_of_special_cases()
+            state.special = [trial for trial, point in enumerate(state.points) if point in winners]
             if finalists := self._next_finalists(trials, order):
                 state.finalists += finalists
                 return True
-            if self._awaits_special_case():
-                return False
             state.refinement = self._begin_refinement(trials, order)
         if state.refinement and state.refinement.add_stage(trials, order):
             return True
@@ -256,7 +276,7 @@ class StagedSearch:
         points = state.points
         assert sampler is not None
         room = state.max_trials - len(points)
-        size = min(STAGE - (len(points) - len(sampler.first_stage())) % STAGE, room)
+        size = min(sampler.at_once - (len(points) - len(sampler.first_stage())) % sampler.at_once, room)
         stored = [state.stored[i] for i in range(len(points), len(points) + size) if i in state.stored]
         if len(stored) == size:
             return stored
@@ -269,7 +289,7 @@ class StagedSearch:
         # Their trials are kept free whether or not they have ended, since that must not change the search.
         reserved = len(self.special_cases)
         has_settled = block.is_open_ended and sampler.has_settled(points, scores, is_stuck)
-        if has_settled and not state.is_earlier and room > reserved:
+        if has_settled and not (state.is_earlier or sampler.is_wide) and room > reserved:
             checks = sampler.last_checks(points, scores, FINALISTS)[: min(size, room - reserved)]
             if checks:
                 return _with_stored(checks, len(points), state.stored)
@@ -296,11 +316,8 @@ class StagedSearch:
             order = sampler.prefer_neutral(self.points, scores, order)
         if order[0] not in finalists and len(finalists) < MAX_FINALISTS:
             return [trial for trial in order if trial not in finalists][:FINALISTS]
-        if self._awaits_special_case():  # which of them ends first must not change the stacks
-            return []
-        winners = self._winners_of_special_cases()
-        special = [trial for trial, point in enumerate(self.points) if point in winners]
-        return [trial for trial in dict.fromkeys([*self.state.rechecked, *special]) if trial not in finalists]
+        further = dict.fromkeys([*self.state.rechecked, *self.state.special])
+        return [trial for trial in further if trial not in finalists]
 
     def _awaits_special_case(self) -> bool:
         return not all(case.has_ended for case in self.special_cases)

@@ -128,13 +128,15 @@ class TuningReport:
         paths = list(dict.fromkeys(path for found in sweeps for path in found.outline.spaces))
         seeds = max(len({run.seed for run in found.runs}) for found in sweeps)
         further = f", and the best ones on up to {seeds}" if seeds > block.seeds else ""
+        stages = f", in stages of {units.count_text(block.at_once, 'trial')}" if block.at_once else ""
         sentences = [
             f"Each method is tuned{' under each condition' if self.grid else ''} with {span_text(numbers['trials'])} "
             f"trials, by {ranking.measure_in_words(block.metric, block.at)}.",
             f"The tuned fields are {join_words(short_names(paths).values())}, as far as a method has them."
             if paths
             else "",
-            f"The search is {block.search}; each trial runs on {units.count_text(block.seeds, 'seed')}{further}.",
+            f"The search is {block.search}{stages}; each trial runs on "
+            f"{units.count_text(block.seeds, 'seed')}{further}.",
             f"That takes {len(self.sweep.runs):,} runs, on seeds that the comparison does not use.",
             self._describe_held_out(),
             ""

@@ -139,9 +139,9 @@ def start_of(name, repeat, off):
     return float(f"{optimum(name)[0] * off ** (2 * ((0.5 + repeat * 0.618034) % 1) - 1):.1g}")
 
 
-def tuned(problems, start, repeat, trials="auto", noise=0.05):
+def tuned(problems, start, repeat, trials="auto", noise=0.05, at_once=None):
     """The sweep of some problems by label, after all its runs."""
-    block = read_block({"search": "adaptive", "trials": trials, "seed": repeat})
+    block = read_block({"search": "adaptive", "trials": trials, "seed": repeat, "at_once": at_once})
     experiments = {
         label: tiny(seed=10 * repeat).replaced(each.changes).replaced({LR: start})
         for label, each in problems.items()
@@ -158,10 +158,15 @@ def tuned(problems, start, repeat, trials="auto", noise=0.05):
 
 
 def finish_searches(sweeps, rows_of_run):
-    """Run some sweeps by label to their end, with ``rows_of_run(label, point, seed)`` in the place of training."""
+    """Run some sweeps by label to their end, with ``rows_of_run(label, point, seed)`` in the place of training.
+
+    Each sweep gets the attribute ``stages``, which counts its batches.
+    """
     for label in link_special_cases({label: found.search for label, found in sweeps.items()}):
         found = sweeps[label]
+        found.stages = 0
         while batch := found.search.ask():
+            found.stages += 1
             for proposal in batch:
                 rows = rows_of_run(label, proposal.values, proposal.seed)
                 status = "finished" if rows[-1]["loss"] < math.inf else "diverged"
