@@ -124,8 +124,11 @@ def _run_stack(sweep: OpenSweep, runner: Runner, keys: Sequence[Key]) -> None:
     usual = population.describe_stack([run.simulation for run in runs]) if definition.sampler else ""
     folder = sweep.folder.path if sweep.place or runner.has_workers else None
     store = Store(keep, folder, lambda line: line != usual and watch.once(line))
+    may_divide = definition.sampler is not None and definition.block.chunk > 1
     watch.report_progress(str(keys), 0.0)
-    run_stack(runner, runs, store, lambda share: watch.report_progress(str(keys), share, len(keys)))
+    run_stack(
+        runner, runs, store, lambda share: watch.report_progress(str(keys), share, len(keys)), may_divide
+    )
 
 
 def _as_run(sweep: OpenSweep, key: Key, outcome: Outcome, seconds: float) -> Run:

@@ -145,9 +145,13 @@ def stacks_of(
     """
     definition = sweep.definition
     size = definition.block.chunk
+    if definition.sampler and definition.sampler.is_wide:  # one stack would keep one worker busy
+        size = min(size, STAGE)
     stacks = []
     is_divided = hardware.share and not definition.sampler
-    left = (key for key in sweep.search.due if is_divided or key in wanted)
+    # Runs that have ended keep their places, so that the others stay in the stacks that have their checkpoints.
+    placed = {*wanted, *(sweep.search.stage if is_divided or definition.sampler else ())}
+    left = (key for key in sweep.search.due if key in placed)
     for seed, of_seed in itertools.groupby(left, lambda key: key[1]):
         keys = list(of_seed)
         experiments = [sweep.lengths.planned_run(sweep.search.points[i], seed) for i, _ in keys]
@@ -170,7 +174,7 @@ def work_of(sweep: OpenSweep) -> ManyRuns:
     seeds = 1 if definition.one_trial_per_seed else len(definition.seeds)
     runs = math.ceil((sweep.search.total - (0 if block.is_proposed else len(ended))) / seeds)
     if definition.sampler:
-        runs = max(min(runs, block.count_runs(STAGE)), int(not sweep.search.has_ended))
+        runs = max(min(runs, block.count_runs(block.stage_size)), int(not sweep.search.has_ended))
     began_on = "any" if has_runs_without_device(ended) else next((run.device for run in reversed(ended)), "")
     work = ManyRuns(place, _all_stacks(sweep), max(0, runs), route, block.gpus, began_on, seeds)
     return replace(work, concurrent=block.concurrent, asks_at_once=definition.uses_pbt)

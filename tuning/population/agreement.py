@@ -31,14 +31,21 @@ _VERDICTS: dict[tuple[object, ...], str] = {}
 """Why runs may not be vectorised, or "", by ``_verdict_key``."""
 
 
+def unproven_parts(simulation: Simulation) -> list[str]:
+    """Return the names of the user's parts, unless these are known to work in a stack."""
+    parts = own_parts(simulation)
+    parts.pop("loss", None)  # it sees one client's batch either way
+    if list(parts) == ["rule"] and is_safe_to_vectorise(simulation.rule):
+        return []
+    return list(parts.values())
+
+
 def require_agreement(simulations: Sequence[Simulation], device: str) -> None:
     """Raise NotStackable unless small copies of some of these runs give the same results together as alone."""
     first = simulations[0]
-    parts = own_parts(first)
-    parts.pop("loss", None)  # it sees one client's batch either way
-    if not parts or (list(parts) == ["rule"] and is_safe_to_vectorise(first.rule)):
+    names = " and ".join(unproven_parts(first))
+    if not names:
         return
-    names = " and ".join(parts.values())
     variables = variables_of(simulations)
     if variables.lasting:
         raise NotStackable(

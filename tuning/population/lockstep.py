@@ -45,6 +45,7 @@ class Lockstep:
         simulations: experiments that differ only in numbers.
         block: rows in a block.
         plan: returns the cohort of a round.
+        is_divisible: see ``divisible.py``.
 
     Attributes:
         round: the number of rounds so far.
@@ -54,9 +55,15 @@ class Lockstep:
     """
 
     def __init__(
-        self, ready: Prepared, simulations: Sequence[Simulation], block: int, plan: Callable[[int], RoundPlan]
+        self,
+        ready: Prepared,
+        simulations: Sequence[Simulation],
+        block: int,
+        plan: Callable[[int], RoundPlan],
+        is_divisible: bool = False,
     ) -> None:
-        self._host = StackedHost(ready.setup, ready.device, [s.local.optimizer for s in simulations], block)
+        optimizers = [simulation.local.optimizer for simulation in simulations]
+        self._host = StackedHost(ready.setup, ready.device, optimizers, block, is_divisible)
         if not self._host.host.form.stacks:
             raise NotStackable("its network trains one client after the other on this device")
         self._ready = replace(ready, block=block)
@@ -66,9 +73,12 @@ class Lockstep:
         ]
         self.round = 0
         self._has_own_code = global_generators.has_own_code(list(simulations))
-        self._auditor = Auditor(self._ready, len(self.trials))
-        self._audit(self.trials)
-        self._evaluate(self.trials)
+        groups = [[trial] for trial in self.trials] if is_divisible else [self.trials]
+        self._groups = [
+            (group, Auditor(replace(self._ready, simulation=simulations[group[0].number]), len(group)))
+            for group in groups
+        ]
+        self._measure(self.trials, self.trials)
 
     @property
     def over(self) -> bool:
@@ -98,8 +108,7 @@ class Lockstep:
                         )
                     seconds = (time.perf_counter() - begin) / len(live)
                     due = [t for t in live if t.end_round(seconds)]
-                    self._audit(live)
-                    self._evaluate(due)
+                    self._measure(live, due)
                     self.round += 1
                     if watch:
                         watch(self.round / self._ready.simulation.rounds)
@@ -146,6 +155,13 @@ class Lockstep:
             trial.restore(saved)
         self.round = round
 
+    def _measure(self, live: list[StackMember], due: list[StackMember]) -> None:
+        """Audit the trials that have trained, and evaluate those that are due; one by one in a divisible stack."""
+        for group, auditor in self._groups:
+            if trained := [trial for trial in group if trial in live]:
+                self._audit(auditor, trained)
+                self._evaluate([trial for trial in trained if trial in due])
+
     def _evaluate(self, trials: list[StackMember]) -> None:
         """Add a row of metrics to each trial. All global models pass through a set when the first needs it."""
         for trial in trials:
@@ -159,12 +175,12 @@ class Lockstep:
         for i, trial in enumerate(trials):
             trial.record_metrics(lambda part, i=i: measure(part)[i])
 
-    def _audit(self, trials: list[StackMember]) -> None:
+    def _audit(self, auditor: Auditor, trials: list[StackMember]) -> None:
         """Audit the model of one of the trials that have come furthest, if that is due."""
         server = max((trial.server for trial in trials), key=lambda server: server.round)
         look = functools.partial(find_fault, self._host.host)
         try:
-            self._auditor.check(server, look, all(trial.over for trial in trials))
+            auditor.check(server, look, all(trial.over for trial in trials))
         except NeedsPlainCopies as error:
             raise NotStackable(f"an audit has failed ({error.state.plain.rstrip('.')})") from None
 

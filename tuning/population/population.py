@@ -37,6 +37,7 @@ from raysim.runtime.prepare import Prepared, prepare
 from raysim.simulation import Simulation
 
 from .agreement import require_agreement
+from .divisible import is_divisible
 from .limits import differences, stackable, stackable_groups as stackable_groups
 from .lockstep import Lockstep
 from .merging import NotStackable
@@ -55,23 +56,32 @@ __getattr__ = old_names.names(__name__)
 
 @emptying_cache()
 def run_group(
-    simulations: Sequence[Simulation], tell: Tell, watch: Progress | None = None, folder: Path | None = None
+    simulations: Sequence[Simulation],
+    tell: Tell,
+    watch: Progress | None = None,
+    folder: Path | None = None,
+    may_divide: bool = False,
 ) -> list[pd.DataFrame]:
-    """Return the metrics of one experiment, or of several that train as a stack, with checkpoints in a folder."""
+    """Return the metrics of one experiment, or of several that train as a stack, with checkpoints in a folder.
+
+    With ``may_divide`` they train as a divisible stack if they can, even if there is only one.
+    """
     first = simulations[0].replaced(loggers=())
     advise = lambda event: [tell(line) for line in advice_in(event)]
     if len(simulations) == 1 and needs_actor(first.placement, None):
         return [first.run(None, progress=False, on_event=advise).uninterrupted().metrics]
-    if len(simulations) == 1:  # a stack undoes no rows either, so its limits apply
+    divisible = may_divide and is_divisible(simulations)
+    if len(simulations) == 1 and not divisible:  # a stack undoes no rows either, so its limits apply
         work = SingleRun(first, advise, undoes_rows=bool(stackable([first])))
     else:
-        work = StackRun(simulations, watch)
+        work = StackRun(simulations, watch, divisible)
         work.population.require_gain()
     with contextlib.closing(work), reusing_memory():
         train_to_end(work, first, folder)
-        if isinstance(work, StackRun):
-            for line in filter(None, (work.population.ready.unused, describe_stack(simulations))):
-                tell(line)
+        if isinstance(work, StackRun) and work.population.ready.unused:
+            tell(work.population.ready.unused)
+        if len(simulations) > 1:
+            tell(describe_stack(simulations))
         elif watch:
             watch(1.0)
         return [metrics_table(rows, is_personal(first)) for rows in work.curves]
@@ -106,17 +116,21 @@ class Population:
     Args:
         simulations: experiments that differ only in numbers.
         memory: maximum bytes of rows to keep; trials that need more train as several stacks.
+        divisible: train as ``divisible.py`` says.
 
     Raises:
         NotStackable: they differ in something else.
     """
 
-    def __init__(self, simulations: Sequence[Simulation], memory: int = MEMORY) -> None:
+    def __init__(
+        self, simulations: Sequence[Simulation], memory: int = MEMORY, divisible: bool = False
+    ) -> None:
         reason = stackable(simulations)
         if reason:
             raise NotStackable(reason)
         self.simulations = list(simulations)
         self.memory = memory
+        self._divisible = divisible
         self._planned: RoundPlan | None = None
 
     @torch_defaults()
@@ -148,7 +162,8 @@ class Population:
     @torch_defaults()
     def begin(self, first: int) -> Lockstep:
         """Return the stack of as many trials from this one on as fit into memory."""
-        return Lockstep(self.ready, self.simulations[first : first + self._most()], self._block(), self._plan)
+        simulations = self.simulations[first : first + self._most()]
+        return Lockstep(self.ready, simulations, self._block(), self._plan, self._divisible)
 
     @functools.cached_property
     def ready(self) -> Prepared:
@@ -202,7 +217,9 @@ class Population:
     def _block(self) -> int:
         """The number of rows in a block: on a GPU, as many clients as in a run, for all trials if these fit."""
         ready = self.ready
-        row = self.ready.P + self._state()
+        row = ready.P
+        if not self._divisible:  # the largest state may be that of another trial
+            row += self._state()
         steps = int(self.simulations[0].local.steps_of(ready.shards.sizes_N).max(initial=0))
         block = largest_block(row, ready.device, steps, ready.form)
         if ready.device == "cpu":
@@ -219,8 +236,10 @@ class Population:
 class StackRun:
     """A stack as a ``Resumable``. Trials that do not fit into memory together train in parts, one after the other."""
 
-    def __init__(self, simulations: Sequence[Simulation], watch: Progress | None = None) -> None:
-        self.population = Population(simulations)
+    def __init__(
+        self, simulations: Sequence[Simulation], watch: Progress | None = None, divisible: bool = False
+    ) -> None:
+        self.population = Population(simulations, divisible=divisible)
         self._watch = watch
         self._ended: list[list[dict[str, Any]]] = []  # the rows of the trials in earlier parts
         self._part: Lockstep | None = None

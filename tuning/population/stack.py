@@ -129,6 +129,8 @@ class StackedCohort(Cohort):
         )
         self.postponed: list[Callable[[], None]] | None = None
         """See ``Batches``."""
+        self.sharing = stack.every
+        """The number of trials that are taken to share the work on its batches."""
         optimizer, lr, rates = numbers
         self._others = ", ".join(optimizer.fields) if isinstance(optimizer, Varied) else ""
         stepping, lr = self.value(optimizer), self.value(lr)
@@ -165,7 +167,7 @@ class StackedCohort(Cohort):
         first, last = begin // T, -(-end // T)
         clients = self.host.batches(self.stack.base, first, last)
         if T == 1:
-            clients.trials = self.stack.every
+            clients.trials = self.sharing
             clients.postponed = self.postponed
         return self._resume_batches(clients.repeated(T).part(begin - first * T, end - first * T), a, b)
 
@@ -263,6 +265,8 @@ class Sums:
 
 APART = 2
 """Factor for the blocks of a trial that sums by itself, and so needs no copies of its model to start from."""
+SHARING = 3
+"""The trials for which a divisible stack of any size chooses its algorithms."""
 
 
 def _can_postpone(call: Exchange, trials: int) -> bool:
@@ -283,15 +287,22 @@ class StackedHost:
         device: the device to compute on.
         optimizers: local optimiser of each trial.
         rows: rows in a block.
+        is_divisible: see ``divisible.py``.
     """
 
     def __init__(
-        self, setup: Setup, device: torch.device | str, optimizers: Sequence[Optimizer], rows: int
+        self,
+        setup: Setup,
+        device: torch.device | str,
+        optimizers: Sequence[Optimizer],
+        rows: int,
+        is_divisible: bool = False,
     ) -> None:
         self.setup, self.host = setup, Host(setup, device)
         self.device, self.rows, self.arithmetic = self.host.device, self.host.rows, setup.arithmetic
         self.optimizers = [with_layers(optimizer, self.host.layout.parameters) for optimizer in optimizers]
         self.block = rows
+        self.is_divisible = is_divisible
         self._plan: StackPlan | None = None
         self._planned_rows = rows
         self._postponed: list[Callable[[], None]] | None = None
@@ -340,7 +351,7 @@ class StackedHost:
         first = calls[0]
         self.rows.admit((first.plan.ids_C[:, None] * len(self.optimizers) + np.array(trials)).reshape(-1))
         try:
-            if self._factors(first):
+            if self.is_divisible or self._factors(first):
                 # Each trial sums by itself, and all share the products of their examples.
                 each = zip(calls, trials, strict=True)
                 stacks = [self._blocks([call], [t], first.plan, APART * self.block) for call, t in each]
@@ -405,6 +416,8 @@ class StackedHost:
         def compute(begin: int, end: int) -> None:
             cohort = StackedCohort(host, plan, begin, end, request, numbers)
             cohort.postponed = self._postponed
+            if self.is_divisible:
+                cohort.sharing = SHARING
             try:
                 sums.note(run_block(cohort, cohort.request, sums.add), end - begin)
             except Exception as error:

@@ -1,12 +1,14 @@
 """Trains a stack for a job, or its runs one by one if it fails.
 
-A stack rounds differently from a part of it. So it is stored as a whole, and is the same on any cluster.
+A stack rounds differently from a part of it. So it is stored as a whole, and is the same on any cluster. Only a
+divisible stack, whose parts have the same bits, spreads over free workers.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import shutil
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -16,11 +18,12 @@ from typing import Any, NamedTuple
 import pandas as pd
 
 from raysim.runtime.jobs.calls import defer_signals
-from raysim.runtime.jobs.checkpoints import checkpoint_folder
+from raysim.runtime.jobs.checkpoints import FACTS, STATE, checkpoint_folder
 from raysim.runtime.jobs.runner import Runner
 from raysim.simulation import Simulation
 
 from . import population
+from .divisible import is_divisible, may_be_divisible
 from .limits import stackable_groups
 from .merging import NotStackable
 from .population import Progress, Tell
@@ -53,16 +56,41 @@ class Store:
 
 
 def run_stack(
-    runner: Runner, runs: Sequence[PlannedRun], store: Store, watch: Progress | None = None
+    runner: Runner,
+    runs: Sequence[PlannedRun],
+    store: Store,
+    watch: Progress | None = None,
+    may_divide: bool = False,
 ) -> None:
-    """Train a group of ``stackable_groups``, and store its outcomes; ``watch`` hears of progress in this process."""
+    """Train a group of ``stackable_groups``, and store its outcomes.
+
+    Args:
+        runner: that of the job.
+        runs: the group.
+        store: receives the outcomes.
+        watch: hears of progress in this process.
+        may_divide: train as a divisible stack if possible. That rounds differently, so only the job may decide it.
+    """
+
+    def run_alone(run: PlannedRun) -> None:
+        run_stack(runner, [run], store, may_divide=may_divide)
+
+    if may_divide and len(runs) > 1 and _should_divide(runner, runs, store):
+        runner.each(run_alone, runs)
+        return
+    folder = _folder_of(runner, runs, store)
+    if (
+        folder and _has_checkpoint(runner, runs, store) and not (folder / STATE / FACTS).exists()
+    ):  # it began as a single run
+        may_divide = False
     simulations = [runner.hardware.place_run(run.simulation) for run in runs]
-    identity = repr([runner.hardware.device, *(run.identity for run in runs)])
     signals = contextlib.nullcontext() if runner.has_workers else defer_signals()
-    with signals, checkpoint_folder(store.folder, identity) as folder:
+    with signals:
         try:
             tables, notes, seconds = runner.call(
-                functools.partial(_train, simulations, None if runner.has_workers else watch, folder)
+                functools.partial(
+                    _train, simulations, None if runner.has_workers else watch, folder, may_divide
+                )
             )
         except Exception as error:
             tables, notes, seconds = error, [], 0.0
@@ -70,23 +98,57 @@ def run_stack(
             store.tell(line)
         if isinstance(tables, list):
             store.keep({run.key: table for run, table in zip(runs, tables, strict=True)}, seconds / len(runs))
+        elif len(runs) == 1 and may_divide and isinstance(tables, NotStackable):
+            del tables
+            run_stack(runner, runs, store, watch)
         elif len(runs) == 1:
             store.keep({runs[0].key: tables}, seconds)
         else:  # alone, each run shows whether the fault is its own
             store.tell(population.describe_failure(len(runs), tables))
             del tables  # its traceback holds the stack's memory
-            runner.each(lambda run: run_stack(runner, [run], store), runs)
+            runner.each(run_alone, runs)
+        if folder:
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+def _folder_of(runner: Runner, runs: Sequence[PlannedRun], store: Store) -> Path | None:
+    return checkpoint_folder(store.folder, repr([runner.hardware.device, *(run.identity for run in runs)]))
+
+
+def _has_checkpoint(runner: Runner, runs: Sequence[PlannedRun], store: Store) -> bool:
+    folder = _folder_of(runner, runs, store)
+    return folder is not None and (folder / STATE).exists()
+
+
+def _should_divide(runner: Runner, runs: Sequence[PlannedRun], store: Store) -> bool:
+    """Return whether each run is to have its own worker. That is more work in all, so it takes only free ones.
+
+    Runs that were stopped go on as they began, to use their checkpoints.
+    """
+    if any(_has_checkpoint(runner, [run], store) for run in runs):
+        return True
+    if runner.count_free_workers() < len(runs) or _has_checkpoint(runner, runs, store):
+        return False
+    simulations = [runner.hardware.place_run(run.simulation) for run in runs]
+    if not all(map(may_be_divisible, simulations)):
+        return False
+    try:  # on a worker, since this machine may have no room for the data
+        divisible = runner.call(functools.partial(is_divisible, simulations))
+    except Exception:  # the runs report it
+        return False
+    return divisible and runner.count_free_workers() >= len(runs)
 
 
 def _train(
-    simulations: list[Simulation], watch: Progress | None, folder: Path | None
+    simulations: list[Simulation], watch: Progress | None, folder: Path | None, may_divide: bool
 ) -> tuple[list[pd.DataFrame] | Exception, list[str], float]:
     notes: list[str] = []
     begin = time.monotonic()
     try:
-        return population.run_group(simulations, notes.append, watch, folder), notes, time.monotonic() - begin
+        tables = population.run_group(simulations, notes.append, watch, folder, may_divide)
     except NotStackable as refusal:  # raising it would get the worker replaced
         return refusal, notes, 0.0
+    return tables, notes, time.monotonic() - begin
 
 
 def run_all(

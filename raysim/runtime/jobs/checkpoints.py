@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import shutil
 import tempfile
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -28,7 +27,7 @@ from raysim.stored.manifest import CheckpointError, Damaged, parse_json
 FOLDER = ".checkpoints"
 """In the folder of a sweep or a search of regimes, while it has unfinished runs."""
 FACTS = "trial.json"
-_STATE = "state"
+STATE = "state"
 
 
 class Resumable(Protocol):
@@ -53,13 +52,9 @@ class Resumable(Protocol):
         """Free the memory, and forget all progress."""
 
 
-@contextlib.contextmanager
-def checkpoint_folder(root: Path | None, identity: str) -> Iterator[Path | None]:
-    """Yield the folder in ``root`` for the runs with this identity. It outlasts the context only after an error."""
-    folder = root and root / FOLDER / hashlib.sha256(identity.encode()).hexdigest()[:24]
-    yield folder
-    if folder:
-        shutil.rmtree(folder, ignore_errors=True)
+def checkpoint_folder(root: Path | None, identity: str) -> Path | None:
+    """Return the folder in ``root`` for the runs with this identity. Their checkpoint is its entry ``STATE``."""
+    return root and root / FOLDER / hashlib.sha256(identity.encode()).hexdigest()[:24]
 
 
 def remove_checkpoints(root: Path) -> None:
@@ -83,11 +78,11 @@ def train_to_end(work: Resumable, simulation: Simulation, folder: Path | None) -
     is_stopping = calls.STOPPING.is_set
     with threads(simulation.placement.threads):
         if folder:
-            _load(work, folder / _STATE)
+            _load(work, folder / STATE)
         while not work.advance(lambda: timer.due or is_stopping()):
             if folder:
                 with timer.time_checkpoint():
-                    _save(work, folder / _STATE)
+                    _save(work, folder / STATE)
             if is_stopping():
                 raise KeyboardInterrupt(f"The run was stopped after round {work.round}.")
 
