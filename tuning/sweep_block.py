@@ -138,9 +138,14 @@ class SweepConfig(Plugin):
         """The number of trials that an adaptive search proposes at once."""
         return self.at_once or STAGE
 
+    @property
+    def finalists(self) -> int:
+        """The number of configurations that get further seeds at once. A wide search has room for twice as many."""
+        return min(max(self.stage_size // RECHECK, FINALISTS), 2 * FINALISTS)
+
     def count_runs(self, configurations: int) -> int:
         """Return the number of runs for so many configurations."""
-        return configurations * self.seeds + min(configurations, FINALISTS) * self.rechecks
+        return configurations * self.seeds + min(configurations, self.finalists) * self.rechecks
 
     @property
     def which(self) -> str:

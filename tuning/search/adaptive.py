@@ -43,7 +43,16 @@ STALLED_AFTER = 10  # and from which it settles if its later trials have gained 
 NEGLIGIBLE = 0.01  # the gain that is not worth leaving a neutral value, as a share of ``size_of``
 PROMISING = 0.25  # a trial this far behind the best one may still be the best on other seeds
 CLIFF = 0.5  # decades between the best trial and one that diverged, below which a search takes its time
-WIDE_STAGES = 3  # the most stages of a wide search, besides one for each field
+WIDE_STAGES = 4  # the most stages of a wide search, besides one for each field
+RADII = (
+    math.inf,
+    0.12,
+    0.3,
+    0.6,
+    0.2,
+    0.06,
+)  # decades around the best trial, for a wide stage's trials in turn
+SPACING = 0.4  # the distance between these trials, as a share of that from the best one
 _LIMIT = 30 * PER_DECADE
 
 
@@ -173,7 +182,8 @@ class AdaptiveSearch:
         """The trials of a wide stage lie close together, so their scores agree even while the search moves on."""
         earlier = scores[: -self.at_once]
         stages = min(len(self._free), 2)
-        return len(earlier) >= stages * self.at_once and min(earlier) - min(scores) <= tolerance
+        is_informed = sum(map(math.isfinite, earlier)) > (stages - 1) * self.at_once + CENTRES
+        return is_informed and min(earlier) - min(scores) <= tolerance
 
     def last_checks(self, points: Sequence[Point], scores: Sequence[float], finalists: int) -> list[Point]:
         """Return what a search that has settled must still try: neutral values, and leaps from its best trials."""
@@ -273,11 +283,13 @@ class AdaptiveSearch:
         best, known = float(process.predict(model.best_nd[:1])[0][0]), set(map(_name, points))
         is_left_m, chance_m = np.ones(len(at_md), bool), model.chance(at_md)
         worth_m = chance_m * model.improvement(process, at_md, best)
-        planned = list(points)
+        planned: list[Point] = []
         is_wanted_m = is_left_m
         if len(points) % STAGE < self.at_once:  # also in short stages, only one of three trials explores
-            is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], planned)
+            is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], points)
         for _ in at_md:
+            if self.is_wide and not (is_wanted_m & is_left_m).any():
+                is_wanted_m = is_left_m
             i = int(np.where(is_left_m, np.where(is_wanted_m, worth_m, -1), -2).argmax())
             is_left_m[i] = False
             roundings = [p for p in self._roundings(coordinates, at_md[i]) if _name(p) not in known]
@@ -291,8 +303,8 @@ class AdaptiveSearch:
                 yield roundings[r]
                 planned.append(roundings[r])
                 is_wanted_m = is_left_m
-                if self.is_wide and (len(planned) - len(points)) % STAGE == 0:
-                    is_wanted_m = self._to_explore(coordinates, at_md, model.best_nd[0], planned)
+                if self.is_wide:
+                    is_wanted_m = _spread_out(at_md, model.best_nd[0], coordinates.of_points(planned))
                 best = min(best, float(process.predict(rounded_rd[r : r + 1])[0][0]))
                 process = process.with_expected_trial(rounded_rd[r])
                 worth_m = chance_m * model.improvement(process, at_md, best)
@@ -316,7 +328,7 @@ class AdaptiveSearch:
     def _to_explore(
         self, coordinates: Coordinates, at_md: np.ndarray, best_d: np.ndarray, points: Sequence[Point]
     ) -> np.ndarray:
-        """Return the candidates for a trial that explores: in turn the special case, and each side of the best trial.
+        """Return the candidates for a stage's first trial: in turn the special case, and each side of the best trial.
 
         A valley may fall so gently that the model takes it for flat, and would never look along it.
         """
@@ -378,10 +390,15 @@ class AdaptiveSearch:
             return
         rises = best[paths[0]] == max(point[paths[0]] for point in points)
         step = max(least, np.ptp(tried[paths[0]]) / 4)  # so a start that is far off is left ever faster
-        for move in (-0.5, -1.5, -3) if diverges else (1, 2, -1.5) if rises else (-1, 1, -2):
+        moves = (-0.5, -1.5, -3) if diverges else (1, 2, -1.5) if rises else (-1, 1, -2)
+        if diverges and self.is_wide:
+            moves = np.linspace(-0.25, -3.5, self.at_once).tolist()
+        for move in moves:
             end = min if move < 0 else max
             # Lowering all rates at once leads into a corner, so the first goes ahead.
-            moved = paths[:1] if diverges and move > -3 and len(points) < 4 * STAGE else paths
+            moved = (
+                paths[:1] if diverges and move > -3 and len(points) < 4 * max(STAGE, self.at_once) else paths
+            )
             yield self._start | {p: self._axes[p].nearest(end(tried[p]) + step * move, 0) for p in moved}
 
     # ---- configurations ----------------------------------------------------------------------------------------
@@ -411,6 +428,17 @@ class AdaptiveSearch:
                 if is_new and (axis.is_listed or self._admits(other)):
                     waiting.append(other)
                     yield other
+
+
+def _spread_out(at_md: np.ndarray, best_d: np.ndarray, planned_pd: np.ndarray) -> np.ndarray:
+    """Return the candidates for the next trial of a wide stage: near enough to the best, and apart from the planned.
+
+    Left to itself, a model that is wrong about a cliff would send the whole stage over it.
+    """
+    apart_mp = np.linalg.norm(at_md[:, None] - planned_pd, axis=2)
+    is_apart_m = (apart_mp >= SPACING * np.linalg.norm(planned_pd - best_d, axis=1)).all(1)
+    is_near_m = np.abs(at_md - best_d).max(1) <= RADII[(len(planned_pd) - 1) % len(RADII)]
+    return is_apart_m & is_near_m if (is_apart_m & is_near_m).any() else is_near_m
 
 
 def _in_wider_gap(candidates_m: np.ndarray, tried_n: np.ndarray) -> np.ndarray:

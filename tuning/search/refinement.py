@@ -14,7 +14,7 @@ import numpy as np
 
 from ..records import Run
 from ..sweep_block import FINALISTS
-from .adaptive import NEGLIGIBLE
+from .adaptive import NEGLIGIBLE, STAGE
 from .coordinates import Point
 from .local_steps import LocalSteps
 from .model import size_of
@@ -115,10 +115,14 @@ class Refinement:
 
     def _step_from(self, centre: int, steps: LocalSteps) -> None:
         self._centres.append(centre)
+        is_wide = self._definition.block.stage_size > STAGE
         for point in filter(self._definition.admits, steps.compass(self._points[centre])):
             if point not in self._points:
                 self._points.append(point)
-            self._neighbours.append(self._points.index(point))
+            trial = self._points.index(point)
+            self._neighbours.append(trial)
+            if is_wide and steps.is_safe(point) and trial not in self._finalists:  # this saves a stage
+                self._finalists.append(trial)
 
     def _race_neighbours(self, ranked: list[int], trials: Trials) -> None:
         if new := [trial for trial in ranked if trial not in self._finalists]:

@@ -25,7 +25,7 @@ from .scores import scores_of
 if TYPE_CHECKING:
     from ..definition import Key, SweepDefinition
 
-MAX_FINALISTS = 3 * FINALISTS
+FINALS = 3  # the most groups of finalists
 
 
 class Proposal(NamedTuple):
@@ -153,7 +153,7 @@ class StagedSearch:
         block = self.definition.block
         is_drawn = block.search in ("random", "quasi")
         planned = block.count_runs(len(self.points) if is_drawn else self.state.max_trials)
-        return planned + max(0, len(self._with_further_seeds) - FINALISTS) * block.rechecks
+        return planned + max(0, len(self._with_further_seeds) - block.finalists) * block.rechecks
 
     @property
     def depth(self) -> int:
@@ -314,8 +314,9 @@ class StagedSearch:
         if sampler and not finalists and not self.state.is_earlier:
             scores = scores_of(trials, self.definition.block, self.definition.mode)
             order = sampler.prefer_neutral(self.points, scores, order)
-        if order[0] not in finalists and len(finalists) < MAX_FINALISTS:
-            return [trial for trial in order if trial not in finalists][:FINALISTS]
+        number = self.definition.block.finalists
+        if order[0] not in finalists and len(finalists) < FINALS * number:
+            return [trial for trial in order if trial not in finalists][:number]
         further = dict.fromkeys([*self.state.rechecked, *self.state.special])
         return [trial for trial in further if trial not in finalists]
 
